@@ -4,6 +4,7 @@
 With --before, the two programs take turns, and the medians are compared. PROGRAM always generates the load.
 
   burst      20,000 runs that are due at one instant
+  known      the second of two such bursts to one target
   million    a million of them
   batched    the same with callback.batch, which --before sends one by one
   seconds    500 runs on each whole second
@@ -39,6 +40,7 @@ ONE_WAY_SECS = 0.04
 MILLION = "-n 1000000 --batch 1000 -c 8 --delay 22 --wait 200"
 BENCHES = {
     "burst": "-n 20000 --batch 1000 -c 8 --delay 3",
+    "known": "-n 20000 --batch 1000 -c 8 --delay 3",
     "million": MILLION,
     "batched": f"{MILLION} --callback-batch 1000",
     "seconds": "-n 5000 --batch 500 -c 3 --delay 2 --spread 10",
@@ -104,9 +106,14 @@ def report_of(bench: "subprocess.Popen[bytes]") -> Any:
 
 def benched(program: str, load: str, case: str) -> Figures:
     with serving(program) as server:
-        report = report_of(server.bench(load, BENCHES[case]))
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            options = f"{BENCHES[case]} --sink 127.0.0.1:{probe.getsockname()[1]}"
+        if case == "known":
+            report_of(server.bench(load, f"{options} --no-probes"))
+        warm_up_secs = server.node.cpu_secs() if case == "known" else 0
+        report = report_of(server.bench(load, options))
         figures = {"sink probe/s": report["probes"]["mean"]["sink_posts_per_s"], "peak MB": server.node.memory_mb("VmHWM")}
-        figures["CPU us a task"] = server.node.cpu_secs() * 1e6 / report["tasks"]
+        figures["CPU us a task"] = (server.node.cpu_secs() - warm_up_secs) * 1e6 / report["tasks"]
     if not (runs := report["callbacks"]):
         return figures | {"creates/s": report["creates"]["per_s"], "p99 ms": report["creates"]["latency_ms"]["p99"]}
     late = runs["lateness_ms"]

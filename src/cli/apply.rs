@@ -17,6 +17,7 @@ use xcron_types::text::escaped_json;
 mod document;
 mod execute;
 pub(super) mod export;
+mod limits;
 mod manifest;
 mod planner;
 mod report;
@@ -145,6 +146,7 @@ impl Sources {
             now,
         };
         let plan = planner::plan(&client, &items, options).await?;
+        limits::check(&client, &items, &plan.steps, api.told_namespace()).await?;
         for note in &plan.notes {
             complain(&format!("note: {note}"));
         }

@@ -14,13 +14,18 @@ use crate::{complain, print};
 use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarEffect, RunChange};
 use xcron_types::json::Date;
 use xcron_types::text::escaped;
-use xcron_types::text_file::{self, Comments};
+use xcron_types::text_file::{self};
 
 mod dates;
+mod entry;
 mod icalendar;
+mod import;
+mod json;
 mod spreadsheet;
+mod table;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use dates::Dates;
 
@@ -28,6 +33,8 @@ const EXAMPLES: &str = "\
 Examples:
   xcron calendar import cn holidays.ics --dry-run
   xcron calendar import cn holidays.csv
+  xcron calendar import sse trading-days.txt --as business-days
+  xcron calendar import uk bank-holidays.json --region scotland
   xcron calendar set cn --holiday 2100-10-08 --workday 2100-10-09
   xcron calendar set gulf --weekend FRI,SAT
   xcron task create --cron '0 1 * * *' --tz Asia/Shanghai --calendar cn --business-day 1 --to http://127.0.0.1:9000/clear
@@ -71,11 +78,16 @@ enum Command {
         remove: Vec<Date>,
     },
     /// Read dates from an iCalendar, CSV or JSON file; they replace the stored dates from the file's first to its last
+    ///
+    /// CSV: one date in each row, and optionally columns such as `end`, `type`, `region` or `is_open`. JSON: a list of dates or of such
+    /// rows, a map from dates to names, a calendar of the API, or gov.uk's bank holidays.
     Import {
         #[command(flatten)]
         change: Change,
         /// The file, or '-' for standard input
         file: PathBuf,
+        #[command(flatten)]
+        reading: entry::Reading,
     },
     /// Delete a calendar that no pending task uses
     Delete {
@@ -171,13 +183,18 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
             dates.removed = remove;
             change.write(api, show, &stored, &dates).await
         }
-        Command::Import { change, file } => {
-            let dates = read(&file, change.valid_until)
+        Command::Import { change, file, reading } => {
+            let stored = change.stored(api).await?;
+            let given = CalendarDefinition {
+                weekend: change.weekend().or(stored.weekend.clone()),
+                valid_until: change.valid_until,
+                ..CalendarDefinition::default()
+            };
+            let dates = read(&file, &reading, &given)
                 .map_err(|why| usage(format!("cannot import {}: {why}", file.display())))?;
             for skipped in &dates.skipped {
                 complain(&format!("not imported: {}", escaped(skipped)));
             }
-            let stored = change.stored(api).await?;
             change.write(api, show, &stored, &dates.replacing_span(&stored)).await
         }
         Command::Delete { name } => {
@@ -187,39 +204,27 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     }
 }
 
-fn read(file: &Path, until: Option<Date>) -> Result<Dates, String> {
+fn read(file: &Path, reading: &entry::Reading, given: &CalendarDefinition) -> Result<Dates, String> {
     let bytes = if file == Path::new("-") {
         text_file::bytes_of(io::stdin())
     } else {
         text_file::bytes_at(file)
     };
-    parse(&bytes.map_err(|error| error.to_string())?, until)
-}
-
-/// The content says which format it is.
-fn parse(bytes: &[u8], until: Option<Date>) -> Result<Dates, String> {
-    if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
-        return Err("it is a workbook or an archive: save it as CSV (UTF-8)".to_owned());
-    }
-    let text = text_file::decode(&icalendar::with_whole_characters(bytes), Comments::Lines)
-        .map_err(|error| format!("{error} (in Excel: CSV UTF-8)"))?;
-    let start = text.trim_start();
-    let dates = if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) {
-        icalendar::read(&text, until)?
-    } else if start.starts_with(['{', '[']) {
-        Dates::of_json(&text)?
-    } else {
-        spreadsheet::read(&text)?
-    };
-    if dates.days.is_empty() && dates.weekend.is_none() {
-        return Err(dates.skipped.first().map_or("it has no dates".to_owned(), |first| {
-            format!("it has no usable dates; {first}")
-        }));
-    }
-    Ok(dates)
+    import::parse(&bytes.map_err(|error| error.to_string())?, reading, given)
 }
 
 impl Change {
+    fn weekend(&self) -> Option<Vec<String>> {
+        Some(
+            self.weekend
+                .as_ref()?
+                .iter()
+                .filter(|day| *day != "none")
+                .cloned()
+                .collect(),
+        )
+    }
+
     async fn stored(&self, api: &Api) -> anyhow::Result<CalendarDefinition> {
         match api
             .lookup()
@@ -236,9 +241,7 @@ impl Change {
     async fn write(&self, api: &Api, show: Show, stored: &CalendarDefinition, dates: &Dates) -> anyhow::Result<()> {
         let (name, mut new) = (&self.name, dates.applied_to(stored));
         new.valid_until = self.valid_until.or(new.valid_until);
-        if let Some(days) = &self.weekend {
-            new.weekend = Some(days.iter().filter(|day| *day != "none").cloned().collect());
-        }
+        new.weekend = self.weekend().or(new.weekend);
         let request = if self.dry_run {
             api.sdk().preview_calendar(name, &new)
         } else {
@@ -257,6 +260,7 @@ impl Change {
         } else {
             removed.collect()
         };
+        lines.extend(dates.business_days(&new));
         lines.extend(effect.map(|effect| in_words(name, effect)));
         if !self.dry_run {
             let until = new

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
 use crate::complain;
 use crate::online::{Api, Online};
@@ -71,6 +72,20 @@ fn activity(flow: &Flow, cell: fn(&FlowActivity) -> String) -> String {
     optional(flow.activity.as_ref().map(cell))
 }
 
+const LEARNED: Table<MeasuredFlow> = Table {
+    columns: &[
+        Column::id("learned of", |flow: &MeasuredFlow| flow.name.clone()),
+        Column::text("connect limit", |flow: &MeasuredFlow| {
+            optional(flow.learned.map(|learned| learned.connect_limit))
+        }),
+        Column::text("batch bytes", |flow: &MeasuredFlow| {
+            optional(flow.learned.and_then(|learned| learned.batch_bytes))
+        }),
+    ],
+    id: |flow| flow.name.clone(),
+    if_empty: "",
+};
+
 const FLOWS: Table<Flow> = Table {
     columns: &[
         Column::id("name", |flow: &Flow| flow.name.clone()),
@@ -107,11 +122,20 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
+    if let Command::Set { name, .. } | Command::Pause { name, .. } = &command {
+        note_if_unused(api, name).await;
+    }
     match command {
         Command::List => {
             let query = FlowListQuery { activity: Some(true) };
             let response = client.list_flows().query(&query).raw().await?;
-            show.table(&rows(&response.body, "flows")?, &FLOWS)
+            show.table(&rows(&response.body, "flows")?, &FLOWS)?;
+            let MeasuredFlows { mut flows } = serde_json::from_slice(&response.body)?;
+            flows.retain(|flow| flow.learned.is_some());
+            if show.is_for_people() && !flows.is_empty() {
+                crate::print(&LEARNED.render(flows, false))?;
+            }
+            Ok(())
         }
         Command::Show { name } => show.one(&client.get_flow(&name).raw().await?.body, "name"),
         Command::Set {
@@ -153,6 +177,25 @@ async fn warn_if_unused(api: &Api, name: &str) {
     if page.is_ok_and(|page| page.tasks.is_empty() && page.next_page_token.is_none()) {
         complain(&format!(
             "warning: no task belongs to {name}; 'xcron flow list' shows the flows in use"
+        ));
+    }
+}
+
+/// A limit or a pause for a misspelled name would hold nothing back.
+async fn note_if_unused(api: &Api, name: &str) {
+    if api.only_prints() {
+        return;
+    }
+    let request = api
+        .lookup()
+        .list_tasks(&xcron_types::tasks::Filter::default())
+        .param(if name.contains("://") { "target" } else { "flow" }, name);
+    // A pause is urgent.
+    let listed = tokio::time::timeout(std::time::Duration::from_secs(1), request.page_size(1).send()).await;
+    if matches!(listed, Ok(Ok(page)) if page.value.tasks.is_empty() && page.value.incomplete.is_empty() && page.value.next_page_token.is_none())
+    {
+        crate::complain(&format!(
+            "note: no task uses the flow {name:?} yet; 'xcron flow list' shows those in use"
         ));
     }
 }

@@ -119,7 +119,8 @@ impl Online {
 
     /// Whether the environment or the current profile names a node.
     pub(super) fn has_default_node() -> bool {
-        variable_of(API_VARIABLE).is_some() || Profiles::read().is_ok_and(|profiles| profiles.in_use().is_some())
+        variable_of(API_VARIABLE).is_some()
+            || Profiles::read().is_ok_and(|profiles| !matches!(profiles.in_use(), Ok(None)))
     }
 
     fn profile(&self) -> anyhow::Result<Profile> {
@@ -131,7 +132,9 @@ impl Online {
             (Some(url), _, _) => of_url(url.clone()),
             (None, Some(name), _) => Profiles::read()?.find(name)?,
             (None, None, Some(url)) => of_url(url),
-            (None, None, None) => (Profiles::read()?.in_use()).unwrap_or_else(|| of_url(DEFAULT_URL.to_owned())),
+            (None, None, None) => Profiles::read()?
+                .in_use()?
+                .unwrap_or_else(|| of_url(DEFAULT_URL.to_owned())),
         })
     }
 

@@ -118,8 +118,12 @@ impl Profiles {
         written().with_context(|| format!("cannot write {}", path.display()))
     }
 
-    pub(super) fn in_use(&self) -> Option<Profile> {
-        self.profiles.get(self.current.as_ref()?).cloned()
+    /// A current profile that does not exist is an error: the default address may be another cluster.
+    pub(super) fn in_use(&self) -> anyhow::Result<Option<Profile>> {
+        self.current
+            .as_ref()
+            .map(|name| self.find(name).context("cannot use the current profile"))
+            .transpose()
     }
 
     pub(super) fn find(&self, name: &str) -> anyhow::Result<Profile> {
@@ -233,5 +237,14 @@ mod tests {
         for url in ["http://", "ftp://h", "http://h/v1", "http://a b"] {
             check_url(url).expect_err(url);
         }
+    }
+
+    #[test]
+    fn a_current_profile_that_does_not_exist_is_an_error() {
+        let profiles = Profiles {
+            current: Some("gone".to_owned()),
+            ..Profiles::default()
+        };
+        assert!(profiles.in_use().is_err());
     }
 }

@@ -79,6 +79,9 @@ pub(super) struct Args {
 /// Runs until a signal stops it.
 pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
     let config = Config::load(&args.config)?;
+    for note in unreplaced(&config) {
+        crate::complain(&format!("note: {note}"));
+    }
     if args.check {
         for (name, job) in config.jobs.iter().filter(|(_, job)| !job.directory.is_dir()) {
             let warning = format!(
@@ -98,6 +101,17 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     let result = runtime.block_on(serve(&args.config, config, clock));
     logging::flush();
     result.map(|()| ExitCode::SUCCESS)
+}
+
+fn unreplaced(config: &Config) -> impl Iterator<Item = String> {
+    let has_one = |job: &config::Job| {
+        job.argv
+            .iter()
+            .chain(job.environment.values())
+            .chain(&job.stdin)
+            .any(|text| xcron_core::template::has_placeholder(text))
+    };
+    config.jobs.iter().filter(move |(_, job)| has_one(job)).map(|(name, _)| format!("job {name:?} has a placeholder, which its command gets as text: put it into the task's body, and declare it in `parameters`"))
 }
 
 async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
@@ -151,6 +165,9 @@ fn reload(path: &Path, worker: &Worker) {
     });
     match loaded {
         Ok(config) => {
+            for note in unreplaced(&config) {
+                warn!("{note}");
+            }
             let jobs = config.jobs.len();
             worker.replace_config(config);
             info!(jobs, "configuration reloaded");

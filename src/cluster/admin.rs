@@ -30,6 +30,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, join3};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use xcron_core::activity::Measurements;
 
 use crate::gossip::{ClusterView, DuplicateNode, Facts, Health, Member, Membership};
 use crate::net::{AddressBook, Peers, Service};
@@ -163,6 +164,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
     /// State and activity of the cluster, about a second old at most. All who ask in that time share the work.
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>>;
 
+    /// What the nodes have measured of one namespace.
+    fn measure<'a>(&'a self, _namespace: &'a str) -> BoxFuture<'a, Measurements> {
+        Box::pin(std::future::ready(Measurements::default()))
+    }
+
     /// Has every group verified once for this `run`, and returns the results so far.
     fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification>;
 
@@ -194,6 +200,10 @@ impl ClusterCalls for Cluster {
 
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
         Box::pin(self.observation())
+    }
+
+    fn measure<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Measurements> {
+        Box::pin(self.measurements(namespace))
     }
 
     fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification> {
@@ -388,6 +398,7 @@ impl Cluster {
             }
             Ok(Request::Activity) => status::encode(&Answer::Activity(self.own_activity().await)),
             Ok(Request::Relay(call)) => status::encode(&Answer::Relayed(self.0.routes.pass_on(call).await)),
+            Ok(Request::Measure(namespace)) => status::encode(&Answer::Measured(self.own_measurements(&namespace))),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::Verify { run }) => {

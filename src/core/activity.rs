@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use xcron_types::measured::LearnedLimits;
 
 /// Seconds of which the attempts are known.
 pub const ACTIVITY_SECS: u64 = 120;
@@ -41,6 +42,32 @@ pub struct DueCount {
     pub tasks: u64,
     /// The count has stopped at its bound.
     pub has_more: bool,
+}
+
+/// What nodes have measured of one namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Measurements {
+    /// By the keys of `core/flow.rs`.
+    pub learned: BTreeMap<String, LearnedLimits>,
+    /// Its kept responses and job output in each group. `None` for a group that these nodes do not lead.
+    pub output_bytes: Vec<Option<u64>>,
+    pub output_bytes_max: Option<u64>,
+}
+
+impl Measurements {
+    pub fn add(&mut self, other: Self) {
+        for (key, new) in other.learned {
+            let known = self.learned.entry(key).or_insert(new);
+            *known = LearnedLimits::new(
+                known.connect_limit.min(new.connect_limit),
+                known.batch_bytes.into_iter().chain(new.batch_bytes).min(),
+            );
+        }
+        for (known, new) in self.output_bytes.iter_mut().zip(other.output_bytes) {
+            *known = known.or(new);
+        }
+    }
 }
 
 /// The attempts that have ended in some time.

@@ -9,3 +9,4 @@ pub mod message;
 pub mod rows;
 pub mod rules;
 pub mod sending;
+pub mod shared;

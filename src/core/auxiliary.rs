@@ -43,11 +43,19 @@ pub enum AuxKind {
     AlertHistory,
     /// Present once every node can read [`crate::task::tracking`]. From then on, operations keep it up to date.
     Tracking,
+    /// Events for several rules that the home group of their namespace has not acknowledged.
+    SharedEvents,
+    /// Those that it has collected, and not yet put into mailboxes.
+    AlertInbox,
+    /// The size of an [`Self::AttemptDetail`], in the order in which a namespace loses them.
+    Output,
+    /// Their sum for a namespace.
+    OutputUsage,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 17] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -61,6 +69,10 @@ impl AuxKind {
         Self::FlowTurns,
         Self::AlertHistory,
         Self::Tracking,
+        Self::SharedEvents,
+        Self::AlertInbox,
+        Self::Output,
+        Self::OutputUsage,
     ];
 }
 

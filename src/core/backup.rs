@@ -130,7 +130,12 @@ impl BackupCheck {
             let is_derived = |kind| {
                 matches!(
                     kind,
-                    AuxKind::Recording | AuxKind::Tracking | AuxKind::RunUsage | AuxKind::Calendar | AuxKind::FlowTurns
+                    AuxKind::Recording
+                        | AuxKind::Tracking
+                        | AuxKind::RunUsage
+                        | AuxKind::OutputUsage
+                        | AuxKind::Calendar
+                        | AuxKind::FlowTurns
                 )
             };
             if matches!(row, BackupRow::Auxiliary(key, _) if is_derived(key.kind)) {

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::fmt::Write as _;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::retry::{TargetAnswer, Wish};
@@ -80,6 +81,22 @@ pub fn failed(response: &[u8], sent: impl IntoIterator<Item = FireId>) -> Result
     let is_of_sent =
         |failed: &HashSet<FireId>| sent.into_iter().filter(|id| failed.contains(id)).count() >= failed.len();
     failed.filter(is_of_sent).ok_or(BodyFault::BadList)
+}
+
+/// The response, unless it may hide a list: it is no JSON, but `claims_json` or has the list's name. PHP prints warnings before a body.
+pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> {
+    let text = String::from_utf8_lossy(response);
+    let may_have_list = claims_json
+        || text
+            .split(r#""failed""#)
+            .skip(1)
+            .any(|rest| rest.trim_start().starts_with(':'));
+    let is_broken = may_have_list && !text.trim().is_empty() && serde_json::from_str::<IgnoredAny>(&text).is_err();
+    if is_broken {
+        Err(BodyFault::NotJson)
+    } else {
+        Ok(response)
+    }
 }
 
 /// What the retry policy is told of the response to a batch: it concerns many tasks, so it ends none.
@@ -197,5 +214,22 @@ mod tests {
             );
         }
         assert_eq!(failed(br#"{"failed":["01"#, [id(1)]), Err(BodyFault::NotJson));
+    }
+
+    #[test]
+    fn a_response_that_may_hide_a_list_is_no_success() {
+        for (response, claims_json, is_readable) in [
+            ("ok", false, true),
+            ("ok", true, false),
+            (" ", true, true),
+            ("true", true, true),
+            (r#"Warning: {"failed": []}"#, false, false),
+        ] {
+            assert_eq!(
+                readable(response.as_bytes(), claims_json).is_ok(),
+                is_readable,
+                "{response}"
+            );
+        }
     }
 }

@@ -79,6 +79,14 @@ pub struct NotSent {
 /// The start of the service's reply, on one line and without secrets, or why the message was not sent.
 pub type Sent = Result<String, NotSent>;
 
+/// Begins the reply for a mail that some of its recipients have not got.
+pub const PARTLY_SENT: &str = "refused for";
+
+/// The cause of a failure without what the service has said, which follows the first colon.
+pub fn without_reply(cause: &str) -> &str {
+    cause.split(": ").next().unwrap_or_default()
+}
+
 impl Channel {
     /// The rate limit that its service documents. Webhooks and mail servers have none, and get that of Slack.
     pub fn pace(&self) -> MessagePace {
@@ -106,7 +114,15 @@ impl Channel {
     }
 }
 
+/// Begins the cause of a failure after which the service may have the message. The stored form has no other place for that.
+pub(crate) const UNCONFIRMED: &str = "not confirmed";
+
 impl NotSent {
+    /// The message has left, and no reply has come.
+    pub fn unconfirmed(cause: impl std::fmt::Display) -> Self {
+        Self::transient(format!("{UNCONFIRMED}: {cause}"))
+    }
+
     /// A failure that may pass by itself.
     pub fn transient(cause: impl Into<String>) -> Self {
         Self {

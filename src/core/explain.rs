@@ -4,7 +4,7 @@
 
 mod notes;
 
-pub use notes::notes;
+pub use notes::{notes, unlimited_flow, without_effect};
 
 use crate::reason::{NoAnswer, Reason};
 use crate::schedule::{Cron, CronError, DayChoice, Seed, Series, Timetable};

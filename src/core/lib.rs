@@ -27,6 +27,7 @@ pub mod intent;
 pub mod job;
 pub mod op;
 pub mod origin;
+pub mod output;
 pub mod plan;
 pub mod quota;
 pub mod reason;

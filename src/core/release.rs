@@ -76,6 +76,8 @@ features! {
     Templates since SECOND,
     /// Run ids that survive edits, claims, open failures, the alert condition `lost`, and `if_unsent`.
     Tracking since THIRD,
+/// Alert events that rules share, edits of single rules, messages that are given up, the quota on output, and measurements.
+Charging since THIRD,
 }
 
 impl Feature {

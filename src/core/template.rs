@@ -63,6 +63,11 @@ pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     })
 }
 
+/// Whether the text has a valid placeholder. Other braces may be meant for another template engine.
+pub fn has_placeholder(text: &str) -> bool {
+    text.contains("{{") && pieces(text).any(|piece| matches!(piece, Piece::Placeholder(_, Ok(_))))
+}
+
 pub fn uses_last_success(callback: &Callback) -> bool {
     let mut is_used = false;
     rewritten(callback, |_, _, text| {

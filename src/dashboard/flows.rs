@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use askama::Template;
+use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
 use crate::error::PageError;
 use crate::format::{filter_of, grouped};
@@ -19,7 +20,7 @@ const ROWS_MAX: usize = 50;
 #[template(path = "flows.html")]
 struct Flows<'a> {
     v: &'a Visit,
-    found: Vec<Flow>,
+    found: Vec<MeasuredFlow>,
 }
 
 impl Flows<'_> {
@@ -36,9 +37,13 @@ impl Flows<'_> {
 }
 
 /// The flows with their activity. Those that need attention come first.
-pub(crate) async fn list(v: &Visit) -> Result<Vec<Flow>, PageError> {
-    let mut flows = v.scoped(v.api.list_flows()).param("activity", true).await?.flows;
-    let is_failing = |flow: &Flow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
+pub(crate) async fn list(v: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
+    let mut flows = v
+        .scoped(v.api.list_flows().decode_as::<MeasuredFlows>())
+        .param("activity", true)
+        .await?
+        .flows;
+    let is_failing = |flow: &MeasuredFlow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
     flows.sort_by_key(|flow| Reverse((flow.paused.is_some(), is_failing(flow))));
     Ok(flows)
 }

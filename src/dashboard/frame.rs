@@ -8,6 +8,7 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
+use xcron_types::text::{JSON_BLANKS, escaped_except};
 
 use crate::language::Locale;
 use xcron_types::language::Language;
@@ -57,7 +58,8 @@ pub fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
 
 pub(crate) fn html(status: StatusCode, page: &impl Template) -> Response {
     let text = page.render().expect("the templates only read fields");
-    let mut response = Response::new(Body::from(text));
+    // Here no page can forget it: a direction character in a name would reverse the text around it.
+    let mut response = Response::new(Body::from(escaped_except(&text, &JSON_BLANKS).into_owned()));
     *response.status_mut() = status;
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));

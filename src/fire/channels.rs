@@ -11,14 +11,13 @@ use xcron_core::channel::{Channel, NotSent, Sent, render};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_storage::header_keys::HeaderKeys;
-use xcron_types::instant::duration;
 
 mod mail;
 mod post;
 
 /// Sends the messages of alert rules. The simulation has its own implementation.
 pub trait Messenger: Debug + Send + Sync {
-    /// Makes one attempt, which ends within the timeout of a callback. `key` and `channel` are as the directory has them, so the
+    /// Makes one attempt, which ends within the timeout of a callback, or those of SMTP. `key` and `channel` are as the directory has them, so the
     /// channel's secrets may be encrypted. After a failure the service may have the message all the same.
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent>;
 }
@@ -47,12 +46,7 @@ impl Messenger for NetworkMessenger {
                     "the channel's secrets are encrypted with a key that this node's header_key_file lacks",
                 ));
             }
-            let time = own.deliver.attempt_time();
-            let sent = tokio::time::timeout(time, Box::pin(own.attempt(&channel, &message))).await;
-            sent.unwrap_or_else(|_| {
-                let time = duration(time.as_millis().try_into().unwrap_or(u64::MAX));
-                Err(NotSent::transient(format!("no reply within {time}")))
-            })
+            Box::pin(own.attempt(&channel, &message)).await
         })
     }
 }
@@ -72,7 +66,7 @@ impl NetworkMessenger {
         }
         let now_ms = self.clock.real_ms();
         let post = post::compose(channel, message, dashboard, &self.secret, now_ms)?;
-        let reply = self.deliver.post(post.url, post.headers, post.json, now_ms).await;
+        let reply = self.deliver.post(post.url, post.headers, post.json).await;
         channel.judge(&reply.map_err(shown)?)
     }
 }

@@ -27,16 +27,19 @@ use xcron_runtime::secret::ClusterSecret;
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
 
+mod acquire;
+mod admission;
 mod ahead;
 mod answer;
+mod body;
 mod capture;
 mod clients;
 mod connection;
 mod connector;
 mod credentials;
+mod endpoint;
 mod failure;
 mod headers;
-mod last_look;
 mod names;
 mod outbound;
 mod pool;
@@ -46,6 +49,7 @@ mod report;
 mod request;
 mod response;
 mod sender;
+mod service;
 mod site;
 mod tls;
 mod tunnel;
@@ -108,8 +112,21 @@ pub struct ReportTo {
 /// The result of an attempt, and what is kept of it for the history.
 pub type Exchanged = (Delivered, Option<Box<Captured>>);
 
-/// The future of [`Deliver::exchange`]. It ends within the time of the attempt.
+/// The future of [`Deliver::exchange`]. It ends within the time of the attempt, after its wait in the target's queue.
 pub type Exchanging = Pin<Box<dyn Future<Output = Exchanged> + Send>>;
+
+/// What an attempt has shown of the connections to its target.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Learned {
+    /// A connection that had been idle ended before any byte of a response. The target was probably closing it.
+    pub was_stale: bool,
+    /// How many new connections may wait for the target to accept them.
+    pub connect_limit: Option<usize>,
+}
+
+/// The future of [`Deliver::attempt`].
+pub type Attempting = Pin<Box<dyn Future<Output = (Exchanged, Learned)> + Send>>;
 
 /// Whether an attempt may still be made. It is called after name lookup, TCP and TLS, directly before the first byte.
 ///
@@ -124,7 +141,7 @@ pub enum Delivered {
         /// Whether a byte of the request may have been sent. If not, the target has not seen it.
         is_sent: bool,
     },
-    /// [`MaySend`] refused: nothing was sent.
+    /// [`MaySend`] refused, or the target was busy with earlier requests: nothing was sent.
     Withdrawn,
     /// This node lacked a resource for the attempt. Nothing was sent, and this says nothing about the target.
     NotTried(LocalLimit),
@@ -160,7 +177,7 @@ impl LocalLimit {
     }
 }
 
-/// The future of [`Deliver::deliver`]. It ends within the time of the attempt.
+/// The future of [`Deliver::deliver`]. It ends within the time of the attempt, after its wait in the target's queue.
 pub type Delivering = Pin<Box<dyn Future<Output = Delivered> + Send>>;
 
 /// The future of [`Deliver::is_ready`].
@@ -190,6 +207,12 @@ pub trait Deliver: Debug + Send + Sync {
     fn exchange(&self, attempt: Attempt, _extras: Extras, may_send: MaySend) -> Exchanging {
         let delivering = self.deliver(attempt, may_send);
         Box::pin(async move { (delivering.await, None) })
+    }
+
+    /// Like [`Self::exchange`], with what was learned. The default learns nothing.
+    fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
+        let exchanging = self.exchange(attempt, extras, may_send);
+        Box::pin(async move { (exchanging.await, Learned::default()) })
     }
 
     /// Has connections open when these attempts begin. It sends no request. The default does nothing.
@@ -368,11 +391,16 @@ impl Deliver for HttpDeliver {
     }
 
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
-        let exchanging = Arc::clone(&self.0).attempt(attempt, Extras::default(), may_send);
+        let exchanging = self.exchange(attempt, Extras::default(), may_send);
         Box::pin(async move { exchanging.await.0 })
     }
 
     fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
+        let attempting = self.attempt(attempt, extras, may_send);
+        Box::pin(async move { attempting.await.0 })
+    }
+
+    fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
         Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send))
     }
 

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use xcron_core::flow::parts_of;
+use xcron_types::measured::LearnedLimits;
 
 use crate::deliver::{Deliver, LocalLimit};
 use crate::jobs::{JobCounts, ReportUrls};
@@ -412,6 +414,15 @@ impl Dispatcher {
             waiting: (queued + self.0.parts.windows.overdue(now_ms)) as u64,
             ..NodeActivity::default()
         }
+    }
+
+    /// What this node has learned of the targets of a namespace, by the keys of their flows.
+    pub fn learned(&self, namespace: &str) -> BTreeMap<String, LearnedLimits> {
+        let flows = self.0.recorder.lock().flows(self.0.parts.trusted_clock.best_ms());
+        let (now, speeds) = (self.0.parts.clock.monotonic(), self.0.speeds.lock());
+        let own = flows.into_iter().filter(|(_, (key, _))| parts_of(key).0 == namespace);
+        own.filter_map(|(target, (key, _))| Some((key, speeds.learned(target, now)?)))
+            .collect()
     }
 
     /// Starts no further fires. Claimed fires are still attempted, because no other leadership may do it.

@@ -10,6 +10,7 @@ use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::limits::WATCHED_FLOWS_MAX;
+use xcron_types::measured::LearnedLimits;
 
 /// Fewer runs in a row say nothing about a burst.
 const BURST_RUNS_MIN: u64 = 256;
@@ -17,6 +18,10 @@ const BURST_RUNS_MIN: u64 = 256;
 const SMOOTHING: u64 = 8;
 /// How long a failed connection is reported, in milliseconds.
 const UNREACHABLE_MS: u64 = 60_000;
+/// How long the size of batches is remembered: until after the next daily burst. A target that refuses even a single run may be
+/// misconfigured, and is soon tried again.
+const BATCH_SIZE_KEPT: Duration = Duration::from_hours(25);
+const BATCH_SIZE_DOUBTED: Duration = Duration::from_mins(1);
 
 /// A request that got a response.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +32,7 @@ pub(crate) struct Responded {
     pub(crate) runs: u64,
     /// Further runs of the flow wait, and no limit holds them back.
     pub(crate) is_saturated: bool,
+    pub(crate) connect_limit: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -40,13 +46,16 @@ struct Flow {
     /// The start of the current burst, and its runs so far.
     burst: Option<(Duration, u64)>,
     unreachable: Option<(u64, Reason)>,
+    connect_limit: Option<usize>,
+    /// The most bytes of a batch, and until when that holds.
+    batch_bytes: Option<(usize, Duration)>,
 }
 
 impl Speeds {
     pub(crate) fn note_response(&mut self, target: Target, namespace: &str, response: Responded) {
         let Responded { began, took, runs, .. } = response;
         let flow = self.flow(target, namespace, began + took);
-        flow.unreachable = None;
+        (flow.unreachable, flow.connect_limit) = (None, response.connect_limit);
         let speed = flow.speed.get_or_insert(Speed {
             response_us: micros(took),
             runs_per_s: None,
@@ -70,6 +79,33 @@ impl Speeds {
         now: Duration,
     ) {
         self.flow(target, namespace, now).unreachable = failed;
+    }
+
+    /// The target has responded with 413 to a batch.
+    pub(crate) fn note_too_large(
+        &mut self,
+        target: Target,
+        namespace: &str,
+        (runs, bytes): (usize, usize),
+        now: Duration,
+    ) {
+        let known = self.batch_bytes(target, now);
+        self.flow(target, namespace, now).batch_bytes = match runs {
+            1 => known.map(|known| (known, now + BATCH_SIZE_DOUBTED)),
+            _ => Some((known.unwrap_or(usize::MAX).min(bytes / 2), now + BATCH_SIZE_KEPT)),
+        };
+    }
+
+    pub(crate) fn batch_bytes(&self, target: Target, now: Duration) -> Option<usize> {
+        let (bytes, until) = self.0.get(&target)?.batch_bytes?;
+        (now < until).then_some(bytes)
+    }
+
+    pub(crate) fn learned(&self, target: Target, now: Duration) -> Option<LearnedLimits> {
+        Some(LearnedLimits::new(
+            self.0.get(&target)?.connect_limit?,
+            self.batch_bytes(target, now),
+        ))
     }
 
     pub(crate) fn speed(&self, target: Target) -> Option<Speed> {
@@ -132,6 +168,7 @@ mod tests {
 
     fn response(began_ms: u64, is_saturated: bool) -> Responded {
         Responded {
+            connect_limit: None,
             began: Duration::from_millis(began_ms),
             took: Duration::from_millis(2),
             runs: 1,

@@ -168,6 +168,8 @@ settings! {
         connect_timeout_ms: u64 = 3_000, "MS", up to timeout_ms;
         /// Which attempts keep their response or error, unless the task sets `callback.capture`: failures, always or never
         capture: Capture = Capture::Failures, "WHEN";
+        /// Maximum size of each namespace's kept responses and job output. Beyond it, the oldest are dropped
+        output_bytes_max: u64 = 1 << 30, "BYTES", in 1 << 20..=1 << 40;
         /// Whether callbacks may go to private addresses and this machine. auto: only if the API requires no token
         private_targets: PrivateTargets = PrivateTargets::Auto, "CHOICE";
         /// Networks and hosts (api.example, .example) allowed even if private or denied. Denied ports and link-local or

@@ -126,7 +126,11 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     node.identity_store.note_sound()?;
     node.check_downgrade()?;
     let verdicts = Verdicts::new(Readiness::Starting);
-    front.show(node.api(&verdicts, &basics, secret), node.directory.clone());
+    front.show(
+        node.api(&verdicts, &basics, secret),
+        node.directory.clone(),
+        node.dispatcher.report_urls(),
+    );
     let serving = node.watched().judge(&verdicts, &awaited, ready);
     let result = tokio::select! {
         biased;

@@ -22,6 +22,7 @@ pub mod jobs;
 pub mod json;
 pub mod language;
 pub mod limits;
+pub mod measured;
 pub mod namespaces;
 pub mod operations;
 pub mod problem;

@@ -300,9 +300,15 @@ pub const PROXY_ANSWER_BYTES_MAX: usize = 16 << 10;
 pub const OAUTH_ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Minimum time between two requests for an OAuth token of one entry of the credentials, in milliseconds.
 pub const OAUTH_PAUSE_MS: u64 = 1_000;
+/// The longest pause after failed requests for a token, and the longest that the endpoint can ask for, in milliseconds.
+pub const OAUTH_BACKOFF_MS_MAX: u64 = 30_000;
+pub const OAUTH_RETRY_AFTER_MS_MAX: u64 = 5 * 60_000;
 /// How long an unused connection to a target is kept, in milliseconds. Most servers close theirs after 2 s or later. A
 /// request that is sent while the server closes the connection is lost.
 pub const KEPT_CONNECTION_IDLE_MS: u64 = 1_000;
+/// How long an attempt waits for a target to accept earlier connections, in milliseconds. Then its run is queued again.
+pub const TARGET_QUEUE_MS_MAX: u64 = 5_000;
+
 /// Maximum number of runs in one callback request.
 pub const BATCHED_RUNS_MAX: u16 = 1_000;
 /// Maximum size of the body of such a request, in bytes.
@@ -408,6 +414,15 @@ pub const EVENTS_KEPT: usize = 1_024;
 pub const ALERT_SAMPLES_MAX: usize = 10;
 /// Combinations of kind, target and reason that an alert message counts separately.
 pub const ALERT_COUNTS_MAX: usize = 20;
+/// Different sets of rules whose events share a row: in the group of their tasks, and in the home of their namespace.
+pub const ALERT_AUDIENCES_MAX: usize = 16;
+pub const ALERT_INBOX_AUDIENCES_MAX: usize = 64;
+/// Mailboxes of one namespace that get new events in a second. There is one for each rule and channel.
+pub const ALERT_MAILBOXES_PER_SECOND: u32 = 100;
+/// How long a message that fails may hold back later events, in milliseconds.
+pub const ALERT_BLOCKING_MS_MAX: u64 = 60 * 60_000;
+/// How long a channel counts as failing after a message was given up, unless a later one is sent, in milliseconds.
+pub const ALERT_GIVEN_UP_SHOWN_MS: u64 = 24 * 60 * 60_000;
 /// Sent messages that a rule keeps, and the events and counts that each of them keeps.
 pub const ALERT_MESSAGES_KEPT: usize = 20;
 pub const ALERT_SAMPLES_KEPT: usize = 3;
@@ -424,6 +439,8 @@ pub const ALERT_RETRY_MS_MAX: u64 = 5 * 60_000;
 pub const ALERT_RETRY_AFTER_MS_MAX: u64 = 60 * 60_000;
 /// Tasks that a node checks in a second for each time-based condition of alert rules.
 pub const ALERT_SWEEP_TASKS_PER_SECOND: usize = 4_096;
+/// Entries of the due index that a node passes over for each task that it may check.
+pub const ALERT_SWEEP_ROWS_PER_TASK: usize = 32;
 /// Longest pause between two checks of all candidates, in milliseconds.
 pub const ALERT_SWEEP_PAUSE_MS_MAX: u64 = 30_000;
 

@@ -23,8 +23,15 @@ async function until(what, condition) {
 
 const api = async (path) => (await fetch(baseURL + path)).json();
 
-async function open(path, options = {}) {
+/** The weakest token for a story: a team's, with this scope. */
+async function tokenFor(scope) {
+  const body = JSON.stringify({ name: `story-${Date.now()}`, scope, namespace: "default" });
+  return (await (await fetch(`${baseURL}/v1/tokens`, { method: "POST", body })).json()).token;
+}
+
+async function open(path, { scope, ...options } = {}) {
   const context = await browser.newContext({ baseURL, viewport: DESKTOP, locale: "en-US", timezoneId: "Asia/Shanghai", ...options });
+  if (scope) await context.addCookies([{ name: "xcron_token", value: await tokenFor(scope), url: baseURL }]);
   const page = await context.newPage();
   page.setDefaultTimeout(PATIENCE_MS);
   page.on("pageerror", (error) => complaints.push(error.message));
@@ -35,9 +42,9 @@ async function open(path, options = {}) {
 }
 
 /** A story that begins on the overview, and may take three clicks. */
-function story(name, steps) {
+function story(name, scope, steps) {
   test(name, async () => {
-    const page = await open("/");
+    const page = await open("/", { scope });
     let clicks = 0;
     const click = (locator) => (assert.ok(++clicks <= 3, "more than three clicks"), locator.first().click());
     const sees = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
@@ -67,7 +74,7 @@ after(async () => {
   if (dev.kill()) await once(dev, "close");
 });
 
-story("how far the running clearing is", async ({ page, sees }) => {
+story("how far the running clearing is", "read", async ({ page, sees }) => {
   await sees("#running li", /Nightly clearing.*\d+%/s);
   const progress = () => page.locator("#running progress").getAttribute("value");
   const first = await progress();
@@ -105,7 +112,7 @@ test("axe finds nothing serious, and no page is wider than a phone", async () =>
   assert.deepEqual(faults, []);
 });
 
-story("what failed last night, what the receiver said, and a retry", async ({ page, click, sees }) => {
+story("what failed last night, what the receiver said, and a retry", "write", async ({ page, click, sees }) => {
   await until("the job has a minute to go", async () => (await api("/v1/tasks/clearing")).running?.[0]?.progress < 0.9);
   await click(page.locator(".findings tr", { hasText: "A run of clearing failed" }).getByRole("link", { name: "See why" }));
   await sees("#said", "ledger is locked by job J-771");
@@ -116,7 +123,7 @@ story("what failed last night, what the receiver said, and a retry", async ({ pa
   await sees("h1", "Delivered");
 });
 
-story("whether it runs on 1 October", async ({ page, click, sees, link }) => {
+story("whether it runs on 1 October", "read", async ({ page, click, sees, link }) => {
   await click(link("Schedules"));
   await click(link("Nightly clearing"));
   await page.getByLabel("Does it run on").fill(`${new Date().getFullYear() + 1}-10-01`);
@@ -124,7 +131,7 @@ story("whether it runs on 1 October", async ({ page, click, sees, link }) => {
   await sees("#answer", /No run on \w+ 1 Oct.*a holiday in calendar bank/);
 });
 
-story("be alerted next time", async ({ page, click, sees, link }) => {
+story("be alerted next time", "operate", async ({ page, click, sees, link }) => {
   await click(link("Nightly clearing"));
   await click(link("Alert me"));
   await click(page.getByRole("button", { name: "Save" }));
@@ -132,7 +139,7 @@ story("be alerted next time", async ({ page, click, sees, link }) => {
   assert.deepEqual((await api("/v1/alerts/clearing")).match, { tasks: ["clearing"] });
 });
 
-story("move it to 02:00 and see the diff", async ({ page, click, sees, link }) => {
+story("move it to 02:00 and see the diff", "write", async ({ page, click, sees, link }) => {
   await click(link("Nightly clearing"));
   await click(link("Edit"));
   await page.getByLabel("Cron expression", { exact: true }).fill("0 2 * * *");

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::flows::call;
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;
+use crate::harness::command::TeamTokens;
 use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
 use crate::harness::node::{Launch, Place};
@@ -359,4 +360,73 @@ async fn no_failure_is_lost_or_counted_twice_while_each_node_is_killed() {
         cluster.restart(index).await;
     }
     assert_eq!(total(&sink, "/ok/chat", "failed", 120).await, 120);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_token_does_not_see_what_a_channel_has_replied() {
+    let (sink, place) = (Sink::start().await, Place::new());
+    let node = place.node().start().await;
+    let client = &mut node.client();
+    // The node itself is a service that explains its refusal.
+    alert_on_failures(client, &format!("http://{}/v1/tasks", node.address())).await;
+    one_shot(client, "t", &sink.url("/fail/")).await;
+    problem(client).await;
+    let reader = &mut node
+        .client()
+        .with_token(&TeamTokens::new(&node.address().to_string()).read);
+    for path in [
+        "/v1/channels",
+        "/v1/channels/chat",
+        "/v1/namespaces",
+        "/v1/namespaces/default",
+        "/v1/alerts/all/messages",
+    ] {
+        let seen = [get(client, path).await, get(reader, path).await].map(|json| json.to_string());
+        assert_eq!(
+            seen.map(|text| (text.contains("HTTP 4"), text.contains("title"))),
+            [(true, true), (true, false)],
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_run_is_told_before_the_backlog_of_another_namespace_is_through() {
+    let (sink, place) = (Sink::start().await, Place::new());
+    let node = place.node().set("groups", 1).start().await;
+    let client = &mut node.client();
+    let task = json!({"schedule": {"after": "2s"}, "flow": "held", "callback": {"url": sink.url("/ok/")}});
+    let rule = |tasks: &[&str]| json!({"channels": ["chat"], "when": {"late": "1s"}, "digest": "1s", "match": {"tasks": tasks}});
+    for (name, batches, size) in [("a", 24, 1_000), ("b", 1, 1)] {
+        call(
+            client,
+            Method::POST,
+            &format!("/v1/flows/held/pause?namespace={name}"),
+            json!({}),
+        )
+        .await;
+        channel(
+            client,
+            &format!("chat?namespace={name}"),
+            &sink.url(&format!("/ok/{name}")),
+        )
+        .await;
+        for _ in 0..batches {
+            call(
+                client,
+                Method::POST,
+                &format!("/v1/tasks:batch?namespace={name}"),
+                json!(vec![&task; size]),
+            )
+            .await;
+        }
+        put(client, &format!("/v1/tasks/last?namespace={name}"), task.clone()).await;
+    }
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for name in ["b", "a"] {
+        put(client, &format!("/v1/alerts/late?namespace={name}"), rule(&["last"])).await;
+    }
+    events(&sink, "/ok/b", 1).await;
+    assert_eq!(messages(&sink, "/ok/a").len(), 0);
+    assert_eq!(events(&sink, "/ok/a", 1).await, ["late last"]);
 }

@@ -9,6 +9,7 @@ use xcron_client::TestNode;
 use xcron_client::types::namespaces::SetQuota;
 use xcron_types::task::Definition;
 
+use crate::harness::command::TeamTokens;
 use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
 use crate::harness::node::Place;
@@ -37,13 +38,16 @@ tasks:
 
 struct Setup {
     node: TestNode,
+    tokens: TeamTokens,
     place: Place,
 }
 
 impl Setup {
     fn new() -> Self {
+        let node = start();
         Self {
-            node: start(),
+            tokens: TeamTokens::new(node.url()),
+            node,
             place: Place::new(),
         }
     }
@@ -52,9 +56,17 @@ impl Setup {
     fn with_key(&self, command: &str, text: &str, key: &str) -> (i32, String) {
         let file = self.place.path("xcron.yaml");
         fs::write(&file, text).expect("writable");
+        let has_settings = ["calendars", "flows", "channels", "alerts"]
+            .iter()
+            .any(|list| text.contains(list));
+        let token = if has_settings {
+            &self.tokens.operate
+        } else {
+            &self.tokens.write
+        };
         let (code, output, errors) = xcron(
             &format!("{command} -f {} --api {}", file.display(), self.node.url()),
-            &[("KEY", key)],
+            &[("KEY", key), ("XCRON_TOKEN", token)],
         );
         (code, output + &errors)
     }
@@ -124,6 +136,7 @@ fn a_pruned_task_comes_back_with_a_revert_and_those_of_others_stay() {
     let (setup, prune) = (Setup::new(), "apply --yes --prune --owner shop");
     let [a, b, c] = ["a", "b", "c"].map(|id| task(id, "{every: 1h}"));
     setup.ends("apply --yes --owner bank", &format!("tasks:{c}"), 0, "1 created");
+    setup.ends("plan", &format!("tasks:{c}"), 0, "no changes");
     setup.ends(prune, &format!("tasks:{c}"), 2, r#"belongs to the owner "bank""#);
     setup.ends(prune, &format!("tasks:{a}{b}"), 0, "2 created");
     setup.ends(prune, &format!("tasks:{a}"), 0, "- task b");
@@ -215,7 +228,7 @@ async fn the_next_apply_finishes_one_that_has_broken_off() {
     let text = (0..50).fold("tasks:".to_owned(), |text, id| {
         text + &task(&format!("t{id}"), "{every: 1h}")
     });
-    setup.types("namespace set default --pending 1", 0, "");
+    setup.types("namespace set default --pending 100 --creates-per-second 1", 0, "");
     // A quota takes effect with the next count of the namespace's tasks.
     let is_counted = async || {
         setup
@@ -364,4 +377,50 @@ async fn what_get_returns_can_be_sent_back_by_put() {
     let body = client.get_task("clearing").raw().await.expect("it exists").body;
     let written = client.replace_task("clearing", &Definition::default()).json(body).await;
     assert_eq!(written.expect("it is accepted").revision, 1);
+}
+
+#[test]
+fn a_plan_refuses_what_exceeds_a_limit() {
+    let setup = Setup::new();
+    let channels = |names: std::ops::Range<u32>| {
+        names.fold("channels:".to_owned(), |text, n| {
+            format!("{text}\n- {{name: c{n}, kind: slack, url: 'http://127.0.0.1:9/'}}")
+        })
+    };
+    setup.ends("apply --yes", &channels(0..2), 0, "2 created");
+    setup.ends("plan", &channels(2..101), 2, "limit of 100 channels");
+    setup.types("namespace set default --pending 1 --task-bytes 200", 0, "");
+    let [a, b] = ["a", "b"].map(|id| task(id, "{every: 1h}"));
+    setup.ends("plan", &format!("tasks:{a}{b}"), 2, "quota of 1 pending");
+    setup.ends(
+        "plan",
+        &format!("tasks:{}", a.replace(":9/", &format!(":9/{}", "x".repeat(200)))),
+        2,
+        "allows 200",
+    );
+}
+
+#[test]
+fn what_has_no_effect_gets_a_note() {
+    let setup = Setup::new();
+    let text = "tasks:\n- {id: t, paused: true, flow: bnak, schedule: {every: 1h}, callback: {url: 'http://127.0.0.1:9/', body: ['{{due}}', +5]}}";
+    let said = setup.ends("apply --yes", text, 0, "1 created");
+    for note in ["sent as text", "flow bnak has no limits", "line 2: +5 is a number"] {
+        assert!(said.contains(note), "{note}: {said}");
+    }
+    setup.ends("plan", &text.replace("true", "false"), 0, "xcron task resume t");
+}
+
+#[test]
+fn an_applied_export_changes_no_byte_of_a_body() {
+    let (setup, body) = (Setup::new(), r#"{"<<":{"a":1.50},"${key}":"$${x}\u00e9\/","n":null}"#);
+    setup.types(
+        &format!("task create --id t --every 1h --to http://127.0.0.1:9/ --body {body}"),
+        0,
+        "",
+    );
+    let file = setup.types("export --as yaml", 0, "");
+    setup.ends("plan", &file, 0, "no changes");
+    setup.ends("apply --yes --owner shop", &file, 0, "1 updated");
+    setup.types("task show t -o json", 0, body);
 }

@@ -43,6 +43,7 @@ impl Receive for Receiver {
             .map(|run| &run.id)
             .collect();
         let (status, text) = match head.uri.path() {
+            "/small" if body.len() > 4_000 => (413, String::new()),
             _ if first.is_empty() => (200, "OK".to_owned()),
             "/odd" => (200, json!({ "failed": odd }).to_string()),
             "/task-ids" => (200, json!({"failed": [first[0].task]}).to_string()),
@@ -306,4 +307,29 @@ async fn runs_that_fail_together_are_retried_at_the_same_moment() {
         moments.push(eventually("the retry", retry_at).await);
     }
     assert!(moments.iter().all(|at| *at == moments[0]), "{moments:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_is_too_large_is_halved_without_spending_an_attempt() {
+    let mut setup = Setup::start().await;
+    setup.retry = json!("none");
+    let url = format!("{}/small", setup.url);
+    setup
+        .run_together((0..100).map(|n| json!({"url": url, "body": {"sku": n}, "batch": {}})))
+        .await;
+    let received = setup.receiver.0.lock().clone();
+    let accepted = received
+        .iter()
+        .filter(|request| request.body.len() <= 4_000)
+        .flat_map(|request| &request.runs);
+    assert_eq!(accepted.map(|run| run.attempt).collect::<Vec<_>>(), [1; 100]);
+    let flows = eventually("the flow is listed", async || {
+        Some(setup.call(Method::GET, "/v1/flows?activity=true", &Value::Null).await["flows"][0].clone())
+            .filter(Value::is_object)
+    })
+    .await;
+    assert!(
+        flows["learned"]["batch_bytes"].is_u64() && flows["learned"]["connect_limit"].is_u64(),
+        "{flows}"
+    );
 }

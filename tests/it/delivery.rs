@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::harness::client::{Client, count, one_shot};
 use crate::harness::node::{Node, Place};
+use crate::harness::sink::Sink;
 use crate::harness::{PATIENCE, eventually, wall_secs};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
@@ -396,4 +397,21 @@ async fn without_free_file_descriptors_no_attempt_is_counted() {
         );
     }
     assert!(node.stderr().contains("callback deferred"), "{}", node.stderr());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_on_a_connection_that_was_being_closed_is_retried_at_once() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().set("fire.in_flight_per_target_max", 1).start().await;
+    let client = &mut node.client();
+    // A busy machine may let the connection expire between the two.
+    let mut round = 0;
+    eventually("a second attempt", async || { round += 1;
+for path in ["ok", "close"] { let task = serde_json::json!({"schedule": {"after": "1ms"}, "callback": {"url": sink.url(&format!("/{path}/"))}, "retry": {"initial_delay": "10m"}});
+crate::flows::call(client, hyper::Method::PUT, &format!("/v1/tasks/{path}{round}"), task).await; sink.wait_for(&format!("{path}{round}"), 1).await; }
+sink.arrivals().iter().any(|arrival| arrival.attempt == 2).then_some(()) }).await;
+    assert!(
+        sink.arrivals().iter().all(|arrival| arrival.attempt <= 2),
+        "a new connection is not stale"
+    );
 }

@@ -235,3 +235,94 @@ fn checking_a_workers_file_warns_of_a_missing_directory() {
     let check = format!("worker --check --config {}", place.path("jobs.toml").display());
     ends(&check, 0, "warning: the directory of job a does not exist");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_beyond_its_quota_loses_its_oldest_output_and_no_other_does() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place
+        .node()
+        .set("groups", 1)
+        .set("fire.output_bytes_max", 1 << 20)
+        .start()
+        .await;
+    let (client, output) = (&mut node.client(), "x".repeat(16_000));
+    for n in 0..80 {
+        let namespace = if n == 0 { "b" } else { "a" };
+        call(
+            client,
+            Method::PUT,
+            &format!("/v1/tasks/t{n}?namespace={namespace}"),
+            job(&sink.url("/accept/")),
+        )
+        .await;
+        let arrival = sink.wait_for(&format!("t{n}"), 1).await.remove(0);
+        call(
+            client,
+            Method::POST,
+            report_path(&arrival),
+            json!({"status": "failed", "output": output}),
+        )
+        .await;
+    }
+    eventually("it is within its quota", async || {
+        call(client, Method::GET, "/v1/namespaces/a", json!({})).await["output_bytes"]
+            .as_u64()
+            .filter(|bytes| (1_000_000..=1 << 20).contains(bytes))
+    })
+    .await;
+    for (path, is_kept) in [
+        ("t0/fires?namespace=b", true),
+        ("t1/fires?namespace=a", false),
+        ("t79/fires?namespace=a", true),
+    ] {
+        let history = call(client, Method::GET, &format!("/v1/tasks/{path}"), json!({}))
+            .await
+            .to_string();
+        assert_eq!(
+            (history.contains("job_failed"), history.contains(&output)),
+            (true, is_kept),
+            "{path}"
+        );
+    }
+    call(client, Method::DELETE, "/v1/tasks/t0?namespace=b", json!({})).await;
+    assert_eq!(
+        call(client, Method::GET, "/v1/namespaces/b", json!({})).await["output_bytes"],
+        0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_slow_reports_of_one_namespace_leave_room_for_those_of_another() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().set("connections_max", 64).start().await;
+    let client = &mut node.client();
+    for name in ["a", "b"] {
+        call(
+            client,
+            Method::PUT,
+            &format!("/v1/tasks/{name}?namespace={name}"),
+            job(&sink.url("/accept/")),
+        )
+        .await;
+    }
+    let (a, b, mut uploads) = (
+        sink.wait_for("a", 1).await.remove(0),
+        sink.wait_for("b", 1).await.remove(0),
+        Vec::new(),
+    );
+    for _ in 0..40 {
+        let mut upload = std::net::TcpStream::connect(node.address()).expect("it listens");
+        let head = format!(
+            "POST {} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99\r\n\r\n{{",
+            report_path(&a)
+        );
+        std::io::Write::write_all(&mut upload, head.as_bytes()).expect("written");
+        uploads.push(upload);
+    }
+    eventually("its share is in use", async || {
+        let reply = node.client().request(Method::POST, report_path(&a), "{}").await.ok()?;
+        reply.text().contains("the jobs of namespace a").then_some(())
+    })
+    .await;
+    assert_eq!(report(client, &b, "running").await["cancel"], false);
+}

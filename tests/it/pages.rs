@@ -48,7 +48,8 @@ async fn shows(browser: &mut Client, path: &str, text: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     let (cluster, sink) = (Cluster::start(3).await, Sink::start().await);
-    let mut browsers = [0, 1, 2].map(|node| cluster.client(node).with_cookies(""));
+    let token = crate::harness::command::TeamTokens::new(&cluster.apis()[0].to_string()).write;
+    let mut browsers = [0, 1, 2].map(|node| cluster.client(node).with_cookies(&format!("xcron_token={token}")));
     let url = sink.url("/ok");
     let mut fields = vec![
         ("do", "preview"),
@@ -59,7 +60,7 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     fields.extend([
         ("timezone", "Europe/Berlin"),
         ("id", "clearing"),
-        ("name", "<b>bold</b>"),
+        ("name", "<b>bold</b>\u{202e}"),
         ("body", r#"{"a":1}"#),
     ]);
     let (preview, _) = submit(&mut browsers[0], "/new", &fields).await;
@@ -72,7 +73,10 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     let (_, made) = submit(&mut browsers[0], "/new", &fields).await;
     assert_eq!(made, "/tasks/clearing?done=create");
     let shown = shows(&mut browsers[1], &made, "daily at 01:00 (Europe/Berlin)").await;
-    assert!(!shown.contains("<b>bold") && shown.contains("bold"), "{shown}");
+    assert!(
+        !shown.contains("<b>bold") && !shown.contains('\u{202e}') && shown.contains("bold"),
+        "{shown}"
+    );
 
     let (_, run) = submit(&mut browsers[1], &made, &[("do", "run")]).await;
     shows(&mut browsers[2], &run, "</svg>Delivered</span>").await;

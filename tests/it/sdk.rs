@@ -50,7 +50,21 @@ use crate::harness::sink::Sink;
 /// No task that uses it becomes due.
 const URL: &str = "http://127.0.0.1:9/";
 
+/// The client has a team's token with the scope `write`.
 async fn start(place: &Place) -> (Node, Client) {
+    let (node, _) = start_as_operator(place).await;
+    let api = node.address().to_string();
+    (
+        node,
+        Client::builder()
+            .endpoint(&api)
+            .token(crate::harness::command::TeamTokens::new(&api).write)
+            .build()
+            .expect("an address"),
+    )
+}
+
+async fn start_as_operator(place: &Place) -> (Node, Client) {
     let node = place.node().start().await;
     let client = Client::new(&node.address().to_string()).expect("an address");
     (node, client)
@@ -127,7 +141,7 @@ async fn a_failed_run_is_listed_and_redriven() {
 #[tokio::test]
 async fn an_export_is_a_stream_of_lines() {
     let place = Place::new();
-    let (_node, client) = start(&place).await;
+    let (_node, client) = start_as_operator(&place).await;
     client.create_task(&tomorrow("a", URL)).await.expect("created");
     let lines = client
         .export(false)

@@ -9,8 +9,9 @@ use toml::de::{DeTable, DeValue};
 use xcron_types::json::JsonMembers;
 
 const DEPTH_MAX: usize = 100;
-/// What anchors and aliases may copy, in bytes of JSON.
-const COPIED_BYTES_MAX: usize = 64 << 20;
+/// What anchors and aliases may copy, in bytes of memory, and what each key or value takes besides its text.
+const COPIED_BYTES_MAX: usize = 256 << 20;
+const NODE_BYTES: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
@@ -174,6 +175,7 @@ fn literal(text: &str) -> Option<Value> {
 
 /// Each of its documents.
 pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
+    check_aliases(text)?;
     let events = Parser::new_from_str(text).map(|event| match event {
         Ok((event, span)) => Ok((event, span.start.line())),
         Err(error) => Err((
@@ -188,7 +190,7 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
         Yaml {
             events,
             anchors: BTreeMap::new(),
-            copied_bytes: 0,
+            is_plain: false,
         },
         Vec::new(),
     );
@@ -200,11 +202,67 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
     Ok(documents)
 }
 
+/// Adds up what the aliases stand for, before any is expanded. Mistakes in the syntax are left to the reader.
+fn check_aliases(text: &str) -> Result<(), Mistake> {
+    let (mut sizes, mut open, mut read, mut copied) = (BTreeMap::new(), Vec::new(), 0, 0);
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        let (ended, bytes) = match event {
+            Event::Scalar(text, _, anchor, _) => (Some((anchor, read)), NODE_BYTES + text.len()),
+            Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
+                open.push((anchor, read));
+                (None, NODE_BYTES)
+            }
+            Event::SequenceEnd | Event::MappingEnd => (open.pop(), 0),
+            Event::Alias(anchor) => {
+                let bytes = sizes.get(&anchor).copied().unwrap_or(0);
+                copied += bytes;
+                (None, bytes)
+            }
+            _ => continue,
+        };
+        read += bytes;
+        if let Some((anchor @ 1.., start)) = ended {
+            sizes.insert(anchor, read - start);
+            copied += read - start;
+        }
+        if copied > COPIED_BYTES_MAX {
+            return Err((
+                span.start.line(),
+                format!("the aliases stand for more than {COPIED_BYTES_MAX} bytes"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The values without quotes that are numbers in YAML 1.2 (10.3.2) and strings here, with their lines.
+pub(super) fn numbers_kept_as_text(text: &str) -> impl Iterator<Item = (usize, String)> {
+    let is_number = |text: &str| {
+        let in_radix = |prefix, radix| {
+            text.strip_prefix(prefix)
+                .is_some_and(|digits: &str| !digits.is_empty() && digits.chars().all(|digit| digit.is_digit(radix)))
+        };
+        let is_decimal = text.contains(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok();
+        is_decimal
+            || in_radix("0x", 16)
+            || in_radix("0o", 8)
+            || [".inf", "+.inf", "-.inf", ".nan"].contains(&&*text.to_ascii_lowercase())
+    };
+    Parser::new_from_str(text)
+        .map_while(Result::ok)
+        .filter_map(move |(event, span)| match event {
+            Event::Scalar(text, ScalarStyle::Plain, ..) if literal(&text).is_none() && is_number(&text) => {
+                Some((span.start.line(), text.into_owned()))
+            }
+            _ => None,
+        })
+}
+
 struct Yaml<I> {
     events: I,
-    /// Each with its bytes as JSON.
-    anchors: BTreeMap<usize, (Value, usize)>,
-    copied_bytes: usize,
+    anchors: BTreeMap<usize, Value>,
+    /// The latest event was a value without quotes.
+    is_plain: bool,
 }
 
 impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
@@ -214,6 +272,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
             return Ok(None);
         };
         check_depth(line, depth)?;
+        self.is_plain = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
         let (value, anchor) = match event {
             Event::Scalar(.., Some(tag)) | Event::SequenceStart(_, Some(tag)) | Event::MappingStart(_, Some(tag)) => {
                 return Err((
@@ -231,12 +290,11 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
             ),
             Event::MappingStart(anchor, None) => (self.members(depth + 1)?, anchor),
             Event::Alias(anchor) => {
-                let (value, bytes) = self
+                let value = self
                     .anchors
                     .get(&anchor)
                     .cloned()
                     .ok_or((line, "an alias cannot be inside its own anchor".to_owned()))?;
-                self.count_copy(line, bytes)?;
                 check_depth(line, depth + height(&value))?;
                 (value, 0)
             }
@@ -244,22 +302,9 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
         };
         let node = Node { line, value };
         if anchor != 0 {
-            let bytes = node.json().len();
-            self.count_copy(line, bytes)?;
-            self.anchors.insert(anchor, (node.value.clone(), bytes));
+            self.anchors.insert(anchor, node.value.clone());
         }
         Ok(Some(node))
-    }
-
-    fn count_copy(&mut self, line: usize, bytes: usize) -> Result<(), Mistake> {
-        self.copied_bytes += bytes;
-        if self.copied_bytes > COPIED_BYTES_MAX {
-            return Err((
-                line,
-                format!("the aliases stand for more than {COPIED_BYTES_MAX} bytes"),
-            ));
-        }
-        Ok(())
     }
 
     /// `<<` merges other maps into this one, whose own members win.
@@ -272,7 +317,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
                     "a key must be a string; a value that begins with {{ needs quotes".to_owned(),
                 ));
             };
-            match (name == "<<", self.node(depth)?.map(|node| node.value)) {
+            match (name == "<<" && self.is_plain, self.node(depth)?.map(|node| node.value)) {
                 (true, Some(Value::List(maps))) => merged.extend(maps),
                 (true, value) => merged.extend(value.map(|value| Node { line, value })),
                 (false, value) => members.extend(value.map(|value| (name, Node { line, value }))),

@@ -71,7 +71,7 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
         )?,
         tasks: items("id", tasks)?,
     };
-    let text = yaml::one(&to_raw_value(&file)?)?.replace("${", "$${");
+    let text = yaml::with_strings(&to_raw_value(&file)?, |text| text.replace("${", "$${"))?;
     out.write_all(text.as_bytes())?;
     if countdowns > 0 {
         complain(&format!(

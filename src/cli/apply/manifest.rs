@@ -128,7 +128,20 @@ pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow:
             name,
         ));
     }
-    read(&files, variables).map_err(|errors| refusal(&errors))
+    let items = read(&files, variables).map_err(|errors| refusal(&errors))?;
+    for (text, file) in files
+        .iter()
+        .filter(|(_, file)| !matches!(file.to_ascii_lowercase().rsplit('.').next(), Some("json" | "toml")))
+    {
+        for (line, value) in document::numbers_kept_as_text(text).take(ERRORS_SHOWN) {
+            // A longer one may be a PIN.
+            let value = if value.len() < 6 { &value } else { "a value" };
+            crate::complain(&format!(
+                "note: {file}, line {line}: {value} is a number in YAML 1.2, but stays a string here: quote it, or write the number as JSON does"
+            ));
+        }
+    }
+    Ok(items)
 }
 
 /// Reads texts, each with its file's name. The items are sorted by kind and name.

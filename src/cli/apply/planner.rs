@@ -117,8 +117,8 @@ struct Planner<'a> {
 pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
     let (planner, mut plan, mut errors) = (Planner { client, items, options }, Plan::default(), Vec::new());
     let compared = stream::iter(items).map(async |item| {
-        let body = planner.body_of(item);
-        (item, planner.compare(&item.name, &body).await, body)
+        let mut body = planner.body_of(item);
+        (item, planner.compare(&item.name, &mut body).await, body)
     });
     let mut compared = compared.buffered(AT_ONCE);
     while let Some((item, comparison, body)) = compared.next().await {
@@ -223,13 +223,14 @@ impl Planner<'_> {
         body
     }
 
-    async fn compare(&self, name: &str, body: &Body) -> Result<Comparison, Failure> {
+    async fn compare(&self, name: &str, body: &mut Body) -> Result<Comparison, Failure> {
         let (client, mut comparison) = (self.client, Comparison::default());
         comparison.changes = match body {
             Body::Task(task) => return self.compare_task(name, task).await,
             Body::Calendar(definition) => {
                 let new = client.preview_calendar(name, definition).await?;
                 comparison.runs = new.effect.map(runs::of_calendar).unwrap_or_default();
+                comparison.runs.add_zones(client).await;
                 comparison.notes.extend(new.warning);
                 found(client.get_calendar(name).await)?
                     .map(|old| changes(&old.definition, &new.definition))
@@ -292,7 +293,7 @@ impl Planner<'_> {
             .transpose()?)
     }
 
-    async fn compare_task(&self, id: &str, task: &NewTask) -> Result<Comparison, Failure> {
+    async fn compare_task(&self, id: &str, task: &mut NewTask) -> Result<Comparison, Failure> {
         let is_in_file = task
             .schedule
             .calendar
@@ -319,6 +320,17 @@ impl Planner<'_> {
             .find(|change| change.field == "owner")
             .and_then(|change| change.from.as_ref());
         if let Some(other) = other.filter(|_| !self.options.takes_over) {
+            if self.options.owner.is_none() && changes.as_ref().is_some_and(|changes| changes.len() == 1) {
+                let notes = vec![format!(
+                    "it belongs to the owner {}, and a change needs that as --owner",
+                    other.as_str()
+                )];
+                return Ok(Comparison {
+                    changes: Some(Vec::new()),
+                    notes,
+                    ..Comparison::default()
+                });
+            }
             return Err(Failure::Wrong(
                 None,
                 format!(
@@ -329,6 +341,14 @@ impl Planner<'_> {
         }
         if changes.as_ref().is_some_and(Vec::is_empty) {
             notes.clear();
+        }
+        if let Some(flow) = task.flow.as_ref().filter(|flow| self.has(Kind::Flow, flow)) {
+            notes.retain(|note| {
+                *note != xcron_core::explain::unlimited_flow(flow, xcron_types::language::Language::English)
+            });
+        }
+        if let Some(changes) = &changes {
+            notes.extend(self.keep_stored(id, task, changes).await?);
         }
         if task.schedule.max_runs.is_some() {
             notes.push(
@@ -341,6 +361,33 @@ impl Planner<'_> {
             notes,
             ..Comparison::default()
         })
+    }
+
+    /// An update keeps the bytes of a body whose value is the same, and the pause. Returns a note if the file has another pause.
+    async fn keep_stored(
+        &self,
+        id: &str,
+        task: &mut NewTask,
+        changes: &[FieldChange],
+    ) -> Result<Option<String>, Failure> {
+        let keeps_body = task.callback.body.is_some()
+            && !changes.is_empty()
+            && !changes.iter().any(|change| change.field.starts_with("callback.body"));
+        if !keeps_body && task.paused.is_keep() {
+            return Ok(None);
+        }
+        let stored = self.client.get_task(id).await?;
+        if keeps_body {
+            task.callback.body = stored.definition.callback.body;
+        }
+        let is_wanted = matches!(&task.paused, Patch::Set(pause) if pause.as_str() != "false");
+        let (state, verb) = if is_wanted {
+            ("is not paused", "pause")
+        } else {
+            ("stays paused", "resume")
+        };
+        Ok((!task.paused.is_keep() && is_wanted != stored.paused.is_some())
+            .then(|| format!("it {state}, because `paused` applies only to a new task: run 'xcron task {verb} {id}'")))
     }
 
     /// A task whose time has passed is left out, unless that would leave a stored one to run.

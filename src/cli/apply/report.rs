@@ -31,7 +31,7 @@ pub(super) fn text(plan: &Plan) -> String {
         lines.extend(
             changes
                 .iter()
-                .map(change)
+                .map(|one| change(one, runs.zone.as_deref()))
                 .chain(of_runs(runs))
                 .map(|line| format!("    {line}")),
         );
@@ -58,7 +58,7 @@ pub(super) fn counts(steps: &[Step], words: [&str; 3]) -> String {
         .join(", ")
 }
 
-fn change(FieldChange { field, from, to }: &FieldChange) -> String {
+fn change(FieldChange { field, from, to }: &FieldChange, zone: Option<&str>) -> String {
     let strings = |value: &Option<RawJson>| serde_json::from_str::<Vec<String>>(value.as_ref()?.as_str()).ok();
     // Of a long list, such as one of holidays, only the difference is of interest.
     if let Some((old, new)) = strings(from).zip(strings(to)) {
@@ -75,6 +75,12 @@ fn change(FieldChange { field, from, to }: &FieldChange) -> String {
     }
     let [from, to] = [from, to].map(|value| {
         let text = value.as_ref().map_or("(none)", RawJson::as_str);
+        if zone.is_some()
+            && field.starts_with("schedule")
+            && let Ok(time) = serde_json::from_str::<xcron_types::json::Timestamp>(text)
+        {
+            return local_time(time.as_millis(), zone);
+        }
         text.char_indices()
             .nth(VALUE_CHARS_MAX)
             .map_or(text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
@@ -102,10 +108,14 @@ fn of_runs(runs: &Runs) -> Vec<String> {
             ));
         }
         lines.extend(such.iter().take(RUNS_SHOWN).map(|RunChange { task, from, to }| {
+            let zone = task
+                .as_ref()
+                .and_then(|task| runs.zones.get(task))
+                .unwrap_or(&runs.zone);
             let times: Vec<String> = [from, to]
                 .into_iter()
                 .flatten()
-                .map(|time| local_time(time.as_millis(), runs.zone.as_deref()))
+                .map(|time| local_time(time.as_millis(), zone.as_deref()))
                 .collect();
             format!(
                 "  {}{}",

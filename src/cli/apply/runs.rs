@@ -1,5 +1,7 @@
 //! Which runs of the next 30 days a change moves, adds or removes.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::task::schedule::zone;
@@ -28,6 +30,24 @@ pub(super) struct Runs {
     /// In which people read them.
     #[serde(skip)]
     pub(super) zone: Option<String>,
+    /// The same for each task of a calendar.
+    #[serde(skip)]
+    pub(super) zones: BTreeMap<String, Option<String>>,
+}
+
+impl Runs {
+    /// The runs of a task that cannot be read are shown in UTC.
+    pub(super) async fn add_zones(&mut self, client: &Client) {
+        for id in self.changes.iter().filter_map(|run| run.task.as_ref()) {
+            if !self.zones.contains_key(id) {
+                let task = client.get_task(id).await.ok();
+                self.zones.insert(
+                    id.clone(),
+                    task.and_then(|task| zone(&task.definition.schedule).map(str::to_owned)),
+                );
+            }
+        }
+    }
 }
 
 /// Without `from` it appears, and without `to` it vanishes.

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::ToSpan;
-use serde::Deserialize;
-use serde_json::Value;
+use jiff::civil::Weekday;
+use xcron_core::form::calendar;
 
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::Date;
-use xcron_types::limits::CALENDAR_DATES_MAX;
 use xcron_types::text::escaped;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,31 +17,6 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// By the words with which files name a day that is worked in exchange for a holiday.
-    pub(super) fn of_name(name: &str) -> Self {
-        let name = name.to_lowercase().replace(['-', '_'], " ");
-        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
-        let is_worked = has(&[
-            "workday",
-            "work day",
-            "working day",
-            "make up",
-            "makeup",
-            "补班",
-            "補班",
-            "上班",
-            "工作日",
-            "(班)",
-            "（班）",
-        ]);
-        let is_negated = has(&["non work", "nonwork", "not a work", "no work", "非工作日", "不上班"]);
-        if is_worked && !is_negated || ["班", "work"].contains(&name.trim()) {
-            Self::Workday
-        } else {
-            Self::Holiday
-        }
-    }
-
     fn word(self) -> &'static str {
         match self {
             Self::Holiday => "holiday",
@@ -57,34 +31,11 @@ pub(super) struct Dates {
     pub(super) days: BTreeMap<Date, (Kind, String)>,
     pub(super) removed: Vec<Date>,
     pub(super) weekend: Option<Vec<String>>,
-    valid_until: Option<Date>,
+    pub(super) valid_until: Option<Date>,
+    /// The file says of every date in this period what it is.
+    pub(super) covers: Option<(Date, Date)>,
     /// What else the file has, for people.
     pub(super) skipped: Vec<String>,
-}
-
-/// A calendar as the API has it, or an object with a list of `days`.
-#[derive(Deserialize)]
-struct JsonCalendar {
-    #[serde(default)]
-    holidays: Vec<Date>,
-    #[serde(default)]
-    workdays: Vec<Date>,
-    #[serde(default)]
-    days: Vec<JsonDay>,
-    weekend: Option<Vec<String>>,
-    valid_until: Option<Date>,
-    #[serde(flatten)]
-    others: BTreeMap<String, Value>,
-}
-
-#[derive(Deserialize)]
-struct JsonDay {
-    date: Date,
-    name: Option<String>,
-    #[serde(alias = "isOffDay", alias = "isHoliday", alias = "is_holiday")]
-    holiday: Option<bool>,
-    #[serde(flatten)]
-    others: BTreeMap<String, Value>,
 }
 
 impl Dates {
@@ -92,23 +43,49 @@ impl Dates {
         if self.days.entry(date).or_insert_with(|| (kind, name.to_owned())).0 != kind {
             return Err(format!("{date} is both a holiday and a workday"));
         }
-        if self.days.len() > CALENDAR_DATES_MAX {
-            return Err(format!("a calendar can have at most {CALENDAR_DATES_MAX} dates"));
-        }
+
         Ok(())
     }
 
-    /// Both ends are included.
-    pub(super) fn add_span(&mut self, first: Date, last: Date, kind: Kind, name: &str) -> Result<(), String> {
-        if last < first {
-            return Err(format!("it ends on {last}, before it begins on {first}"));
-        }
-        first
+    /// The first and the last date that it speaks of.
+    pub(super) fn span(&self) -> Option<(Date, Date)> {
+        self.covers
+            .or_else(|| Some((*self.days.keys().next()?, *self.days.keys().next_back()?)))
+    }
+
+    pub(super) fn of(&self, wanted: Kind) -> impl Iterator<Item = Date> {
+        self.days
+            .iter()
+            .filter(move |(_, (kind, _))| *kind == wanted)
+            .map(|(date, _)| *date)
+    }
+
+    /// A line with the business days of each year that it speaks of, as far as the `new` calendar is valid.
+    pub(super) fn business_days(&self, new: &CalendarDefinition) -> Option<String> {
+        let ((first, last), weekend) = (self.span()?, weekend_of(new.weekend.as_ref()).ok()?);
+        let is_worked = |date: &Date| {
+            new.workdays.binary_search(date).is_ok()
+                || !weekend.contains(&date.0.weekday()) && new.holidays.binary_search(date).is_err()
+        };
+        let year = |start: jiff::civil::Date| {
+            let end = Date(start.last_of_year());
+            let until = new.valid_until.filter(|until| *until < end && until.0 >= start);
+            let count = between(Date(start), until.unwrap_or(end)).filter(is_worked).count();
+            format!(
+                "{count} in {}{}",
+                start.year(),
+                until.map_or(String::new(), |until| format!(" (until {until})"))
+            )
+        };
+        let years = first
             .0
-            .series(1.day())
-            .map(Date)
-            .take_while(|date| *date <= last)
-            .try_for_each(|date| self.add(date, kind, name))
+            .first_of_year()
+            .series(1.year())
+            .take_while(|start| *start <= last.0);
+        Some(format!(
+            "business days: {}",
+            years.map(year).collect::<Vec<_>>().join(", ")
+        ))
     }
 
     pub(super) fn of_lists(holidays: &[Date], workdays: &[Date]) -> Result<Self, String> {
@@ -119,84 +96,31 @@ impl Dates {
         Ok(dates)
     }
 
-    /// Reads a calendar, a list of dates, or a list of objects with a `date`.
-    pub(super) fn of_json(text: &str) -> Result<Self, String> {
-        fn typed<'t, T: Deserialize<'t>>(text: &'t str) -> Result<T, String> {
-            serde_json::from_str(text).map_err(|error| error.to_string())
-        }
-        let (mut dates, days): (Self, Vec<JsonDay>) = match typed(text)? {
-            Value::Array(items) if items.first().is_some_and(Value::is_object) => (Self::default(), typed(text)?),
-            Value::Array(_) => (Self::of_lists(&typed::<Vec<Date>>(text)?, &[])?, Vec::new()),
-            _ => {
-                let JsonCalendar {
-                    holidays,
-                    workdays,
-                    days,
-                    weekend,
-                    valid_until,
-                    others,
-                } = typed(text)?;
-                let unknown = others
-                    .keys()
-                    .filter(|field| !["name", "updated_at", "warning"].contains(&field.as_str()));
-                let skipped = unknown.map(|field| format!("the field {field:?}")).collect();
-                (
-                    Self {
-                        weekend,
-                        valid_until,
-                        skipped,
-                        ..Self::of_lists(&holidays, &workdays)?
-                    },
-                    days,
-                )
-            }
-        };
-        let unread = days
-            .iter()
-            .flat_map(|day| day.others.keys())
-            .filter(|field| *field != "type");
-        let unread: BTreeSet<String> = unread
-            .map(|field| format!("the field {field:?} of the dates"))
-            .collect();
-        dates.skipped.extend(unread);
-        for JsonDay {
-            date,
-            name,
-            holiday,
-            others,
-        } in days
-        {
-            let words = name
-                .as_deref()
-                .into_iter()
-                .chain(others.get("type").and_then(Value::as_str));
-            let name = words.collect::<Vec<_>>().join(" ");
-            let stated = holiday.map(|is_holiday| if is_holiday { Kind::Holiday } else { Kind::Workday });
-            dates.add(date, stated.unwrap_or_else(|| Kind::of_name(&name)), &name)?;
-        }
-        Ok(dates)
-    }
-
-    /// A file is the whole truth from its first date to its last. So next year's file leaves this year's dates alone.
+    /// A file is the whole truth from its first date to its last, for the kinds of dates that it has. So next year's file leaves this
+    /// year's dates alone, and a file of workdays the holidays.
     pub(super) fn replacing_span(mut self, stored: &CalendarDefinition) -> Self {
-        let Some((first, last)) = self
-            .days
-            .keys()
-            .next()
-            .copied()
-            .zip(self.days.keys().next_back().copied())
-        else {
-            return self;
-        };
-        let within = stored
+        let Some((first, last)) = self.span() else { return self };
+        let [has_holidays, has_workdays] =
+            [Kind::Holiday, Kind::Workday].map(|kind| self.covers.is_some() || self.of(kind).next().is_some());
+        let replaced = stored
             .holidays
             .iter()
-            .chain(&stored.workdays)
-            .filter(|date| (first..=last).contains(date));
-        self.removed = within.filter(|date| !self.days.contains_key(date)).copied().collect();
+            .filter(|_| has_holidays)
+            .chain(stored.workdays.iter().filter(|_| has_workdays));
+        self.removed = replaced
+            .filter(|date| (first..=last).contains(date) && !self.days.contains_key(date))
+            .copied()
+            .collect();
         // A file often ends with the next New Year, and says nothing else of that year.
         let year_end = Date(last.0.saturating_sub(1.month()).max(first.0).last_of_year());
-        self.valid_until = self.valid_until.or(stored.valid_until.max(Some(last.max(year_end))));
+        let end = if self.covers.is_some() {
+            last
+        } else {
+            last.max(year_end)
+        };
+        self.valid_until = self.valid_until.or(stored
+            .valid_until
+            .max(Some(end).filter(|_| has_holidays || stored.holidays.is_empty())));
         self
     }
 
@@ -205,12 +129,8 @@ impl Dates {
             let kept = stored
                 .iter()
                 .filter(|date| !self.days.contains_key(date) && !self.removed.contains(date));
-            let given = self
-                .days
-                .iter()
-                .filter(|(_, (kind, _))| *kind == wanted)
-                .map(|(date, _)| date);
-            let mut dates: Vec<Date> = kept.chain(given).copied().collect();
+
+            let mut dates: Vec<Date> = kept.copied().chain(self.of(wanted)).collect();
             dates.sort_unstable();
             dates
         };
@@ -236,15 +156,7 @@ impl Dates {
                 "dates after {until}, such as {last}, do not count: raise --valid-until"
             ));
         }
-        // Files use this word for the days off and for the days that make up for them.
-        let is_unclear = |(date, (kind, name)): &(&Date, &(Kind, String))| {
-            *kind == Kind::Holiday && name.contains("调休") && date.0.weekday().to_monday_one_offset() > 5
-        };
-        if let Some((date, _)) = self.days.iter().find(is_unclear) {
-            doubts.push(format!(
-                "weekend dates with 调休, such as {date}, are read as holidays; if they are worked, write 补班"
-            ));
-        }
+
         let years: BTreeSet<i16> = new.holidays.iter().map(|date| date.0.year()).collect();
         let given = self.days.keys().map(|date| date.0.year() - 1);
         let gap = given
@@ -269,4 +181,26 @@ impl Dates {
             .chain(self.removed.iter().map(|date| format!("- {date}")))
             .collect()
     }
+}
+
+/// Both ends are included.
+pub(super) fn between(first: Date, last: Date) -> impl Iterator<Item = Date> {
+    first.0.series(1.day()).map(Date).take_while(move |date| *date <= last)
+}
+
+/// Reads the names as the API does.
+pub(super) fn weekend_of(names: Option<&Vec<String>>) -> Result<Vec<Weekday>, String> {
+    let days = calendar::read(&CalendarDefinition {
+        weekend: names.cloned(),
+        ..CalendarDefinition::default()
+    })
+    .map_err(|invalid| invalid.message)?;
+    let names = calendar::show(&days).weekend.unwrap_or_default();
+    let week = Weekday::Monday
+        .cycle_forward()
+        .zip(["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"]);
+    Ok(week
+        .filter(|(_, name)| names.iter().any(|own| own == name))
+        .map(|(day, _)| day)
+        .collect())
 }

@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 
 use jiff::civil::{self, Weekday};
 
-use crate::calendar::dates::{Dates, Kind};
+use crate::calendar::entry::Entry;
+use crate::calendar::words::{self, Mark};
 use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;
 
+/// Marks the days off and the make-up days. All other events of such a file are customs.
+const APPLE: &str = "X-APPLE-SPECIAL-DAY";
+const TIMED: &str = "it is not an all-day event";
 const DAY_MS: u64 = 86_400_000;
 
 /// The values of an event's properties, by name.
@@ -45,8 +49,9 @@ pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// An event that repeats without an end stops at `until`.
-pub(super) fn read(text: &str, until: Option<Date>) -> Result<Dates, String> {
-    let (mut dates, mut open, mut event) = (Dates::default(), Vec::new(), Event::default());
+pub(super) fn read(text: &str, until: Option<Date>, skipped: &mut Vec<String>) -> Result<Vec<Entry>, String> {
+    let is_apples = text.contains(APPLE);
+    let (mut entries, mut open, mut event) = (Vec::new(), Vec::new(), Event::default());
     for (line, content) in unfolded(text) {
         let (name, value) = split(&content).ok_or_else(|| format!("line {line}: it is not of the form NAME:value"))?;
         match (name.as_str(), value.to_ascii_uppercase()) {
@@ -63,9 +68,11 @@ pub(super) fn read(text: &str, until: Option<Date>) -> Result<Dates, String> {
                 return Err(format!("line {line}: this END has no BEGIN"));
             }
             ("END", component) if component == "VEVENT" => {
-                event
-                    .add_to(&mut dates, until)
-                    .map_err(|why| format!("the event in line {}: {why}", event.line))?;
+                entries.extend(
+                    event
+                        .entry(until, is_apples, skipped)
+                        .map_err(|why| format!("the event in line {}: {why}", event.line))?,
+                );
             }
             ("END", _) => {}
             _ if open.last().is_some_and(|component| component == "VEVENT") => {
@@ -76,7 +83,11 @@ pub(super) fn read(text: &str, until: Option<Date>) -> Result<Dates, String> {
     }
     match open.last() {
         Some(component) => Err(format!("the file is cut off: it has no END:{component}")),
-        None => Ok(dates),
+        None if skipped.iter().filter(|why| why.ends_with(TIMED)).count() > entries.len() => Err(format!(
+            "most of its events have a time of day: make the holidays all-day events; {}",
+            skipped[0]
+        )),
+        None => Ok(entries),
     }
 }
 
@@ -127,7 +138,9 @@ impl Event {
     /// How many days it has. `None` if it has a time of day.
     fn days(&self, (start, is_midnight): (civil::Date, bool)) -> Result<Option<i64>, String> {
         let days = match (self.get("DTEND").map(date_of).transpose()?, self.get("DURATION")) {
-            (Some((end, is_whole)), _) => is_whole.then(|| end.duration_since(start).as_hours() / 24),
+            // A start without a time makes it an all-day event, whatever its end has.
+            (Some((end, is_whole)), _) => (is_whole || self.get("DTSTART").is_some_and(|start| start.len() == 8))
+                .then(|| end.duration_since(start).as_hours() / 24),
             (None, Some(duration)) => {
                 let ms = read_duration(duration).map_err(|why| format!("DURATION {why}"))?;
                 i64::try_from(ms / DAY_MS).ok().filter(|_| ms.is_multiple_of(DAY_MS))
@@ -140,18 +153,69 @@ impl Event {
             .map(|days| if days == 0 { 1 } else { days }))
     }
 
-    fn add_to(&self, dates: &mut Dates, until: Option<Date>) -> Result<(), String> {
+    /// What its properties say. Publishers put the kind of day into the first line of the description.
+    fn described(&self, name: &str, is_apples: bool) -> Entry {
+        let description = self.get("DESCRIPTION").unwrap_or_default().replace("\\,", ",");
+        let first = description
+            .split("\\n")
+            .next()
+            .unwrap_or_default()
+            .split(" - ")
+            .next()
+            .unwrap_or_default();
+        let regions = ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
+            .iter()
+            .find_map(|start| first.strip_prefix(start)?.strip_prefix([':', ' ']));
+        let categories = self.get("CATEGORIES").unwrap_or_default().split(',');
+        let mark = match self.get(APPLE) {
+            Some("WORK-HOLIDAY") => Some(Mark::Off),
+            Some("ALTERNATE-WORKDAY") => Some(Mark::Worked),
+            // Google tells how to hide observances, and its Chinese word for them means "holiday" elsewhere.
+            _ if is_apples || description.contains("\\n如需隐藏") || first.starts_with("Observance") => {
+                Some(Mark::Ordinary)
+            }
+            // The category "Holiday" is on every event of some files.
+            _ => categories
+                .filter_map(words::mark)
+                .find(|mark| *mark != Mark::Off)
+                .or(regions.map(|_| Mark::Regional))
+                .or(words::mark(first)),
+        };
+        let mut entry = Entry {
+            place: format!("line {}", self.line),
+            names: vec![name.to_owned()],
+            mark,
+            is_typed: mark.is_some(),
+            ..Entry::default()
+        };
+        entry.add_regions(regions.unwrap_or_default());
+        let restriction = [
+            "not a public holiday",
+            "not a national holiday",
+            "regional holiday",
+            "nur in ",
+            "nicht arbeitsfrei",
+        ]
+        .into_iter()
+        .find(|words| description.to_lowercase().contains(words));
+        entry.doubt = restriction.map(|words| format!("the description of {name:?} says {:?}", words.trim()));
+        entry
+    }
+
+    fn entry(&self, until: Option<Date>, is_apples: bool, skipped: &mut Vec<String>) -> Result<Option<Entry>, String> {
         let name = self
             .get("SUMMARY")
             .unwrap_or_default()
             .replace("\\,", ",")
             .replace("\\;", ";");
-        let (kind, start) = (
-            Kind::of_name(&name),
+        let (entry, start) = (
+            self.described(&name, is_apples),
             date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?,
         );
         // Workdays often come with their office hours.
-        let days = self.days(start)?.or((kind == Kind::Workday).then_some(1));
+        let days = self
+            .days(start)?
+            .or((entry.mark.or(words::mark_in_name(&name, true)) == Some(Mark::Worked)).then_some(1));
         let days = match days {
             _ if self
                 .get("STATUS")
@@ -159,19 +223,14 @@ impl Event {
             {
                 Err("it is cancelled")
             }
-            _ if self
-                .get("DESCRIPTION")
-                .is_some_and(|text| text.starts_with("Observance")) =>
-            {
-                Err("it is an observance, not a public holiday")
-            }
-            days => days.ok_or("it is not an all-day event"),
+
+            days => days.ok_or(TIMED),
         };
         let days = match days {
             Ok(days) => jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?,
             Err(why) => {
-                dates.skipped.push(format!("line {}: {name:?}: {why}", self.line));
-                return Ok(());
+                skipped.push(format!("line {}: {name:?}: {why}", self.line));
+                return Ok(None);
             }
         };
         if self.get("RECURRENCE-ID").is_some() {
@@ -179,17 +238,27 @@ impl Event {
         }
         let mut starts = self
             .get("RRULE")
+            .filter(|rule| !rule.is_empty())
             .map_or(Ok(vec![start.0]), |rule| yearly(rule, start.0, until))?;
         starts.extend(self.dates("RDATE")?);
         let excluded = self.dates("EXDATE")?;
-        let mut starts = starts.into_iter().filter(|start| !excluded.contains(start));
-        starts.try_for_each(|start| dates.add_span(Date(start), Date(start.saturating_add(days)), kind, &name))
+        let starts = starts.into_iter().filter(|start| !excluded.contains(start));
+        Ok(Some(Entry {
+            spans: starts
+                .map(|start| (Date(start), Date(start.saturating_add(days))))
+                .collect(),
+            ..entry
+        }))
     }
 }
 
 /// The dates of a rule for one day each year, such as 1 May or the last Monday of May.
 fn yearly(rule: &str, start: civil::Date, until: Option<Date>) -> Result<Vec<civil::Date>, String> {
-    let unsupported = || format!("the rule {rule:?} is not supported: only one that repeats one day each year is");
+    let unsupported = || {
+        format!(
+            "the rule {rule:?} is not supported: only one that repeats one day each year is; list its dates as single events"
+        )
+    };
     let (mut month, mut day, mut weekday) = (None, start.day(), None);
     let (mut is_yearly, mut count, mut last) = (false, None, None);
     for part in rule.to_ascii_uppercase().split(';').filter(|part| !part.is_empty()) {

@@ -1,6 +1,20 @@
 //! Reading calendar files, and what they make of a stored calendar.
 
 use super::*;
+use crate::calendar::dates::{Dates, between};
+use crate::calendar::entry::{Meaning, Reading};
+use crate::calendar::import;
+
+fn parse(bytes: &[u8], valid_until: Option<Date>) -> Result<Dates, String> {
+    import::parse(
+        bytes,
+        &Reading::default(),
+        &CalendarDefinition {
+            valid_until,
+            ..CalendarDefinition::default()
+        },
+    )
+}
 
 fn date(text: &str) -> Date {
     text.parse().expect("a date")
@@ -119,13 +133,22 @@ fn a_refusal_names_the_line_and_the_cause() {
             "2027-01-01\n2027-01-01,workday".to_owned(),
             "line 2: 2027-01-01 is both",
         ),
-        ("[\n\"2027-02-30\"]".to_owned(), "line 2"),
+        ("[\n\"2027-02-30\"]".to_owned(), "item 1"),
         (r#"{"holiday": ["2027-01-01"]}"#.to_owned(), "the field \"holiday\""),
         (events(&["DTSTART:20270101|RRULE:FREQ=WEEKLY"]), "line 2: the rule"),
         (events(&["DTSTART:20270101|RRULE:FREQ=YEARLY"]), "--valid-until"),
         (events(&["DTSTART:20270101|DTEND:21270101"]), "at most 4000"),
         (events(&["DTSTART:20270101"]).replace("END:VCALENDAR", ""), "cut off"),
         (String::new(), "no dates"),
+        ("2027-10-09,调休".to_owned(), "--as"),
+        (events(&["DTSTART:20270106|SUMMARY:Epiphany (BW, BY)"]), "unclear"),
+        ("24.12.2027".to_owned(), "--date-format"),
+        ("date,type\n2027-01-01,B".to_owned(), "line 2: it is unclear"),
+        ("2027-02-14,Valentine's Day".to_owned(), "observances"),
+        ("date,state\n2027-01-01,a\n2027-01-04,b".to_owned(), "--region"),
+        (trading_days(), "--as business-days"),
+        (format!("workdays\n{}", trading_days()), "--as business-days"),
+        ("PK\x03\x04".to_owned(), "xlsx"),
     ] {
         assert!(refusal(&file).contains(wanted), "{file}: {}", refusal(&file));
     }
@@ -158,7 +181,7 @@ fn the_next_new_year_does_not_make_its_year_valid() {
 }
 
 #[test]
-fn a_missing_year_and_an_unclear_word_are_pointed_out() {
+fn a_missing_year_is_pointed_out() {
     let stored = CalendarDefinition {
         holidays: vec![date("2027-01-01")],
         ..CalendarDefinition::default()
@@ -168,6 +191,97 @@ fn a_missing_year_and_an_unclear_word_are_pointed_out() {
         dates.doubts(&dates.applied_to(&stored)).concat()
     };
     assert!(doubts("2030-01-01").contains("no holidays in 2029"));
-    assert!(doubts("2027-10-09,调休").contains("补班"));
+
     assert_eq!(doubts("2028-01-03,调休"), "");
+}
+
+/// The weekdays of 2027 but 1 January and 1 October.
+fn trading_days() -> String {
+    let all = between(date("2027-01-04"), date("2027-12-31"));
+    all.filter(|day| day.0.weekday().to_monday_one_offset() < 6 && *day != date("2027-10-01"))
+        .map(|day| day.to_string() + "\n")
+        .collect()
+}
+
+#[test]
+fn the_gaps_in_a_list_of_trading_days_are_its_holidays() {
+    assert_eq!(days(format!("trade_date\n{}", trading_days())), "2027-01-01 2027-10-01");
+    let (reading, empty) = (
+        Reading {
+            meaning: Some(Meaning::BusinessDays),
+            ..Reading::default()
+        },
+        CalendarDefinition::default(),
+    );
+    let dates = import::parse(trading_days().as_bytes(), &reading, &empty).expect("valid");
+    assert_eq!(
+        dates.business_days(&dates.applied_to(&empty)).as_deref(),
+        Some("business days: 259 in 2027")
+    );
+}
+
+#[test]
+fn only_days_off_become_holidays() {
+    for file in [
+        "2027-10-01,the next working day is 8 October",
+        "日期,备注\n2027-10-01,10月9日上班",
+        "date,status\n2027-10-01,closed\n2027-11-26,early close",
+        "1955/1/1\n2027/10/1",
+        "1959/4/10,休日（祝日扱い）\n2027/10/1,元日",
+        &events(&["DTSTART:20271001|DTEND:20271001T050001Z"]),
+        r#"[{"date":"2027-10-01","countryCode":"GB"},{"date":"2027-11-30","countryCode":"GB","global":false,"counties":["GB-SCT"]}]"#,
+        &events(&[
+            "DTSTART:20271001|X-APPLE-SPECIAL-DAY:WORK-HOLIDAY",
+            "DTSTART:20271008|SUMMARY:寒露",
+        ]),
+        &events(&[
+            "DTSTART:20271001",
+            "DTSTART:20271101|SUMMARY:All Saints (regional holiday)",
+        ]),
+    ] {
+        assert_eq!(days(file), "2027-10-01", "{file}");
+    }
+}
+
+#[test]
+fn a_legacy_encoding_is_known_by_its_words() {
+    assert_eq!(
+        days(encoding_rs::GBK.encode("日期,天数,类型\n2027/10/9,2,班").0),
+        "+2027-10-09 +2027-10-10"
+    );
+    assert_eq!(days(encoding_rs::SHIFT_JIS.encode("2027/1/1,元日").0), "2027-01-01");
+    assert!(
+        parse(b"2027-01-06,K\xf6nige", None)
+            .expect_err("refused")
+            .contains("--encoding")
+    );
+}
+
+#[test]
+fn flags_choose_the_region_the_order_of_a_date_and_the_encoding() {
+    let [region, date_format, encoding] = ["by", "dmy", "latin1"].map(|flag| Some(flag.to_owned()));
+    let reading = Reading {
+        meaning: None,
+        region,
+        date_format,
+        encoding,
+    };
+    let dates = import::parse(
+        b"Datum;Name;Bundesland\n6.1.2027;K\xf6nige;BW,BY\n8.3.2027;Frauentag;BE",
+        &reading,
+        &CalendarDefinition::default(),
+    );
+    assert!(dates.expect("valid").days.keys().eq([&date("2027-01-06")]));
+}
+
+#[test]
+fn a_file_of_workdays_removes_no_holiday() {
+    let stored = CalendarDefinition {
+        holidays: vec![date("2027-05-03")],
+        ..CalendarDefinition::default()
+    };
+    let dates = parse(b"2027-04-25,workday\n2027-10-09,workday", None)
+        .expect("valid")
+        .replacing_span(&stored);
+    assert_eq!(dates.applied_to(&stored).holidays, stored.holidays);
 }

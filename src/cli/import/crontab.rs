@@ -17,6 +17,11 @@ use columns::Line;
 /// Longest readable part of an id. A digest follows it.
 const NAME_CHARS_MAX: usize = 40;
 
+/// Where Debian's cron differs.
+const BACKSLASHES: &str =
+    "both backslashes reach the shell, but Debian's cron turns two into one: if the line ran there, remove one";
+const CRON_TZ: &str =
+    "CRON_TZ is the zone of the lines below, but Debian's cron ignores it: if the crontab ran there, remove it";
 /// What cron sets unless the crontab does.
 const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", "/bin/sh")];
 
@@ -39,14 +44,14 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
         .clone()
         .map(|(_, line)| line)
         .filter(|line| variable(line).is_none());
-    let guessed = columns.guess_users(schedule_lines);
-    if guessed.is_some() {
+    let with_users = columns.recognise_users(schedule_lines);
+    if with_users.is_some() {
         found.note(
             "all lines",
             "the word after the schedule is read as a user; if it is a program, pass --no-users",
         );
     }
-    let columns = guessed.unwrap_or(columns);
+    let columns = with_users.unwrap_or(columns);
     for (number, line) in lines {
         let place = format!("line {number}");
         if let Some((name, value)) = variable(line) {
@@ -67,6 +72,9 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
                     &place,
                     r"as in cron, % ends the command, and the rest is its input; \% is a percent sign",
                 );
+            }
+            if line.command.contains(r"\\") {
+                found.note(&place, BACKSLASHES);
             }
             if is_for_worker {
                 worker_job(&mut found, &place, &line, &variables, &timezone, setting)
@@ -90,6 +98,7 @@ fn report_variable(found: &mut Found, place: &str, name: &str, timezone: &str) {
     let why = match name {
         "MAILTO" | "MAILFROM" => "xcron does not send mail with each output; 'xcron alert' notifies you of failures",
         "RANDOM_DELAY" => "for a delay, use 'xcron task update --jitter'",
+        "CRON_TZ" => return found.note(place, CRON_TZ),
         "TZ" => {
             return found.note(
                 place,
@@ -255,6 +264,8 @@ mod tests {
     const PLAIN: Columns = Columns {
         has_users: None,
         has_seconds: false,
+        is_account: |word| word == "root",
+        is_program: |word| ["cd", "python3", "mail"].contains(&word),
     };
     const USERS: Columns = Columns {
         has_users: Some(true),

@@ -99,6 +99,8 @@ impl Foreign {
         let columns = Columns {
             has_users: self.no_users.then_some(false).or(has_users),
             has_seconds: self.seconds,
+            is_account,
+            is_program,
         };
         let mut found = match scheduler {
             Scheduler::Crontab if self.worker.is_some() => crontab::read_for_worker(&text, columns, &setting),
@@ -181,6 +183,19 @@ impl Foreign {
         api.refuse_curl()?;
         worker::url(self.to.as_deref(), api).map(Some)
     }
+}
+
+fn is_account(name: &str) -> bool {
+    std::fs::read_to_string("/etc/passwd")
+        .is_ok_and(|accounts| accounts.lines().any(|line| line.split(':').next() == Some(name)))
+}
+
+/// The shell also knows its builtins. It does not run the word.
+fn is_program(name: &str) -> bool {
+    let asked = std::process::Command::new("/bin/sh")
+        .args(["-c", r#"command -v -- "$0""#, name])
+        .output();
+    asked.is_ok_and(|output| output.status.success())
 }
 
 /// Whether this crontab has a column with users.

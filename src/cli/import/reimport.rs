@@ -211,6 +211,8 @@ mod tests {
                 Columns {
                     has_users: None,
                     has_seconds: false,
+                    is_account: |word| word == "root",
+                    is_program: |_| false,
                 },
                 &setting,
             )

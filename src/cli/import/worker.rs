@@ -101,6 +101,33 @@ pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
+/// All jobs of a file run as one user. A crontab without a user column does not say whose it is.
+fn check_user(previous: &str, new: &Settings<'_>) -> anyhow::Result<()> {
+    let Ok(old) = previous.parse::<toml::Table>() else {
+        return Ok(());
+    };
+    let is_same_crontab = old
+        .get("jobs")
+        .is_some_and(|jobs| new.jobs.keys().any(|id| jobs.get(id).is_some()));
+    let why = match (old.get("user").and_then(toml::Value::as_str), new.user) {
+        (Some(old), Some(new)) if old != new => format!("they run as {new}, but its jobs as {old}"),
+        (None, Some(new)) if !is_same_crontab => {
+            format!("they run as {new}, but it has no `user`: set that if it is the same")
+        }
+        (Some(old), None) if !is_same_crontab => {
+            format!("they name no user, and would run as {old}: add a user column if that is meant")
+        }
+        (None, None) if !is_same_crontab => {
+            crate::complain("note: these lines will run as the same user as the other jobs of the worker's file");
+            return Ok(());
+        }
+        _ => return Ok(()),
+    };
+    Err(CliError::new(Exit::Conflict, format!("{why}; nothing was changed"))
+        .next("for another user, pass another file to --worker, and another port in --to")
+        .into())
+}
+
 /// Sets these commands, and keeps all other settings and jobs.
 fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
     fn table<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t mut toml::Table> {
@@ -166,6 +193,8 @@ impl WorkerFile {
         let previous = previous(path)?;
         let text = match &previous {
             Some(previous) => {
+                check_user(previous, &settings)
+                    .with_context(|| format!("cannot add these lines to {}", path.display()))?;
                 with_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
             }
             None => format!("{HEADING}{}", toml::to_string(&settings)?),
@@ -242,5 +271,27 @@ mod tests {
             assert_eq!(listen_address(to).expect(to).to_string(), address);
         }
         assert!(listen_address("10.0.0.7:8700").is_err());
+    }
+
+    #[test]
+    fn the_lines_of_another_or_an_unknown_user_do_not_join_a_file() {
+        let joins = |previous, user| {
+            let new = Settings {
+                listen: DEFAULT_LISTEN,
+                origins: [String::new()],
+                ca_file: None,
+                secret: None,
+                secret_file: None,
+                user,
+                concurrency: 1,
+                jobs: BTreeMap::new(),
+            };
+            check_user(previous, &new).is_ok()
+        };
+        assert_eq!(
+            [Some("root"), Some("www-data"), None].map(|user| joins("user = 'root'", user)),
+            [true, false, false]
+        );
+        assert!(!joins("", Some("www-data")));
     }
 }

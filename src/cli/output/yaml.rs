@@ -19,19 +19,26 @@ pub(super) fn list(items: &[&RawValue]) -> anyhow::Result<String> {
     let mut out = String::new();
     for item in items {
         out.push_str("- ");
-        block(item, 1, true, &mut out)?;
+        block(item, 1, true, std::convert::identity, &mut out)?;
     }
     Ok(out)
 }
 
 pub(crate) fn one(value: &RawValue) -> anyhow::Result<String> {
+    with_strings(value, std::convert::identity)
+}
+
+/// Changes a string that is no key.
+type Rewrite = fn(String) -> String;
+
+pub(crate) fn with_strings(value: &RawValue, rewrite: Rewrite) -> anyhow::Result<String> {
     let mut out = String::new();
-    block(value, 0, true, &mut out)?;
+    block(value, 0, true, rewrite, &mut out)?;
     Ok(out)
 }
 
 /// Writes a value and ends its line. `is_begun`: the first line has its indentation.
-fn block(value: &RawValue, depth: usize, is_begun: bool, out: &mut String) -> anyhow::Result<()> {
+fn block(value: &RawValue, depth: usize, is_begun: bool, rewrite: Rewrite, out: &mut String) -> anyhow::Result<()> {
     let mut is_begun = is_begun;
     let mut indent = |out: &mut String| {
         if !std::mem::take(&mut is_begun) {
@@ -45,7 +52,7 @@ fn block(value: &RawValue, depth: usize, is_begun: bool, out: &mut String) -> an
                 indent(out);
                 out.push_str(&scalar(name)?);
                 out.push(':');
-                inner(value, depth, out)?;
+                inner(value, depth, rewrite, out)?;
             }
             if members.is_empty() {
                 out.push_str("{}\n");
@@ -56,24 +63,28 @@ fn block(value: &RawValue, depth: usize, is_begun: bool, out: &mut String) -> an
             for item in &items {
                 indent(out);
                 out.push_str("- ");
-                block(item, depth + 1, true, out)?;
+                block(item, depth + 1, true, rewrite, out)?;
             }
             if items.is_empty() {
                 out.push_str("[]\n");
             }
         }
-        b'"' => writeln!(out, "{}", scalar(&serde_json::from_str::<String>(value.get())?)?)?,
+        b'"' => writeln!(
+            out,
+            "{}",
+            scalar(&rewrite(serde_json::from_str::<String>(value.get())?))?
+        )?,
         _ => writeln!(out, "{}", value.get())?,
     }
     Ok(())
 }
 
 /// The value of a member: on the same line if it is short.
-fn inner(value: &RawValue, depth: usize, out: &mut String) -> anyhow::Result<()> {
+fn inner(value: &RawValue, depth: usize, rewrite: Rewrite, out: &mut String) -> anyhow::Result<()> {
     let text = value.get();
     let is_nested = text.starts_with(['{', '[']) && !text[1..].trim_start().starts_with(['}', ']']);
     out.push(if is_nested { '\n' } else { ' ' });
-    block(value, depth + 1, !is_nested, out)
+    block(value, depth + 1, !is_nested, rewrite, out)
 }
 
 /// A text, in quotes unless it can be read as nothing else.

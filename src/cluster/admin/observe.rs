@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join3;
 use parking_lot::Mutex;
+use xcron_core::activity::Measurements;
+use xcron_core::release::Feature;
 
 use crate::admin::Cluster;
 use crate::admin::activity::{Observation, Observer};
@@ -19,6 +21,10 @@ const OBSERVATION_KEPT: Duration = Duration::from_millis(900);
 /// Tells what this node does.
 pub trait OwnActivity: Send + Sync + 'static {
     fn collect(&self, now_ms: u64) -> BoxFuture<'_, NodeActivity>;
+
+    fn measure(&self, _namespace: &str) -> Measurements {
+        Measurements::default()
+    }
 }
 
 pub struct Observing {
@@ -64,5 +70,28 @@ impl Cluster {
             .recent
             .get(parts.clock.as_ref(), Box::pin(observe))
             .await
+    }
+
+    pub(super) fn own_measurements(&self, namespace: &str) -> Measurements {
+        self.0.observing.own.measure(namespace)
+    }
+
+    pub(super) async fn measurements(&self, namespace: &str) -> Measurements {
+        let mut all = self.own_measurements(namespace);
+        let is_understood = self
+            .0
+            .view
+            .borrow()
+            .members
+            .values()
+            .all(|member| Feature::Charging.is_read_by(member.facts.commands));
+        if is_understood {
+            for (_, answer) in self.ask_all(Request::Measure(namespace.to_owned())).await {
+                if let Answer::Measured(other) = answer {
+                    all.add(other);
+                }
+            }
+        }
+        all
     }
 }

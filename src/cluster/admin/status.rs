@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use xcron_core::activity::Measurements;
 
 use crate::gossip::{ClusterView, Member};
 use crate::raft::Groups;
@@ -45,6 +46,8 @@ pub(super) enum Request {
     Verify { run: u64 },
     /// Tell how long ago your copy of the directory was confirmed.
     DirectoryAge,
+    /// Tell what you have measured of this namespace. Only for nodes that read `Feature::Charging`.
+    Measure(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +79,7 @@ pub(super) enum Answer {
     Verified(Vec<Verified>, usize),
     /// In milliseconds.
     DirectoryAge(u64),
+    Measured(Measurements),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -53,7 +53,7 @@ impl AlertsCall {
     }
 }
 
-/// All rows of a kind that begin with `prefix`. Only for kinds whose number the directory bounds.
+/// All rows of a kind that begin with `prefix`. Only for kinds with a few rows for each rule or namespace.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
     let (mut rows, mut from) = (Vec::new(), Vec::new());
     loop {

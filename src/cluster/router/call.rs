@@ -78,7 +78,7 @@ impl Router {
         Self(parts)
     }
 
-    pub(super) fn supports(&self, feature: Feature) -> bool {
+    pub fn supports(&self, feature: Feature) -> bool {
         self.0.hints.supports(feature)
     }
 

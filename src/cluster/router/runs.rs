@@ -2,6 +2,7 @@
 //!
 //! `call/runs.rs` asks the groups, `runs/read.rs` reads one of them, and `runs/prune.rs` keeps their rows within bounds.
 
+mod output;
 mod prune;
 pub(super) mod read;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use xcron_core::target::Target;
 use xcron_core::task::{LiveFire, Outcome, Verdict};
 use xcron_types::id::{GroupId, TaskId};
 
+pub(super) use output::keep_output;
 pub use prune::halve_runs;
 pub(super) use prune::keep_runs;
 

@@ -60,6 +60,10 @@ impl RuleSet {
         Some(&self.rules[index])
     }
 
+    pub fn of_namespace<'r>(&'r self, namespace: &'r str) -> impl Iterator<Item = &'r GroupRule> {
+        self.rules.iter().filter(move |rule| rule.namespace == namespace)
+    }
+
     /// The shortest duration that any rule has for one condition.
     pub fn shortest_ms(&self, condition: impl Fn(&Conditions) -> Option<u64>) -> Option<u64> {
         self.rules.iter().filter_map(|rule| condition(&rule.when)).min()

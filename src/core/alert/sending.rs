@@ -4,9 +4,12 @@
 
 use std::collections::VecDeque;
 
+use xcron_types::alerts::ChannelKind;
+use xcron_types::limits::{ALERT_BLOCKING_MS_MAX, ALERT_GIVEN_UP_SHOWN_MS};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::alert::rows::{Mailbox, SendFailure};
+use crate::channel::UNCONFIRMED;
 use crate::channel::{Channel, MessagePace, NotSent};
 use xcron_types::limits::{ALERT_RETRY_AFTER_MS_MAX, ALERT_RETRY_MS_MAX, ALERT_RETRY_MS_MIN, CLOCK_STEP_MS_MAX};
 
@@ -36,7 +39,7 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
     due.min_by_key(|(due_ms, _)| *due_ms).map(|(_, mailbox)| mailbox)
 }
 
-/// The failures of a message after one more. A message is never given up: its channel may be repaired.
+/// The failures of a message after one more. See also [`after_failure`].
 pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, now_ms: u64) -> SendFailure {
     let attempts = before.map_or(0, |failure| failure.attempts);
     let backoff_ms = if error.is_permanent {
@@ -53,6 +56,68 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
         is_throttled: error.retry_after_ms.is_some(),
         settings: settings_of(channel),
     }
+}
+
+/// Ends the cause of a later failure of a message that the service may already have.
+const ONCE_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
+const GIVEN_UP: &str = "given up after two attempts that may have arrived";
+const FOLDED: &str = "counted in the next message";
+
+/// How a message ends that has not plainly been sent. Logs contain it: append-only.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub enum MessageEnd {
+    /// Some recipients have not got it, as this reply says.
+    Partly(String),
+    /// The service may have it twice.
+    GivenUp(SendFailure),
+    /// It holds back later events. They take over its counts, but not its texts, which may be what the service rejects.
+    Folded(SendFailure),
+    /// The failure that an ended message has left is no longer shown.
+    Forgotten,
+}
+
+/// The failure to record for the message of this mailbox, and how the message ends if it is not to be tried again.
+pub fn after_failure(
+    mailbox: &Mailbox,
+    channel: &Channel,
+    error: NotSent,
+    now_ms: u64,
+) -> (SendFailure, Option<MessageEnd>) {
+    let (before, is_permanent) = (mailbox.failure.as_ref(), error.is_permanent);
+    let mut failure = failed(before, channel, error, now_ms);
+    let own = before.filter(|before| {
+        before.settings == failure.settings && ![GIVEN_UP, FOLDED].iter().any(|end| before.cause.starts_with(end))
+    });
+    // The receiver of a webhook drops repeats by their id.
+    let was_unconfirmed = channel.kind != ChannelKind::Webhook
+        && own.is_some_and(|own| own.cause.starts_with(UNCONFIRMED) || own.cause.ends_with(ONCE_UNCONFIRMED));
+    let is_old = mailbox
+        .message
+        .as_ref()
+        .is_some_and(|message| now_ms.saturating_sub(message.created_ms) >= ALERT_BLOCKING_MS_MAX);
+    let ended = |how: &str| SendFailure {
+        cause: format!("{how}: {}", failure.cause),
+        ..failure.clone()
+    };
+    let ending = if was_unconfirmed && failure.cause.starts_with(UNCONFIRMED) {
+        Some(MessageEnd::GivenUp(ended(GIVEN_UP)))
+    } else {
+        (own.is_some() && (is_permanent || is_old) && !mailbox.pending.is_empty())
+            .then(|| MessageEnd::Folded(ended(FOLDED)))
+    };
+    if was_unconfirmed {
+        failure.cause += ONCE_UNCONFIRMED;
+    }
+    (failure, ending)
+}
+
+/// Whether the failure that an ended message has left says nothing of the channel any more.
+pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> bool {
+    mailbox.message.is_none()
+        && mailbox.failure.as_ref().is_some_and(|failure| {
+            failure.settings != settings_of(channel) || now_ms.abs_diff(failure.retry_ms) > ALERT_GIVEN_UP_SHOWN_MS
+        })
 }
 
 fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
@@ -185,5 +250,54 @@ mod tests {
             (0..150).filter(&mut sends).collect::<Vec<_>>(),
             [0, 10, 20, 100, 110, 120]
         );
+    }
+
+    /// How the message ends after each of these failures.
+    fn endings<const N: usize>(channel: &Channel, errors: [NotSent; N], now_ms: u64) -> [Option<MessageEnd>; N] {
+        let mut mailbox = mailbox(1, 0);
+        errors.map(|error| {
+            let (failure, ending) = after_failure(&mailbox, channel, error, now_ms);
+            mailbox.failure = Some(failure);
+            ending
+        })
+    }
+
+    #[test]
+    fn a_message_that_may_have_arrived_is_repeated_once_unless_its_receiver_drops_repeats() {
+        let errors = || {
+            [
+                NotSent::unconfirmed("a"),
+                NotSent::transient("b"),
+                NotSent::unconfirmed("c"),
+            ]
+        };
+        assert!(matches!(
+            endings(&channel("a"), errors(), 1),
+            [None, None, Some(MessageEnd::GivenUp(_))]
+        ));
+        assert_eq!(
+            endings(
+                &Channel {
+                    kind: ChannelKind::Webhook,
+                    ..channel("a")
+                },
+                errors(),
+                1
+            ),
+            [None, None, None]
+        );
+    }
+
+    #[test]
+    fn a_rejected_or_old_message_makes_way_for_later_events() {
+        for (error, now_ms) in [
+            (NotSent::permanent("spam"), 1),
+            (NotSent::transient("500"), ALERT_BLOCKING_MS_MAX),
+        ] {
+            assert!(matches!(
+                endings(&channel("a"), [error.clone(), error], now_ms),
+                [None, Some(MessageEnd::Folded(_))]
+            ));
+        }
     }
 }

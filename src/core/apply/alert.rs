@@ -19,6 +19,7 @@ use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
 mod relay;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,14 @@ impl<V: View> Batch<'_, V> {
         let is_done = match op {
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
             AlertOp::Inspect(key, look) => self.inspect(*key, *look)?,
+            AlertOp::Shared(op) => self.relay_shared(op)?,
+            AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
+            AlertOp::Close {
+                mailbox,
+                message,
+                at_ms,
+                ending,
+            } => self.close_message(mailbox, *message, *at_ms, ending)?,
             AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
             AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
             AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
@@ -152,6 +161,7 @@ impl<V: View> Batch<'_, V> {
             attempts: outcome.attempts,
             reason: Some(outcome.reason),
         };
+        let mut events = Vec::new();
         for &(rule, finding) in &found {
             let Some(state) = self.state_mut(key) else { break };
             let is_counted = matches!(finding.kind, EventKind::Skipped | EventKind::Lost);
@@ -160,8 +170,9 @@ impl<V: View> Batch<'_, V> {
                 excerpt: excerpt.clone(),
                 ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
             };
-            self.add_event(rule, event)?;
+            events.push((rule, event));
         }
+        self.add_events(task.id.namespace(), events)?;
         Ok(found.into_iter().map(|(rule, finding)| (rule, finding.kind)).collect())
     }
 
@@ -212,6 +223,18 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
+    fn edit_rules(&mut self, base: u64, changed: &RuleSet, removed: &[RuleId]) -> Result<bool, V::Error> {
+        let (copy, mut new) = (self.alert_rules()?, changed.clone());
+        new.rules.extend(
+            copy.rules
+                .iter()
+                .filter(|rule| changed.get(rule.id).is_none() && !removed.contains(&rule.id))
+                .cloned(),
+        );
+        new.rules.sort_by_key(|rule| rule.id);
+        Ok(copy.version == base && self.set_rules(&new, None)?)
+    }
+
     fn inspect(&mut self, key: TaskKey, look: Look) -> Result<bool, V::Error> {
         self.touch(key)?;
         let rules = self.alert_rules()?;
@@ -219,7 +242,7 @@ impl<V: View> Batch<'_, V> {
         let Some((task, found)) = self.findings(key, &rules, find)? else {
             return Ok(false);
         };
-        let is_any = !found.is_empty();
+        let (is_any, mut events) = (!found.is_empty(), Vec::new());
         for (rule, (overdue, elapsed_ms)) in found {
             let Some(state) = self.state_mut(key) else { break };
             let run = overdue.fire().map(|fire| open_run(key, state, fire));
@@ -229,8 +252,9 @@ impl<V: View> Batch<'_, V> {
             let marks = state.alerted.by(rule).into_iter().flatten().copied();
             let marks = marks.filter(is_current).chain([overdue]).collect();
             state.alerted.edit(|all| drop(all.rules.insert(rule, marks)));
-            self.add_event(rule, event)?;
+            events.push((rule, event));
         }
+        self.add_events(task.id.namespace(), events)?;
         Ok(is_any)
     }
 

@@ -1,9 +1,12 @@
 //! Keeps the details of a task's newest attempts.
 
 use crate::apply::{Batch, View};
+use crate::auxiliary::AuxRow;
 use crate::op::{Reply, Settle};
+use crate::output::{KeptOutput, OutputUsage};
 use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life};
 use xcron_types::id::TaskKey;
+use xcron_types::id::{DEFAULT, TaskId};
 use xcron_types::limits::ATTEMPT_DETAILS_KEPT;
 
 impl<V: View> Batch<'_, V> {
@@ -56,11 +59,11 @@ impl<V: View> Batch<'_, V> {
         }
         if state.details.len() > ATTEMPT_DETAILS_KEPT {
             let oldest = state.details.remove(0);
-            self.remove_row(oldest.row(key))?;
+            self.set_detail(key, oldest, None)?;
         }
         let mut detail = self.row(&attempt.row(key))?.unwrap_or_default();
         edit(&mut detail);
-        self.put_row(attempt.row(key), &detail)
+        self.set_detail(key, attempt, Some(&detail))
     }
 
     /// The detail of one attempt of a fire, if it is kept.
@@ -83,9 +86,58 @@ impl<V: View> Batch<'_, V> {
     pub(super) fn drop_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let details = self.state_mut(key).map(|state| std::mem::take(&mut state.details));
         for attempt in details.into_iter().flatten() {
-            self.remove_row(attempt.row(key))?;
+            self.set_detail(key, attempt, None)?;
         }
         Ok(())
+    }
+
+    pub(super) fn drop_output(&mut self, attempts: &[(TaskKey, AttemptKey)]) -> Result<Reply, V::Error> {
+        for &(key, attempt) in attempts {
+            self.touch(key)?;
+            if let Some(state) = self.state_mut(key) {
+                state.details.retain(|kept| *kept != attempt);
+            }
+            self.set_detail(key, attempt, None)?;
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Writes or removes a detail, and charges the task's namespace for the difference.
+    fn set_detail(
+        &mut self,
+        key: TaskKey,
+        attempt: AttemptKey,
+        detail: Option<&AttemptDetail>,
+    ) -> Result<(), V::Error> {
+        let encoded = detail.map(AuxRow::encode);
+        let bytes = encoded.as_ref().map_or(0, |encoded| encoded.len() as u64);
+        match encoded {
+            Some(encoded) => self.restore_row(attempt.row(key), encoded.into())?,
+            None => _ = self.remove_row(attempt.row(key))?,
+        }
+        if !self.is_tracking()? {
+            return Ok(());
+        }
+        let id = self.touched.get(&key).and_then(|touched| {
+            touched
+                .after
+                .iter()
+                .chain(&touched.before)
+                .find_map(|state| state.extract.id.clone())
+        });
+        let namespace = id.as_ref().map_or(DEFAULT, TaskId::namespace);
+        let row = KeptOutput::row(namespace, key, attempt);
+        let before = self.row::<KeptOutput>(&row)?.map_or(0, |kept| kept.bytes);
+        if bytes == 0 {
+            self.remove_row(row)?;
+        } else {
+            self.put_row(row, &KeptOutput { attempt, bytes })?;
+        }
+        let row = OutputUsage::row(namespace, self.view.home());
+        match (self.row::<OutputUsage>(&row)?.unwrap_or_default().0 + bytes).saturating_sub(before) {
+            0 => self.remove_row(row).map(drop),
+            used => self.put_row(row, &OutputUsage(used)),
+        }
     }
 }
 

@@ -27,6 +27,7 @@ impl<V: View> Batch<'_, V> {
     pub(super) fn runs(&mut self, op: &RunsOp) -> Result<Reply, V::Error> {
         match op {
             RunsOp::Start => Ok(Reply::Done),
+            RunsOp::DropOutput(attempts) => self.drop_output(attempts),
             RunsOp::RemoveRuns(remove) => self.remove_runs(remove),
             RunsOp::RemoveCounts(remove) => self.remove_counts(remove),
         }

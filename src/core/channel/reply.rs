@@ -111,7 +111,7 @@ fn said(kind: ChannelKind, body: &str) -> Said {
         // "System busy".
         (_, Some(-1)) => Said::Later(None),
         // DingTalk blocks a robot that was too fast for ten minutes.
-        (ChannelKind::Dingtalk, Some(130_101 | 410_100)) => Said::Later(Some(10 * MINUTE_MS)),
+        (ChannelKind::Dingtalk, Some(130_101 | 410_100 | 660_026)) => Said::Later(Some(10 * MINUTE_MS)),
         (ChannelKind::Wecom, Some(45_009 | 45_033)) | (ChannelKind::Feishu, Some(11_232)) => {
             Said::Later(Some(MINUTE_MS))
         }

@@ -5,14 +5,20 @@ use serde::{Deserialize, Serialize};
 use crate::alert::conditions::Look;
 use crate::alert::rows::{BatchNumber, EventBatch, MailboxId, OutboxId, SendFailure};
 use crate::alert::rules::RuleSet;
+use crate::alert::sending::MessageEnd;
+use crate::alert::shared::SharedOp;
 use crate::auxiliary::AuxKey;
+use crate::task::RuleId;
 use xcron_types::id::{FireId, TaskKey};
 
 /// Logs contain it: append-only. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlertOp {
     /// Sets the group's copy of the rules, if theirs is a higher version or the copy has the version that it `replaces`.
-    SetRules { rules: RuleSet, replaces: Option<u64> },
+    SetRules {
+        rules: RuleSet,
+        replaces: Option<u64>,
+    },
     /// Raises the events of the time-based conditions that a task meets.
     Inspect(TaskKey, Look),
     /// Makes a batch of an outbox's open events, unless it has one.
@@ -22,7 +28,10 @@ pub enum AlertOp {
     /// Removes a batch that was collected.
     Acknowledge(OutboxId, BatchNumber),
     /// Makes a message of a mailbox's pending events, if one is due.
-    Compose { mailbox: MailboxId, at_ms: u64 },
+    Compose {
+        mailbox: MailboxId,
+        at_ms: u64,
+    },
     Sent {
         mailbox: MailboxId,
         message: FireId,
@@ -34,10 +43,45 @@ pub enum AlertOp {
         failure: SendFailure,
     },
     /// Removes a row that the rules of this version do not need.
-    Discard { row: AuxKey, version: u64 },
+    Discard {
+        row: AuxKey,
+        version: u64,
+    },
+    Shared(SharedOp),
+    /// [`Self::SetRules`] as the difference from the copy with the version `base`. `changed` has the new version.
+    EditRules {
+        base: u64,
+        changed: RuleSet,
+        removed: Vec<RuleId>,
+    },
+    /// Ends a message that has not plainly been sent, or without one, the failure that such a message has left.
+    Close {
+        mailbox: MailboxId,
+        message: Option<FireId>,
+        at_ms: u64,
+        ending: MessageEnd,
+    },
 }
 
 impl AlertOp {
+    /// The operation that turns `copy` into `rules`.
+    pub fn edit(copy: &RuleSet, rules: &RuleSet) -> Self {
+        let changed = rules.rules.iter().filter(|rule| copy.get(rule.id) != Some(rule));
+        Self::EditRules {
+            base: copy.version,
+            changed: RuleSet {
+                version: rules.version,
+                rules: changed.cloned().collect(),
+            },
+            removed: copy
+                .rules
+                .iter()
+                .map(|rule| rule.id)
+                .filter(|id| rules.get(*id).is_none())
+                .collect(),
+        }
+    }
+
     /// The task of which this operation may end fires: none does.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         None

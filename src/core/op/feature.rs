@@ -50,6 +50,7 @@ impl Op<'_> {
                 | JobOp::Cancel { .. } => Feature::Jobs,
             },
             Self::Alert(op) => op.feature(),
+            Self::Runs(RunsOp::DropOutput(_)) => Feature::Charging,
             Self::Runs(RunsOp::Start | RunsOp::RemoveRuns { .. } | RunsOp::RemoveCounts { .. }) => Feature::Runs,
             Self::Lifecycle(
                 LifecycleOp::Delete { .. }
@@ -94,6 +95,7 @@ impl AlertOp {
             | Self::Sent { .. }
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
+            Self::Shared(_) | Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
         }
     }
 }

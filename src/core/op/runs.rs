@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::AuxKey;
+use crate::task::AttemptKey;
 use crate::task::Verdict;
 use xcron_types::id::TaskKey;
 
@@ -13,6 +14,8 @@ pub enum RunsOp {
     Start,
     RemoveRuns(Box<RemoveRuns>),
     RemoveCounts(Box<RemoveCounts>),
+    /// Drops the responses and job output of these attempts. Their runs stay in the history.
+    DropOutput(Vec<(TaskKey, AttemptKey)>),
 }
 
 /// Removes the oldest runs of one list.
@@ -40,7 +43,7 @@ impl RunsOp {
     /// The task of which this operation may end fires.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
-            Self::Start | Self::RemoveRuns(_) | Self::RemoveCounts(_) => None,
+            Self::Start | Self::RemoveRuns(_) | Self::RemoveCounts(_) | Self::DropOutput(_) => None,
         }
     }
 }

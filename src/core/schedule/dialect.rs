@@ -49,6 +49,20 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
     let mut notes = Vec::new();
     let text = plain(expression);
     let fields: Vec<&str> = split_timezone(text.trim_ascii()).1.split_ascii_whitespace().collect();
+    let is_step_after_name = |item: &&str| {
+        item.contains('/')
+            && item
+                .get(..3)
+                .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_alphabetic()))
+    };
+    if dialect == Dialect::Quartz
+        && let Some(item) = fields
+            .iter()
+            .flat_map(|field| field.split(','))
+            .find(is_step_after_name)
+    {
+        notes.push(language.t("The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.").with(item).into());
+    }
     if dialect != Dialect::Linux || fields.len() < 5 {
         return notes;
     }

@@ -1,7 +1,10 @@
 //! How a task handles responses beyond their status: what is kept of them, what their body must say, whether a 202 starts a long job,
 //! and whether several runs share one.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Number, Value};
 
 use xcron_types::task::Capture;
@@ -84,8 +87,15 @@ impl SuccessIf {
         // Some frameworks begin JSON with it, and RFC 8259 lets a parser ignore it.
         let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
         // A message in a legacy encoding must not hide the code beside it.
-        let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|_| BodyFault::NotJson)?;
-        let found = json.pointer(&self.pointer).ok_or(BodyFault::NoValue)?;
+        let text = String::from_utf8_lossy(body);
+        let json: &RawValue = serde_json::from_str(&text).map_err(|_| BodyFault::NotJson)?;
+        let found = self
+            .pointer
+            .split('/')
+            .skip(1)
+            .try_fold(json, member)
+            .ok_or(BodyFault::NoValue)?;
+        let found: &Value = &serde_json::from_str(found.get()).map_err(|_| BodyFault::OtherValue)?;
         let is_found = |text: &String| match (serde_json::from_str(text), found) {
             (Ok(Value::Number(wanted)), Value::Number(found)) => is_same_number(&wanted, found),
             (wanted, found) => wanted.is_ok_and(|wanted| wanted == *found),
@@ -96,6 +106,17 @@ impl SuccessIf {
             .then_some(())
             .ok_or(BodyFault::OtherValue)
     }
+}
+
+/// One step of a pointer. Other values are not decoded, so half a surrogate pair or a huge number in them does no harm.
+fn member<'j>(json: &'j RawValue, step: &str) -> Option<&'j RawValue> {
+    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get()) {
+        return items
+            .get(step.parse().ok().filter(|index: &usize| index.to_string() == step)?)
+            .copied();
+    }
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(json.get()).ok()?;
+    members.get(&step.replace("~1", "/").replace("~0", "~")).copied()
 }
 
 /// Two integers are compared exactly: beyond 2^53, different ones share a float.
@@ -162,5 +183,14 @@ mod tests {
         for body in ["", "ok", r#"{"code":0"#, r#"{"code":0}{}"#, &"[".repeat(60_000)] {
             assert_eq!(check("/code", "0", body.as_bytes()), Err(BodyFault::NotJson));
         }
+    }
+
+    #[test]
+    fn only_the_wanted_value_is_decoded() {
+        let condition = SuccessIf {
+            pointer: "/a/1".to_owned(),
+            values: vec!["0".to_owned()],
+        };
+        assert_eq!(condition.check(br#"{"text":"\ud83d","a":[1e999,0]}"#), Ok(()));
     }
 }

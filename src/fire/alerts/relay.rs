@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
+use xcron_core::alert::shared::{EventInbox, SharedOp, SharedOutbox};
 
 use crate::alerts::leader::{Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
@@ -118,6 +120,16 @@ impl<'l> Relay<'l> {
         let collected = keys(alert_rows::<Collected>(store, &[]).await?);
         let sent = keys(alert_rows::<SentMessages>(store, &[]).await?);
         unneeded.extend(outboxes.into_iter().chain(collected).chain(sent).filter(has_no_rule));
+        let shared = [
+            keys(alert_rows::<SharedOutbox>(store, &[]).await?),
+            keys(alert_rows::<EventInbox>(store, &[]).await?),
+        ];
+        unneeded.extend(
+            shared
+                .into_iter()
+                .flatten()
+                .filter(|row| rules.rules.iter().all(|rule| rule.namespace.as_bytes() != row.order)),
+        );
         for (row, mailbox) in alert_rows::<Mailbox>(store, &[]).await? {
             if mailbox.id.rule_in(rules).is_some() {
                 continue;
@@ -143,10 +155,15 @@ impl<'l> Relay<'l> {
             return Ok(());
         }
         let rows = keys(alert_rows::<Outbox>(leader.group.store(), &[]).await?);
-        self.empty_at = rows.is_empty().then_some(position);
+        let shared = keys(alert_rows::<SharedOutbox>(leader.group.store(), &[]).await?);
+        self.empty_at = (rows.is_empty() && shared.is_empty()).then_some(position);
         let outboxes: Vec<OutboxId> = rows.iter().filter_map(OutboxId::of_row).collect();
-        let forwarded = stream::iter(outboxes).map(|outbox| forward(leader, outbox));
-        let mut forwarded = forwarded.buffer_unordered(OUTBOXES_AT_ONCE);
+        let mut forwarded: Vec<_> = shared
+            .into_iter()
+            .map(|row| forward_shared(leader, row).boxed())
+            .collect();
+        forwarded.extend(outboxes.into_iter().map(|outbox| forward(leader, outbox).boxed()));
+        let mut forwarded = stream::iter(forwarded).buffer_unordered(OUTBOXES_AT_ONCE);
         while forwarded.next().await.transpose()?.is_some() {}
         Ok(())
     }
@@ -178,6 +195,44 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     let (home, number) = (parts.groups.group_of(home_of(&rule.namespace)), batch.number);
     if parts.router.propose_alert(home, AlertOp::Collect(id, batch)).await == Ok(true) {
         leader.propose(AlertOp::Acknowledge(id, number)).await;
+    }
+    Ok(())
+}
+
+/// The same for the events that several rules share.
+async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> {
+    let sealed = || {
+        Ok::<_, StoreError>(
+            leader
+                .group
+                .store()
+                .row::<SharedOutbox>(&row)?
+                .and_then(|row| row.sealed),
+        )
+    };
+    if sealed()?.is_none() {
+        leader.propose(AlertOp::Shared(SharedOp::Seal(row.clone()))).await;
+    }
+    let Some((number, mut events)) = sealed()? else {
+        return Ok(());
+    };
+    let (parts, rules) = (&leader.shared.parts, leader.rules()?);
+    events.0.retain_mut(|(audience, _)| {
+        audience.retain(|rule| rules.get(*rule).is_some());
+        !audience.is_empty()
+    });
+    let namespace = String::from_utf8_lossy(&row.order).into_owned();
+    let home = parts.groups.group_of(home_of(&namespace));
+    let collect = SharedOp::Collect {
+        namespace,
+        source: row.home,
+        number,
+        events,
+    };
+    if parts.router.propose_alert(home, AlertOp::Shared(collect)).await == Ok(true) {
+        leader
+            .propose(AlertOp::Shared(SharedOp::Acknowledge(row, number)))
+            .await;
     }
     Ok(())
 }

@@ -1,15 +1,22 @@
 //! Composes and sends the messages of the namespaces whose home is this group. Each channel gets one at a time, and waits for no other.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
+use xcron_core::alert::sending::{MessageEnd, after_failure, is_failure_outdated};
+use xcron_core::alert::shared::{EventInbox, SharedOp};
+use xcron_core::channel::PARTLY_SENT;
+use xcron_core::release::Feature;
+use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
 
 use crate::alerts::leader::{Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::alert::rows::Mailbox;
-use xcron_core::alert::sending::{Pacer, failed, is_digest_due, next_to_send};
+use xcron_core::alert::sending::{Pacer, is_digest_due, next_to_send};
 use xcron_core::channel::Channel;
 use xcron_core::op::alert::AlertOp;
 use xcron_runtime::metrics::Held;
@@ -28,6 +35,8 @@ struct Sender<'l> {
     leader: &'l Leader,
     outlets: BTreeMap<String, Outlet>,
     sends: JoinSet<()>,
+    /// When the inbox of each namespace may be emptied again, by the monotonic clock.
+    next_distribution: BTreeMap<String, Duration>,
 }
 
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
@@ -35,13 +44,19 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         leader,
         outlets: BTreeMap::new(),
         sends: JoinSet::new(),
+        next_distribution: BTreeMap::new(),
     };
     // The log position at which nothing was waiting.
     let mut idle_at = None;
     loop {
         let position = Some(leader.group.applied_index());
         if idle_at != position {
-            idle_at = if sender.round().await? { None } else { position };
+            let is_waiting = sender.distribute().await?;
+            idle_at = if sender.round().await? || is_waiting {
+                None
+            } else {
+                position
+            };
         }
         tokio::select! {
             biased;
@@ -52,6 +67,30 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 }
 
 impl Sender<'_> {
+    /// Empties the inboxes. Each namespace then waits in proportion to the mailboxes that this has written. Returns whether any had events.
+    async fn distribute(&mut self) -> Result<bool, StoreError> {
+        let (leader, mut proposals) = (self.leader, Vec::new());
+        let (rules, now) = (leader.rules()?, leader.shared.parts.clock.monotonic());
+        self.next_distribution.retain(|_, at| *at > now);
+        let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), &[]).await?;
+        inboxes.retain(|(_, inbox)| !inbox.events.0.is_empty());
+        for (row, inbox) in &inboxes {
+            let namespace = String::from_utf8_lossy(&row.order).into_owned();
+            if let Entry::Vacant(next) = self.next_distribution.entry(namespace.clone()) {
+                let addressed = rules
+                    .of_namespace(&namespace)
+                    .filter(|rule| inbox.events.of(rule.id).next().is_some());
+                next.insert(
+                    now + Duration::from_secs(addressed.map(|rule| rule.channels.len() as u64).sum())
+                        / ALERT_MAILBOXES_PER_SECOND,
+                );
+                proposals.push(leader.propose(AlertOp::Shared(SharedOp::Distribute(namespace))));
+            }
+        }
+        join_all(proposals).await;
+        Ok(!inboxes.is_empty())
+    }
+
     /// Returns whether any event waits.
     async fn round(&mut self) -> Result<bool, StoreError> {
         let (leader, parts) = (self.leader, &self.leader.shared.parts);
@@ -88,7 +127,10 @@ impl Sender<'_> {
                 outlet.sending = Some(self.sends.spawn(send));
             }
         }
-        Ok(by_channel.values().flatten().any(|mailbox| mailbox.waiting() > 0))
+        Ok(by_channel
+            .values()
+            .flatten()
+            .any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
     }
 
     /// The mailboxes of current rules, after composing the messages that are due.
@@ -99,9 +141,20 @@ impl Sender<'_> {
             return Ok(Vec::new());
         }
         let (rules, at_ms) = (leader.rules()?, leader.shared.parts.trusted_clock.best_ms());
-        let is_firing = leader.shared.directory_if_firing().is_some();
+        let directory = leader.shared.directory_if_firing();
         let mut composing = Vec::new();
-        for (_, mailbox) in rows.iter().filter(|_| is_firing) {
+        for (_, mailbox) in rows.iter().filter(|_| directory.is_some()) {
+            let channel = directory
+                .as_ref()
+                .and_then(|directory| directory.channels.get(&mailbox.id.channel_key()));
+            if channel.is_some_and(|channel| is_failure_outdated(mailbox, channel, at_ms)) {
+                composing.push(leader.propose(AlertOp::Close {
+                    mailbox: mailbox.id.clone(),
+                    message: None,
+                    at_ms,
+                    ending: MessageEnd::Forgotten,
+                }));
+            }
             if (mailbox.id.rule_in(&rules)).is_some_and(|rule| is_digest_due(mailbox, rule.digest_ms, at_ms)) {
                 let mailbox = mailbox.id.clone();
                 composing.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
@@ -124,9 +177,25 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
     let Some(content) = &mailbox.message else { return };
     let sent = parts.messenger.send(&key, &channel, content).await;
     let (message, at_ms, before) = (content.id, parts.trusted_clock.best_ms(), mailbox.failure.as_ref());
+    let (whole, may_close) = (&mailbox, parts.router.supports(Feature::Charging));
     let (mailbox, rule) = (mailbox.id.clone(), content.rule.as_str());
+    let close = |mailbox, ending| AlertOp::Close {
+        mailbox,
+        message: Some(message),
+        at_ms,
+        ending,
+    };
     (parts.metrics.alert_messages).inc(if sent.is_ok() { "sent" } else { "failed" });
     let op = match sent {
+        Ok(reply) if may_close && reply.starts_with(PARTLY_SENT) => {
+            tracing::warn!(
+                channel = key,
+                rule,
+                reply,
+                "the mail server refused some recipients of an alert"
+            );
+            close(mailbox, MessageEnd::Partly(reply))
+        }
         Ok(_) => {
             if before.is_some() {
                 tracing::info!(channel = key, rule, "an alert channel works again");
@@ -138,7 +207,17 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
             }
         }
         Err(error) => {
-            let failure = failed(before, &channel, error, at_ms);
+            let (failure, ending) = after_failure(whole, &channel, error, at_ms);
+            if let Some(ending) = ending.filter(|_| may_close) {
+                tracing::warn!(
+                    channel = key,
+                    rule,
+                    cause = failure.cause,
+                    "cannot send an alert; later ones no longer wait for it"
+                );
+                leader.propose(close(mailbox, ending)).await;
+                return;
+            }
             if failure.attempts.is_power_of_two() {
                 let (attempts, cause) = (failure.attempts, failure.cause.as_str());
                 tracing::warn!(channel = key, rule, attempts, cause, "cannot send an alert; retrying");

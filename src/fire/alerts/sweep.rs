@@ -1,23 +1,30 @@
 //! Finds the tasks of a group that are late, run too long, or lack a success. No operation would tell of these.
 //!
-//! Each condition has an index of its candidates, which is read in bounded steps, and only while a rule has the condition.
+//! Each condition has an index of its candidates, which is read in bounded steps, and only while a rule has the condition. These indexes
+//! hold all namespaces. While one takes several steps, each namespace with such a rule also gets an equal share to go through its own tasks.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use xcron_core::rule::Conditions;
+use xcron_core::secondary_index::id_text;
+use xcron_types::id::DEFAULT;
 
 use crate::alerts::leader::Leader;
 use xcron_core::alert::conditions::Look;
 use xcron_core::alert::rules::RuleSet;
-use xcron_core::apply::{TimerKind, View};
+use xcron_core::apply::View;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::secondary_index::{Facet, periodic};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
+
+mod overdue;
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a pass is this part of the condition's duration.
@@ -44,18 +51,24 @@ impl<P> Pass<P> {
         }
     }
 
-    /// Makes a step if one is due. `shortest_ms` is the shortest duration that a rule has for the condition.
+    /// `shortest_ms` is the shortest duration that a rule has for the condition.
+    fn is_due(&mut self, shortest_ms: Option<u64>, now_ms: u64) -> bool {
+        let Some(shortest_ms) = shortest_ms else {
+            self.next = None;
+            return false;
+        };
+        let pause_ms = ALERT_SWEEP_PAUSE_MS_MAX.min(shortest_ms / PAUSE_DIVISOR);
+        self.next.is_some() || self.stepped_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
+    }
+
+    /// Makes a step if one is due.
     fn step(
         &mut self,
         shortest_ms: Option<u64>,
         now_ms: u64,
         read: impl FnOnce(Option<P>) -> Step<P>,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        let Some(shortest_ms) = shortest_ms else {
-            return Ok(Vec::new());
-        };
-        let pause_ms = ALERT_SWEEP_PAUSE_MS_MAX.min(shortest_ms / PAUSE_DIVISOR);
-        if self.next.is_none() && self.stepped_ms.is_some_and(|ms| now_ms.abs_diff(ms) < pause_ms) {
+        if !self.is_due(shortest_ms, now_ms) {
             return Ok(Vec::new());
         }
         let (keys, next) = read(self.next.take())?;
@@ -67,6 +80,7 @@ impl<P> Pass<P> {
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let (shared, store) = (&leader.shared, leader.group.store());
     let (mut due, mut running, mut recurring) = (Pass::new(), Pass::new(), Pass::new());
+    let (mut overdue, mut own) = (overdue::Overdue::default(), OwnTasks::default());
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
         // While firing is held, every task would be late.
@@ -80,8 +94,27 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let of_jobs_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
         let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
         let before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
-        let candidates = [
-            due.step(late_ms, now_ms, |from| due_before(store, from, before_ms, limit))?,
+        let watching = |has: fn(&Conditions) -> Option<u64>| -> BTreeSet<&str> {
+            rules
+                .rules
+                .iter()
+                .filter(|rule| has(&rule.when).is_some())
+                .map(|rule| rule.namespace.as_str())
+                .collect()
+        };
+        let late = if due.is_due(late_ms, now_ms) {
+            Some(
+                overdue
+                    .step(store, &watching(|when| when.late_ms), before_ms, limit)
+                    .await?,
+            )
+        } else {
+            None
+        };
+        let mut candidates = vec![
+            due.step(late_ms, now_ms, |_| {
+                Ok((late.unwrap_or_default(), overdue.has_more().then_some(())))
+            })?,
             running.step(of_jobs_ms, now_ms, |from| {
                 with_facet(store, Facet::Running, from, limit)
             })?,
@@ -89,6 +122,13 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
                 with_facet(store, Facet::Label(periodic()), from, limit)
             })?,
         ];
+        if due.next.is_some() || running.next.is_some() || recurring.next.is_some() {
+            candidates.push(own.step(
+                store,
+                &watching(|when| when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)),
+                limit,
+            )?);
+        }
         let mut inspecting = Vec::new();
         for (count, key) in (1..).zip(BTreeSet::from_iter(candidates.concat())) {
             let op = inspection(leader, &rules, key, now_ms)?;
@@ -101,17 +141,36 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     }
 }
 
-fn due_before(store: &GroupStore, from: Option<(u64, TaskKey)>, before_ms: u64, limit: usize) -> Step<(u64, TaskKey)> {
-    let from = from.unwrap_or((store.low_water_ms(), TaskKey([0; 16])));
-    if from.0 >= before_ms {
-        return Ok((Vec::new(), None));
+/// Where each namespace goes on in the index of its ids.
+#[derive(Default)]
+struct OwnTasks(BTreeMap<String, Vec<u8>>);
+
+impl OwnTasks {
+    fn step(
+        &mut self,
+        store: &GroupStore,
+        watching: &BTreeSet<&str>,
+        limit: usize,
+    ) -> Result<Vec<TaskKey>, StoreError> {
+        let (positions, share, mut keys) = (
+            std::mem::take(&mut self.0),
+            limit.div_ceil(watching.len().max(1)),
+            Vec::new(),
+        );
+        for &namespace in watching {
+            let start = id_text(Some(namespace).filter(|name| *name != DEFAULT), "");
+            let rows =
+                store.with_ids_bounded(&start, positions.get(namespace).map_or(&[], Vec::as_slice), share + 1)?;
+            keys.extend(rows.found.iter().take(share).map(|(_, key)| *key));
+            let next = rows
+                .found
+                .get(share)
+                .map(|(position, _)| position.clone())
+                .or(rows.stopped_at);
+            self.0.extend(next.map(|next| (namespace.to_owned(), next)));
+        }
+        Ok(keys)
     }
-    // The next step begins with the entry that is read in addition.
-    let mut dues = store.dues_bounded(from, before_ms, limit + 1)?;
-    let next = dues.found.get(limit).map(|(at_ms, key, _)| (*at_ms, *key));
-    dues.found.truncate(limit);
-    let runs = (dues.found.iter()).filter(|(.., entry)| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry));
-    Ok((runs.map(|(_, key, _)| *key).collect(), next.or(dues.stopped_at)))
 }
 
 fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>, limit: usize) -> Step<Vec<u8>> {

@@ -17,7 +17,10 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, Message};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use url::Url;
+use xcron_core::channel::PARTLY_SENT;
+use xcron_types::limits::ANSWER_BYTES_MAX;
 
 use crate::deliver::HttpDeliver;
 use xcron_core::channel::{Channel, Mail, NotSent, Rendered, Security, Sent};
@@ -27,8 +30,11 @@ use xcron_types::id::FireId;
 const GREETING: &[u8] = b"220 TLS\r\n";
 /// How long a server may take to confirm the end of the session, after it has accepted the mail.
 const QUIT_TIME: Duration = Duration::from_millis(200);
+/// How long it may take for a command, and to confirm the mail (RFC 5321, 4.5.3.2). Giving up on the latter makes copies.
+const COMMAND_TIME: Duration = Duration::from_mins(5);
+const MAIL_TIME: Duration = Duration::from_mins(10);
 
-/// Sends the mail to each recipient that the server accepts. The reply names those that it refuses for good.
+/// Sends the mail to each recipient that the server accepts. The reply names those that it refuses or defers, and why.
 pub(super) async fn send(
     deliver: &HttpDeliver,
     channel: &Channel,
@@ -44,40 +50,68 @@ pub(super) async fn send(
     let to: Vec<Address> = mail.to.iter().map(parse).collect::<Result<_, _>>()?;
     let message = compose(&from, &to, id, rendered)?;
 
-    let mut session = open(deliver, &channel.target, mail.security).await?;
+    let mut session = timeout(COMMAND_TIME, Box::pin(open(deliver, &channel.target, mail.security)))
+        .await
+        .map_err(|_| silent("the greeting"))??;
     if let Some((username, password)) = mail.username.clone().zip(channel.secret.clone()) {
         let (mechanisms, login) = (
             [Mechanism::Plain, Mechanism::Login],
             Credentials::new(username, password.0),
         );
-        session.auth(&mechanisms, &login).await.map_err(failed("the login"))?;
+        step("the login", session.auth(&mechanisms, &login)).await?;
     }
     let sender = commands::Mail::new(Some(from), Vec::new());
-    session.command(sender).await.map_err(failed("the sender"))?;
-    let mut refused = Vec::new();
-    for recipient in &to {
-        match session.command(Rcpt::new(recipient.clone(), Vec::new())).await {
-            Ok(_) => {}
-            // One closed mailbox must not keep the alert from the others.
-            Err(error) if error.is_permanent() && refused.len() + 1 < to.len() => refused.push(recipient.to_string()),
-            Err(error) => return Err(failed(&format!("the recipient {recipient}"))(error)),
-        }
-    }
-    session.command(Data).await.map_err(failed("the message"))?;
-    let reply = session.message(&message).await.map_err(failed("the message"))?;
-    drop(tokio::time::timeout(QUIT_TIME, session.quit()).await);
+    step("the sender", session.command(sender)).await?;
+    let refused = name_recipients(&mut session, &to).await?;
+    step("the message", session.command(Data)).await?;
+    let reply = match timeout(MAIL_TIME, session.message(&message)).await {
+        Ok(Ok(reply)) => reply,
+        Ok(Err(error)) if error.status().is_some() => return Err(failed("the message")(error)),
+        Ok(Err(error)) => return Err(NotSent::unconfirmed(error)),
+        Err(_) => return Err(NotSent::unconfirmed("no reply to the mail")),
+    };
+    drop(timeout(QUIT_TIME, session.quit()).await);
 
     let reply = format!("{} {}", reply.code(), reply.first_line().unwrap_or_default());
     if refused.is_empty() {
         return Ok(reply);
     }
-    let recipients = refused.join(", ");
-    tracing::warn!(
-        server = channel.target,
-        recipients,
-        "the mail server refused some recipients of an alert"
-    );
-    Ok(format!("refused for {recipients}; for the others: {reply}"))
+    Ok(format!("{PARTLY_SENT} {refused}; for the others: {reply}"))
+}
+
+/// Returns the server's reply for each recipient that it does not accept. One full mailbox must not keep the alert from the others.
+async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<String, NotSent> {
+    let (mut refused, mut is_permanent) = (Vec::new(), true);
+    for recipient in to {
+        let reply = timeout(COMMAND_TIME, session.command(Rcpt::new(recipient.clone(), Vec::new()))).await;
+        match reply.map_err(|_| silent("the recipients"))? {
+            Ok(_) => {}
+            Err(error) if error.status().is_some() => {
+                is_permanent &= error.is_permanent();
+                refused.push(format!("{recipient}: {error}"));
+            }
+            Err(error) => return Err(failed("the recipients")(error)),
+        }
+    }
+    let told = refused.join("; ");
+    if refused.len() < to.len() {
+        return Ok(told);
+    }
+    Err(NotSent {
+        is_permanent,
+        ..NotSent::transient(format!("SMTP failed at the recipient {told}"))
+    })
+}
+
+async fn step<T>(name: &str, reply: impl Future<Output = Result<T, Error>>) -> Result<T, NotSent> {
+    timeout(COMMAND_TIME, reply)
+        .await
+        .map_err(|_| silent(name))?
+        .map_err(failed(name))
+}
+
+fn silent(step: &str) -> NotSent {
+    NotSent::transient(format!("SMTP failed at {step}: no reply"))
 }
 
 /// The mail in ASCII. Its id is the same in each attempt, so that mailboxes drop a repeat.
@@ -112,14 +146,14 @@ async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result
         stream.peer_addr().map_err(broken)?,
     );
     let (stream, early) = match security {
-        Security::Plain => return greet(Wire { early, stream, peer }, own).await,
+        Security::Plain => return greet(Wire::new(&early, stream, peer), own).await,
         Security::Implicit => (stream, Bytes::new()),
         Security::StartTls => {
             // lettre keeps its stream, and would use certificates of its own. So it gets a second handle of the socket. Whatever it
             // has read ahead in plain text is dropped with it.
             let socket = stream.into_std().map_err(broken)?;
             let stream = socket.try_clone().and_then(TcpStream::from_std).map_err(broken)?;
-            let mut plain = greet(Wire { early, stream, peer }, own).await?;
+            let mut plain = greet(Wire::new(&early, stream, peer), own).await?;
             if !plain.can_starttls() {
                 return Err(NotSent::permanent(
                     "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
@@ -134,7 +168,7 @@ async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result
         }
     };
     let stream = deliver.encrypt(&server, stream).await?;
-    greet(Wire { early, stream, peer }, own).await
+    greet(Wire::new(&early, stream, peer), own).await
 }
 
 async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result<AsyncSmtpConnection, NotSent> {
@@ -159,12 +193,28 @@ fn broken(error: io::Error) -> NotSent {
     NotSent::transient(format!("the connection failed: {error}"))
 }
 
-/// A stream whose first bytes are already known.
+/// A stream whose first bytes are already known. What it reads is valid UTF-8, because lettre loses the code of any other reply.
 #[derive(Debug)]
 struct Wire<S> {
     early: Bytes,
     stream: S,
     peer: SocketAddr,
+    read_bytes: usize,
+}
+
+impl<S> Wire<S> {
+    fn new(early: &[u8], stream: S, peer: SocketAddr) -> Self {
+        Self {
+            early: as_text(early),
+            stream,
+            peer,
+            read_bytes: 0,
+        }
+    }
+}
+
+fn as_text(bytes: &[u8]) -> Bytes {
+    String::from_utf8_lossy(bytes).into_owned().into()
 }
 
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> AsyncTokioStream for Wire<S> {
@@ -180,7 +230,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.early.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            let mut room = [0; 2_048];
+            let mut read = ReadBuf::new(&mut room);
+            std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))?;
+            self.read_bytes += read.filled().len();
+            if self.read_bytes > ANSWER_BYTES_MAX {
+                return Poll::Ready(Err(io::Error::other("the replies are too long")));
+            }
+            self.early = as_text(read.filled());
         }
         let bytes = self.early.len().min(buffer.remaining());
         buffer.put_slice(&self.early.split_to(bytes));

@@ -1,17 +1,19 @@
 //! Opens connections before their runs are due, so that the first callback is on time at the receiver.
 //!
-//! An idle connection costs the receiver something. So only the first is opened early, which also shows whether the target can be
-//! reached. The others follow just in time.
+//! The first shows whether the target can be reached. A server with one worker serves nobody else while a connection is open, so one is
+//! held only to a target that has shown otherwise. For all others, the handshakes are timed to end at the due time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use tokio::time::sleep;
+use tokio::time::timeout;
 
 use crate::deliver::clients::Clients;
+use crate::deliver::connection::Connection;
+use crate::deliver::endpoint::{Coming, Endpoint, Link};
 use crate::deliver::failure::Failure;
-use crate::deliver::pool::Key;
 use crate::deliver::site::Site;
 use xcron_types::id::TaskId;
 
@@ -19,10 +21,14 @@ use xcron_types::id::TaskId;
 const SLACK: Duration = Duration::from_millis(5);
 /// A connection that is not used this long after its due time is closed.
 const UNUSED: Duration = Duration::from_millis(500);
-/// Connections are begun three times as long before their due time as the last one took, and this much more. Each further one adds the
+/// Connections are begun at least three times as long before their due time as the last one took, and this much more. Each further one adds the
 /// work of a handshake.
 const MARGIN: Duration = Duration::from_millis(25);
+
 const HANDSHAKE: Duration = Duration::from_millis(1);
+
+/// Whoever sets `fire.preconnect_ms` this high wants to hear early of a target that cannot be reached.
+const EARLY_WARNING: Duration = Duration::from_secs(2);
 
 /// Attempts that will begin at the same moment, at one target.
 #[derive(Clone, Debug)]
@@ -38,33 +44,93 @@ pub struct Expected {
 
 /// Ends when the connections are open, or at the first that fails.
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
-    let (key, due) = (clients.key(site), clients.now() + expected.due_in);
+    let (endpoint, due) = (clients.endpoint(site), clients.now() + expected.due_in);
     let until = async |ahead: Duration| sleep(due.saturating_sub(clients.now() + ahead.min(expected.ahead_max))).await;
+    let ahead = Ahead {
+        clients,
+        site,
+        endpoint: &endpoint,
+        due,
+    };
     until(expected.ahead_max).await;
-    let connect_time = if let Some(known) = clients.pool().known_connect_time(&key) {
-        known
+    // The lookup is no part of later connections.
+    clients.is_ready(&expected.url, expected.task_id.namespace()).await;
+    let (last, is_recent) = endpoint.connect_time();
+    // Some receivers accept a single connection, as `nc -l` does.
+    let may_try = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
+    let connect_time = if is_recent || !may_try {
+        last
     } else {
         let began = clients.now();
-        open(clients, (&key, site), 1, due).await?;
+        let first = clients.open(site, &endpoint, || ()).await?;
+        ahead.offer(
+            endpoint
+                .lacking(1, due + SLACK)
+                .pop()
+                .filter(|_| endpoint.may_hold() > 0),
+            first,
+        );
         clients.now().saturating_sub(began)
     };
-    until(3 * connect_time + MARGIN + HANDSHAKE * u32::try_from(expected.connections).unwrap_or(u32::MAX)).await;
-    if clients.now() >= due {
-        return Ok(());
+    let (limit, held) = (endpoint.limit(), endpoint.may_hold().min(expected.connections));
+    if held > 0 {
+        let [rounds, count] = [held.div_ceil(limit), held].map(|number| u32::try_from(number).unwrap_or(u32::MAX));
+        until((2 + rounds) * connect_time + MARGIN + HANDSHAKE * count).await;
+        return ahead.open(held, connect_time).await;
     }
-    open(clients, (&key, site), expected.connections, due).await
+    if connect_time > SLACK || !is_recent && !may_try {
+        until(connect_time + SLACK).await;
+        let closing = async {
+            sleep((due + MARGIN).saturating_sub(clients.now())).await;
+            endpoint.close_expired();
+        };
+        tokio::join!(ahead.open(limit.min(expected.connections), connect_time), closing).0?;
+    }
+    Ok(())
 }
 
-/// Opens what the target lacks to have `count` connections at `due`. An error if none of them could be opened.
-async fn open(clients: &Clients, (key, site): (&Key, &Site), count: usize, due: Duration) -> Result<(), Failure> {
-    let places = clients.pool().lacking(key, count, due + SLACK);
-    let opening = places.into_iter().map(async |place| {
-        let (kept, result) = match clients.open(site, place).await {
-            Ok(kept) => (Some(kept), Ok(())),
-            Err(failure) => (None, Err(failure)),
+struct Ahead<'a> {
+    clients: &'a Clients,
+    site: &'a Site,
+    endpoint: &'a Arc<Endpoint>,
+    due: Duration,
+}
+
+impl Ahead<'_> {
+    /// Opens what the target lacks to have `count` connections. An error if none of them could be opened.
+    async fn open(&self, count: usize, connect_time: Duration) -> Result<(), Failure> {
+        let Some(left) = self.due.checked_sub(self.clients.now()) else {
+            return Ok(());
         };
-        clients.pool().opened(key, kept, due + UNUSED);
-        result
-    });
-    join_all(opening).await.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+        // The places bound the open files of connections that no attempt owns.
+        let lacking = self.endpoint.lacking(count, self.due + SLACK).into_iter();
+        let lacking: Vec<_> = lacking
+            .map_while(|coming| Some((coming, self.clients.pool().place()?)))
+            .collect();
+        let opening = stream::iter(lacking).map(|(coming, place)| async move {
+            let connection = self.clients.open(self.site, self.endpoint, || ()).await?;
+            drop(place);
+            self.offer(Some(coming), connection);
+            Ok(())
+        });
+        // Attempts wait for these, so they must not take much longer than new ones would.
+        let opening = opening.buffer_unordered(self.endpoint.limit()).collect::<Vec<_>>();
+        let results = timeout(left + connect_time + MARGIN, opening).await.unwrap_or_default();
+        results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+    }
+
+    /// Keeps a connection for the attempts, unless it might block the target until then.
+    fn offer(&self, coming: Option<Coming>, connection: Connection) {
+        let (now, may_hold) = (self.clients.now(), self.endpoint.may_hold() > 0);
+        match coming
+            .zip(self.clients.pool().place())
+            .filter(|_| may_hold || now + MARGIN >= self.due)
+        {
+            Some((coming, place)) => {
+                let until = now.max(self.due) + if may_hold { UNUSED } else { MARGIN };
+                coming.arrived(Link::new(connection, Some(place)), until);
+            }
+            None => connection.close(),
+        }
+    }
 }

@@ -14,7 +14,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_runtime::entropy::SystemEntropy;
 
 /// Its clock stands still, so no connection expires.
-fn timeless(options: &DeliverOptions) -> HttpDeliver {
+pub(super) fn timeless(options: &DeliverOptions) -> HttpDeliver {
     let (clock, entropy) = (Arc::new(MovedClock::default()), Arc::new(SystemEntropy::default()));
     HttpDeliver::new(options, secret(), clock, entropy).expect("a client")
 }
@@ -25,34 +25,48 @@ fn expected(url: &Arc<str>, connections: usize) -> Expected {
         url: url.clone(),
         connections,
         due_in: Duration::from_millis(10),
-        ahead_max: Duration::from_secs(1),
+        ahead_max: Duration::from_secs(2),
     }
 }
 
 #[tokio::test]
-async fn attempts_use_the_connections_that_were_opened_for_them() {
-    let (target, deliver) = (HostileTarget::start().await, timeless(&DeliverOptions::default()));
+async fn a_target_that_has_served_several_connections_gets_them_in_advance() {
+    let (target, clock) = (HostileTarget::start().await, Arc::new(MovedClock::default()));
+    let deliver = HttpDeliver::new(
+        &DeliverOptions::default(),
+        secret(),
+        clock.clone(),
+        Arc::new(SystemEntropy::default()),
+    )
+    .expect("a client");
     let url = target.url("/status/200");
+    let burst = |count| join_all((0..count).map(|_| sent(&deliver, attempt(url.clone()))));
+    burst(4).await;
+    clock.0.store(60_000, std::sync::atomic::Ordering::SeqCst);
     for _ in 0..2 {
-        assert_eq!(deliver.connect_ahead(expected(&url, 3)).await, None);
+        assert_eq!(
+            deliver
+                .connect_ahead(Expected {
+                    due_in: Duration::from_millis(400),
+                    ..expected(&url, 9)
+                })
+                .await,
+            None
+        );
     }
-    while target.connections() < 3 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    assert!(target.seen().is_empty(), "no request was sent");
-    let answers = join_all((0..3).map(|_| sent(&deliver, attempt(url.clone())))).await;
-    assert_eq!((answers, target.connections()), (vec![status(200); 3], 3));
+    assert_eq!((target.connections(), target.seen().len()), (4 + 3, 4));
+    assert_eq!((burst(3).await, target.connections()), (vec![status(200); 3], 4 + 3));
 }
 
 #[tokio::test]
-async fn a_connection_that_the_target_has_closed_meanwhile_costs_no_attempt() {
+async fn no_connection_is_held_to_an_unknown_target() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url: Arc<str> = format!("http://{}/", listener.local_addr().expect("bound")).into();
     let deliver = timeless(&DeliverOptions::default());
     assert_eq!(deliver.connect_ahead(expected(&url, 1)).await, None);
-    drop(listener.accept().await);
-    // The runtime polls its sockets before it ends a sleep.
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let (mut probe, _) = listener.accept().await.expect("a connection");
+    let end = tokio::time::timeout(Duration::from_secs(30), probe.read_u8()).await;
+    assert!(end.expect("it is closed").is_err());
     let serve = async {
         let (mut stream, _) = listener.accept().await.expect("a second connection");
         assert!(stream.read(&mut [0; 4_096]).await.expect("a request") > 0);

@@ -1,17 +1,13 @@
 //! Translates a response for `core::retry`: the status, and the headers by which a target controls its task.
 
-use bytes::Bytes;
 use http::Response;
 use http::header::{HeaderMap, RETRY_AFTER};
-use http_body_util::BodyExt;
-use hyper::body::Body;
 
 use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_types::instant::http_date_ms;
-use xcron_types::limits::ANSWER_BYTES_MAX;
 use xcron_types::webhook;
 
-/// The headers that are read here and in `capture.rs`. A response on a kept connection has no others.
+/// The headers that are read here and in `body.rs`. The response to a callback has no others.
 pub(super) const READ_HEADERS: [&str; 5] = [
     "retry-after",
     webhook::STOP,
@@ -19,17 +15,6 @@ pub(super) const READ_HEADERS: [&str; 5] = [
     "content-type",
     "content-encoding",
 ];
-
-/// The body of a response from either client.
-pub(super) trait ResponseBody: Body<Data = Bytes, Error: Send> + Send + Unpin {}
-
-impl<B: Body<Data = Bytes, Error: Send> + Send + Unpin> ResponseBody for B {}
-
-/// `None` at the end of the body. Trailers count as an empty chunk.
-pub(super) async fn next_chunk<B: ResponseBody>(body: &mut B) -> Result<Option<Bytes>, B::Error> {
-    let frame = body.frame().await.transpose()?;
-    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
-}
 
 /// The parts of a response that matter for the decision.
 pub(super) fn summary<B>(response: &Response<B>, now_ms: u64) -> TargetAnswer {
@@ -65,18 +50,6 @@ pub(super) fn retry_after_ms(headers: &HeaderMap, now_ms: u64) -> Option<u64> {
     // Digits fail to parse only if the number is too large.
     let seconds = text.parse().unwrap_or(u64::MAX);
     Some(seconds.saturating_mul(1_000))
-}
-
-/// Reads a body of up to `ANSWER_BYTES_MAX`, so that the connection can be used again. With a longer body the connection is
-/// closed. The timeout of the attempt includes this.
-pub(super) async fn read_and_drop(mut body: impl ResponseBody) {
-    let mut room = ANSWER_BYTES_MAX;
-    while let Ok(Some(chunk)) = next_chunk(&mut body).await {
-        room = room.saturating_sub(chunk.len());
-        if room == 0 {
-            return;
-        }
-    }
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use http::Response;
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::header::CONTENT_TYPE;
 use tokio::time::Sleep;
 
-use crate::deliver::answer::{ResponseBody, next_chunk, read_and_drop};
+use crate::deliver::body::{ReadBody, ResponseBody, read_and_drop};
 use crate::deliver::redact::Secrets;
 use xcron_core::batch;
 use xcron_core::retry::TargetAnswer;
@@ -128,24 +128,15 @@ impl Reading {
         let room = if is_checked {
             ANSWER_BYTES_MAX
         } else {
-            CAPTURED_BYTES_MAX + secrets.longest()
+            ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.longest())
         };
-        let mut body = Vec::new();
-        let end = tokio::select! {
-            biased;
-            end = read_into(&mut body, response.body_mut(), room) => end,
-            () = time.as_mut() => Err(BodyFault::Incomplete),
-        };
-        // The search for secrets cannot look into it, and xcron does not ask for it.
-        let mut encodings = response.headers().get_all(CONTENT_ENCODING).into_iter();
-        let is_compressed = !body.is_empty() && encodings.any(|name| is_compression(name.as_bytes()));
-        let (body, end) = if is_compressed {
-            (Vec::new(), Err(BodyFault::Compressed))
-        } else {
-            (body, end)
-        };
+        let ReadBody {
+            bytes: body,
+            end,
+            claims_json,
+        } = ReadBody::of(&mut response, room, time.as_mut()).await;
         if let Some(batch) = &self.batch {
-            batch.receive(end.map(|()| &body[..]));
+            batch.receive(end.and_then(|()| batch::readable(&body, claims_json)));
         }
         let rejection = condition.and_then(|condition| end.and_then(|()| condition.check(&body)).err());
         let captured = self.keeps(status, rejection.is_some()).then(|| {
@@ -168,23 +159,4 @@ impl Reading {
         }
         (rejection.map_or(answer, |_| answer.rejected()), captured)
     }
-}
-
-/// Some servers put a charset into `content-encoding`, so only known codings count.
-fn is_compression(codings: &[u8]) -> bool {
-    let codings = String::from_utf8_lossy(codings).to_ascii_lowercase();
-    let known = ["br", "compress", "deflate", "gzip", "x-compress", "x-gzip", "zstd"];
-    codings.split(',').any(|coding| known.contains(&coding.trim()))
-}
-
-/// Reads up to `room` bytes. The error says why they are not the whole body.
-async fn read_into(body: &mut Vec<u8>, from: &mut impl ResponseBody, room: usize) -> Result<(), BodyFault> {
-    while let Some(chunk) = next_chunk(from).await.map_err(|_| BodyFault::Incomplete)? {
-        let fits = chunk.len().min(room - body.len());
-        body.extend_from_slice(&chunk[..fits]);
-        if fits < chunk.len() {
-            return Err(BodyFault::TooLarge);
-        }
-    }
-    Ok(())
 }

@@ -1,30 +1,23 @@
-//! The HTTP clients for all attempts, and the choice among them.
+//! What all requests with the same TLS settings share: the connector, the pool, and the client for services.
 //!
-//! Most attempts use a kept connection (`pool.rs`). For one that needs a connection of its own, reqwest calls a host that has one address.
-//! It cannot race addresses or open a tunnel to one, so several addresses and the proxy are left to the client of hyper on which reqwest
-//! is built, with `connector.rs` (doc/decisions/049-connections.md).
-//!
-//! Owns the settings of the clients: redirects, and limits of the parser.
+//! Callbacks use `connection.rs`. reqwest serves OAuth, chats and the watchdog (`service.rs`).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use hyper_util::client::legacy;
-use hyper_util::rt::TokioExecutor;
-use reqwest::header::{CONNECTION, HeaderValue};
-use reqwest::{Body, Client, Request, Response, redirect, retry};
+use reqwest::{Client, redirect, retry};
 use rustls::ClientConfig;
-use tokio::sync::OwnedSemaphorePermit;
 use url::{Host, Url};
 
 use crate::deliver::connection::Connection;
 use crate::deliver::connector::Connector;
-use crate::deliver::failure::{BoxError, Failure};
-use crate::deliver::headers::{AGENT, add_defaults};
+use crate::deliver::endpoint::Endpoint;
+use crate::deliver::failure::Failure;
+use crate::deliver::headers::AGENT;
 use crate::deliver::names::{Lookup, Names, PeerNames, TargetNames};
-use crate::deliver::pool::{Kept, Key, Pool};
+use crate::deliver::pool::Pool;
 use crate::deliver::site::Site;
 use crate::deliver::tls::{Identity, tls};
 use crate::deliver::tunnel::Proxy;
@@ -41,8 +34,8 @@ pub(super) struct Clients {
     /// Tells its connections from those of others to the same target.
     number: u64,
     parts: Parts,
-    /// They never use a connection twice.
-    fresh: Pair,
+    /// It never uses a connection twice.
+    pub(super) services: Client,
 }
 
 /// What clients are made of.
@@ -52,12 +45,6 @@ struct Parts {
     connector: Connector,
     clock: Arc<dyn Clock>,
     pool: Arc<Pool>,
-}
-
-#[derive(Debug)]
-struct Pair {
-    plain: Client,
-    racing: legacy::Client<Connector, Body>,
 }
 
 impl Clients {
@@ -115,7 +102,7 @@ impl Clients {
     fn build(parts: Parts) -> Result<Self, DeliverBuildError> {
         Ok(Self {
             number: parts.pool.number(),
-            fresh: pair(&parts.connector).map_err(DeliverBuildError::Client)?,
+            services: service_client(&parts.connector).map_err(DeliverBuildError::Client)?,
             parts,
         })
     }
@@ -142,34 +129,36 @@ impl Clients {
         &self.parts.pool
     }
 
-    pub(super) fn key(&self, site: &Site) -> Key {
-        (self.number, site.name.clone())
+    /// What is known of a target.
+    pub(super) fn endpoint(&self, site: &Site) -> Arc<Endpoint> {
+        self.parts.pool.endpoint((self.number, site.name.clone()))
     }
 
-    /// Opens a connection for this place in the pool.
-    pub(super) async fn open(&self, site: &Site, place: OwnedSemaphorePermit) -> Result<Kept, Failure> {
-        let began = self.now();
-        let connection = Box::pin(Connection::open(self.parts.connector.clone(), site.uri.clone())).await?;
-        Ok(self.parts.pool.adopt(&self.key(site), connection, place, began))
+    /// Opens a connection, and measures it. `reached` is called before the TLS handshake.
+    pub(super) async fn open(
+        &self,
+        site: &Site,
+        endpoint: &Endpoint,
+        reached: impl FnOnce(),
+    ) -> Result<Connection, Failure> {
+        let (began, mut tcp) = (self.now(), Duration::ZERO);
+        let reached = || {
+            tcp = self.now().saturating_sub(began);
+            reached();
+        };
+        let connection = Box::pin(Connection::open(
+            self.parts.connector.clone(),
+            site.uri.clone(),
+            reached,
+        ))
+        .await?;
+        endpoint.note_connect_times(tcp, self.now().saturating_sub(began));
+        Ok(connection)
     }
 
-    /// Sends the request on a connection of its own. Only connecting has a timeout.
-    pub(super) async fn execute(&self, mut request: Request) -> Result<Response, BoxError> {
-        let close = HeaderValue::from_static("close");
-        request.headers_mut().insert(CONNECTION, close);
-        if self.is_plain(request.url()) {
-            let response = self.fresh.plain.execute(request);
-            return Ok(response.await.map_err(reqwest::Error::without_url)?);
-        }
-        add_defaults(request.headers_mut());
-        let response = self.fresh.racing.request(request.try_into()?);
-        Ok(response.await?.map(Body::wrap).into())
-    }
-
-    /// Whether there is no proxy, and the host is known to have one address.
-    fn is_plain(&self, url: &Url) -> bool {
-        let has_one = |name| matches!(self.names().addresses(name).now_or_never(), Some(Ok(all)) if all.len() == 1);
-        self.parts.connector.proxy.is_none() && url.domain().is_none_or(has_one)
+    /// The wall clock of the machine, in milliseconds since the Unix epoch.
+    pub(super) fn real_ms(&self) -> u64 {
+        self.parts.clock.real_ms()
     }
 
     pub(super) fn peer_names(&self) -> PeerNames {
@@ -232,9 +221,9 @@ pub(super) fn name_in(url: &str) -> Option<String> {
     }
 }
 
-/// Builds both clients with the same settings. It replaces all defaults that are wrong for callbacks.
-fn pair(connector: &Connector) -> reqwest::Result<Pair> {
-    let plain = Client::builder()
+/// Replaces all defaults that would bypass the rules for targets, or send a request twice.
+fn service_client(connector: &Connector) -> reqwest::Result<Client> {
+    Client::builder()
         .user_agent(AGENT)
         .connect_timeout(connector.time)
         .pool_max_idle_per_host(0)
@@ -242,7 +231,7 @@ fn pair(connector: &Connector) -> reqwest::Result<Pair> {
         .redirect(redirect::Policy::none())
         // One attempt is one request. Only the retry policy repeats it.
         .retry(retry::never())
-        // Otherwise HTTP_PROXY in the node's environment would receive every callback, even those to loopback.
+        // Otherwise HTTP_PROXY in the node's environment would receive every request, even those to loopback.
         .no_proxy()
         // The machine's resolver blocks a thread for each name without an answer, and other work needs those threads.
         .dns_resolver(Arc::new(connector.names.clone()))
@@ -253,13 +242,5 @@ fn pair(connector: &Connector) -> reqwest::Result<Pair> {
         .http1_allow_spaces_after_header_name_in_responses(true)
         .http1_ignore_invalid_headers_in_responses(true)
         .tls_backend_preconfigured(ClientConfig::clone(&connector.tls))
-        .build()?;
-    let racing = legacy::Client::builder(TokioExecutor::new())
-        .pool_max_idle_per_host(0)
-        .http1_max_headers(ANSWER_HEADERS_MAX)
-        .http1_allow_obsolete_multiline_headers_in_responses(true)
-        .http1_allow_spaces_after_header_name_in_responses(true)
-        .http1_ignore_invalid_headers_in_responses(true)
-        .build(connector.clone());
-    Ok(Pair { plain, racing })
+        .build()
 }

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection that is kept between attempts (doc/decisions/058-callback-client.md). `request.rs` and `response.rs` have
+//! One HTTP/1.1 connection (doc/decisions/058-callback-client.md). `request.rs` and `response.rs` have
 //! the format.
 //!
 //! It has no task of its own: the attempt that holds it does its I/O. So a request is written in the same poll as its last check, and a
@@ -45,9 +45,9 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Name lookup, TCP, the proxy's tunnel and TLS.
-    pub(super) async fn open(connector: Connector, uri: Uri) -> Result<Self, Failure> {
+    pub(super) async fn open(connector: Connector, uri: Uri, reached: impl FnOnce()) -> Result<Self, Failure> {
         Ok(Self {
-            io: TokioIo::new(connector.connect(uri).await?),
+            io: TokioIo::new(connector.connect(uri, reached).await?),
             input: BytesMut::new(),
             read_bytes: 0,
             decoder: Decoder::default(),
@@ -66,6 +66,11 @@ impl Connection {
         }
         // Without `unconstrained`, a task that has used up its turn would not see the end of the stream.
         unconstrained(self.io.read(&mut [0])).now_or_never().is_none()
+    }
+
+    /// Whether any byte has come since the last request.
+    pub(super) fn has_heard(&self) -> bool {
+        self.read_bytes > 0
     }
 
     /// Begins to write the request at the first poll, and waits for the head of the response. `None` if there is none by `deadline`.

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::last_look::{CheckedBody, LastCheck};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
@@ -134,16 +133,7 @@ async fn a_request_without_a_body_is_checked_and_counted_like_any_other() {
 }
 
 #[tokio::test]
-async fn an_attempt_that_has_ended_as_unsent_sends_nothing_later() {
-    let look = LastCheck::new(Box::new(|| true));
-    let mut body = CheckedBody::new(Some("{}".into()), look.clone());
-    assert!(!look.close());
-    let frame = http_body_util::BodyExt::frame(&mut body).await;
-    assert!(matches!(frame, Some(Err(_))) && !look.close());
-}
-
-#[tokio::test]
-async fn kept_connections_and_hosts_with_several_addresses_are_treated_as_reqwest_treats_one() {
+async fn neither_reuse_nor_the_number_of_addresses_changes_an_attempt() {
     let target = HostileTarget::start().await;
     let port = target.address().port();
     let _first = refusing([127, 0, 0, 2], port);
@@ -153,13 +143,12 @@ async fn kept_connections_and_hosts_with_several_addresses_are_treated_as_reqwes
         resolving(&options, "127.0.0.2 127.0.0.1"),
     );
     let to = |path: &str| attempt(format!("http://a.example:{port}{path}?x=ä#y").into());
-    // Only a name that is known goes to reqwest.
-    assert_eq!(sent(&one, to("/204")).await, status(204));
+
     let paths = "/204 /429 /continue /redirect /folded /bad-headers /200-headers /headers /not-http /half-head /half-body /huge /reset";
     for path in paths.split(' ') {
-        let by_reqwest = delivered(&one, own(to(path).url)).await;
-        assert_eq!(delivered(&two, own(to(path).url)).await, by_reqwest, "{path}");
-        assert_eq!(delivered(&two, to(path)).await, by_reqwest, "{path}");
+        let plain = delivered(&one, own(to(path).url)).await;
+        assert_eq!(delivered(&two, own(to(path).url)).await, plain, "{path}");
+        assert_eq!(delivered(&two, to(path)).await, plain, "{path}");
         let seen = target.seen().into_iter().rev().take(3).map(|mut seen| {
             seen.headers.retain(|(name, _)| name != "connection");
             seen.headers.sort();
@@ -168,11 +157,6 @@ async fn kept_connections_and_hosts_with_several_addresses_are_treated_as_reqwes
         let seen: Vec<_> = seen.collect();
         assert_eq!([&seen[0], &seen[1]], [&seen[2]; 2], "{path}");
     }
-    let before = target.connections();
-    for _ in 0..3 {
-        assert_eq!(sent(&two, to("/204")).await, status(204));
-    }
-    assert!(target.connections() < before + 3, "connections are kept");
 }
 
 #[tokio::test]
@@ -323,4 +307,30 @@ async fn accepted_early(attempt: fn(Arc<str>) -> Attempt) {
         status(202)
     );
     assert_eq!(target.await.expect("no panic").expect("the stream ends"), length);
+}
+
+#[tokio::test]
+async fn a_reused_connection_that_ends_without_a_byte_is_stale_and_ends_reuse() {
+    let (target, deliver) = (
+        HostileTarget::start().await,
+        super::ahead_tests::timeless(&DeliverOptions::default()),
+    );
+    for (path, was_stale, connections) in [
+        ("/reset", false, 1),
+        ("/204", false, 2),
+        ("/half-head", false, 2),
+        ("/204", false, 3),
+        ("/reset", true, 3),
+        ("/204", false, 4),
+        ("/204", false, 5),
+    ] {
+        let (_, learned) = deliver
+            .attempt(attempt(target.url(path)), super::Extras::default(), Box::new(|| true))
+            .await;
+        assert_eq!(
+            (learned.was_stale, target.connections()),
+            (was_stale, connections),
+            "{path}"
+        );
+    }
 }

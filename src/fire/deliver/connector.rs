@@ -1,14 +1,11 @@
-//! Makes the connections that reqwest cannot make: kept ones, and those to one of several addresses or through the proxy. Name lookup, TCP, the tunnel and
-//! TLS share the time to connect.
+//! Makes connections. Name lookup, TCP, the proxy's tunnel and TLS share the time to connect.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use http::Uri;
 use http::uri::Scheme;
 use hyper_rustls::MaybeHttpsStream;
@@ -40,27 +37,15 @@ pub(super) struct Connector {
     pub(super) time: Duration,
 }
 
-impl Service<Uri> for Connector {
-    type Response = MaybeHttpsStream<Stream>;
-    type Error = Failure;
-    type Future = BoxFuture<'static, Result<Self::Response, Failure>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        Box::pin(self.clone().connect(uri))
-    }
-}
-
 impl Connector {
-    pub(super) async fn connect(self, uri: Uri) -> Result<MaybeHttpsStream<Stream>, Failure> {
+    /// `reached` is called before the TLS handshake.
+    pub(super) async fn connect(self, uri: Uri, reached: impl FnOnce()) -> Result<MaybeHttpsStream<Stream>, Failure> {
         let mut time = pin!(sleep(self.time));
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
         let (stream, early) = self.open(host, port, time.as_mut()).await?;
+        reached();
         if !early.is_empty() {
             // In HTTP and TLS the client speaks first, so these bytes are not of a receiver.
             let text = "the proxy: it sent data before the request";

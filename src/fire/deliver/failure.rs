@@ -85,6 +85,11 @@ impl Failure {
         parts.join(": ")
     }
 
+    /// A connection that ended without a byte of a response.
+    pub(super) fn is_reset(&self) -> bool {
+        self.fault == Fault::Failed(NoAnswer::Reset)
+    }
+
     /// Whether an address of the target was tried.
     pub(super) fn is_of_the_target(&self) -> bool {
         let Fault::Failed(kind) = self.fault else { return true };

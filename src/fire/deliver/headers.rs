@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use http::header::ACCEPT_ENCODING;
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use uuid::Uuid;
 
@@ -16,8 +17,9 @@ use xcron_types::webhook;
 
 /// The value of `User-Agent`.
 pub(super) const AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));
-/// The headers that reqwest adds, unless the task has its own.
-pub(super) const DEFAULTS: [(HeaderName, &str); 2] = [(ACCEPT, "*/*"), (USER_AGENT, AGENT)];
+/// The headers that every request gets, unless the task has its own.
+pub(super) const DEFAULTS: [(HeaderName, &str); 3] =
+    [(ACCEPT, "*/*"), (ACCEPT_ENCODING, "identity"), (USER_AGENT, AGENT)];
 
 /// Names and values, as a task has them.
 type Listed = Arc<[(String, String)]>;

@@ -3,11 +3,9 @@
 
 use std::io;
 use std::pin::pin;
-use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Method, Request};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -16,59 +14,52 @@ use tokio_rustls::client::TlsStream;
 use url::Url;
 
 use crate::deliver::HttpDeliver;
-use crate::deliver::answer::retry_after_ms;
 use crate::deliver::failure::{Failure, Fault};
+use crate::deliver::service::ServiceRequest;
 use xcron_core::channel::{NotSent, ServiceReply};
 use xcron_core::reason::NoAnswer;
 use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
 
 impl HttpDeliver {
-    /// The time of a callback that has no timeout of its own. Of the methods below, only `ping` and connecting have a timeout.
-    pub(crate) fn attempt_time(&self) -> Duration {
-        self.0.clients.attempt_time()
-    }
-
-    /// Posts JSON on a new connection. `now_ms` is the wall clock.
-    pub(crate) async fn post(
-        &self,
-        url: Url,
-        mut headers: HeaderMap,
-        json: Vec<u8>,
-        now_ms: u64,
-    ) -> Result<ServiceReply, NotSent> {
+    /// Posts JSON on a new connection. It ends within the time of a callback.
+    pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
         self.check(&url)?;
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static("application/json; charset=utf-8"),
         );
-        let mut request = Request::new(Method::POST, url);
-        (*request.headers_mut(), *request.body_mut()) = (headers, Some(json.into()));
-        let sent = self.0.clients.execute(request).await;
-        let mut response = sent.map_err(|error| not_sent(Failure::of(&*error, false)))?;
-        let mut body = Vec::new();
-        // A body that breaks off is judged as far as it has come.
-        while body.len() < CHANNEL_REPLY_BYTES_MAX
-            && let Ok(Some(chunk)) = response.chunk().await
-        {
-            body.extend_from_slice(&chunk[..chunk.len().min(CHANNEL_REPLY_BYTES_MAX - body.len())]);
+        let request = ServiceRequest {
+            url: &url,
+            headers,
+            body: Some(json),
+            response_bytes_max: CHANNEL_REPLY_BYTES_MAX,
+        };
+        match request.send(&self.0.clients).await {
+            // A body that breaks off is judged as far as it has come.
+            Ok(response) => Ok(ServiceReply {
+                status: response.status.as_u16(),
+                retry_after_ms: response.retry_after_ms,
+                body: response.body.bytes,
+            }),
+            Err((failure, true)) => Err(NotSent::unconfirmed(failure.in_words())),
+            Err((failure, false)) => Err(not_sent(failure)),
         }
-        Ok(ServiceReply {
-            status: response.status().as_u16(),
-            retry_after_ms: retry_after_ms(response.headers(), now_ms),
-            body,
-        })
     }
 
     /// Sends a GET on a new connection, and expects a 2xx within the time of a callback. An error has neither the URL's path nor its
     /// query.
     pub async fn ping(&self, url: Url) -> Result<(), String> {
         self.check(&url).map_err(|refusal| refusal.cause)?;
-        let sent = self.0.clients.execute(Request::new(Method::GET, url));
-        match tokio::time::timeout(self.attempt_time(), sent).await {
-            Ok(Ok(response)) if response.status().is_success() => Ok(()),
-            Ok(Ok(response)) => Err(format!("the response was {}", response.status())),
-            Ok(Err(error)) => Err(not_sent(Failure::of(&*error, false)).cause),
-            Err(_) => Err("no response within fire.timeout_ms".to_owned()),
+        let request = ServiceRequest {
+            url: &url,
+            headers: HeaderMap::new(),
+            body: None,
+            response_bytes_max: 0,
+        };
+        match request.send(&self.0.clients).await {
+            Ok(response) if response.status.is_success() => Ok(()),
+            Ok(response) => Err(format!("the response was {}", response.status)),
+            Err((failure, _)) => Err(not_sent(failure).cause),
         }
     }
 

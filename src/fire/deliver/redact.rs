@@ -1,13 +1,24 @@
 //! Replaces the secrets of a request in what its target sent back, before that is stored.
 //!
-//! Targets echo requests in error pages, so a secret is also found without its scheme, and escaped for JSON, HTML or a URL.
+//! Targets echo requests in error pages, so a secret is also found without its scheme, and under any mix of escapes
+//! (`redact/unescape.rs`). The work grows with the text plus the secrets, not with their product.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use url::form_urlencoded;
 
 use xcron_core::task::{Callback, HIDDEN, secret};
 
+use self::unescape::{unescaped, without_open_escape};
+
+mod unescape;
+
+/// The most bytes that one escape takes for one byte, as in `&#x002f;`.
+const ESCAPED_BYTES_MAX: usize = 8;
 /// A shorter part of a secret is left alone: it would match ordinary words, such as the `en` of a cookie `lang=en`.
 const PART_BYTES_MIN: usize = 4;
 
@@ -31,7 +42,7 @@ pub(crate) fn redact_report(callback: &Callback, credentials: &[(String, String)
 
 /// The texts that must not be stored.
 #[derive(Default)]
-pub(super) struct Secrets(Vec<Vec<u8>>);
+pub(super) struct Secrets(BTreeSet<Vec<u8>>);
 
 impl Secrets {
     /// Adds a header's value, and the credentials within it.
@@ -82,25 +93,49 @@ impl Secrets {
         if secret.is_empty() {
             return;
         }
-        let json = secret.replace('\\', r"\\").replace('"', r#"\""#);
-        let html = secret.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        let form: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
-        let mut spellings = vec![
-            secret.to_owned(),
-            json.replace('/', r"\/"),
-            json,
-            html.replace('"', "&quot;"),
-            form.replace('+', "%20"),
-            form,
-        ];
-        spellings.sort_unstable();
-        spellings.dedup();
-        self.0.extend(spellings.into_iter().map(String::into_bytes));
+        self.0.insert(secret.into());
+        self.0
+            .extend(Some(unescaped(secret.as_bytes()).0).filter(|plain| !plain.is_empty()));
     }
 
     /// How far past a cut one must read to recognize a secret that begins before it.
     pub(super) fn longest(&self) -> usize {
-        self.0.iter().map(Vec::len).max().unwrap_or(0)
+        self.0.iter().map(Vec::len).max().unwrap_or(0) * ESCAPED_BYTES_MAX
+    }
+
+    /// For each byte of `text`, where the longest secret ends that begins there. 0 if none does.
+    fn ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
+        let mut ends = vec![0; text.len()];
+        if self.0.is_empty() || text.is_empty() {
+            return ends;
+        }
+        // The other kinds take longer to build than they save on one text.
+        let automaton = AhoCorasick::builder()
+            .kind(Some(AhoCorasickKind::NoncontiguousNFA))
+            .dense_depth(1)
+            .build(&self.0);
+        let automaton = automaton.expect("the headers of a request are far below its limits");
+        // A `%` before a secret makes its start look like an escape, so the text is also searched as it is.
+        for (view, starts) in [(text.to_vec(), (0..text.len()).collect()), unescaped(text)] {
+            for found in automaton.find_overlapping_iter(&view) {
+                let end = &mut ends[starts[found.start()]];
+                *end = starts.get(found.end()).map_or(text.len(), |next| *next).max(*end);
+            }
+            let cuts = [&view[..], without_open_escape(&view)];
+            for at in cuts
+                .into_iter()
+                .filter(|_| !is_whole)
+                .filter_map(|cut| (0..cut.len()).find(|at| self.begins_one(&cut[*at..])))
+            {
+                ends[starts[at]] = text.len();
+            }
+        }
+        ends
+    }
+
+    fn begins_one(&self, start: &[u8]) -> bool {
+        let mut later = self.0.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        later.next().is_some_and(|secret| secret.starts_with(start))
     }
 
     /// The first `limit` bytes of `text` without secrets, and whether anything of `text` is left out. `is_whole`: nothing is missing at
@@ -108,17 +143,11 @@ impl Secrets {
     pub(super) fn redact(&self, text: &[u8], limit: usize, is_whole: bool) -> (Vec<u8>, bool) {
         let mut kept = Vec::with_capacity(text.len().min(limit));
         let mut hidden_until = 0;
-        for (at, byte) in text.iter().enumerate().take(limit) {
-            let rest = &text[at..];
-            let is_here = |secret: &&Vec<u8>| {
-                secret[0] == *byte && (rest.starts_with(secret) || (!is_whole && secret.starts_with(rest)))
-            };
-            // Secrets may overlap, so the search goes on within one.
-            let found = self.0.iter().filter(is_here).map(Vec::len).max();
+        for (at, end) in self.ends(text, is_whole).into_iter().enumerate().take(limit) {
             if at >= hidden_until {
-                kept.extend_from_slice(found.map_or(&rest[..1], |_| HIDDEN.as_bytes()));
+                kept.extend_from_slice(if end > 0 { HIDDEN.as_bytes() } else { &text[at..=at] });
             }
-            hidden_until = hidden_until.max(at + found.unwrap_or(0));
+            hidden_until = hidden_until.max(end);
         }
         let is_cut = !is_whole || text.len() > limit || kept.len() > limit;
         kept.truncate(limit);
@@ -168,6 +197,14 @@ mod tests {
                 "*** *** *** ***",
             ),
             ("x-key", "", "text", "text"),
+            (
+                "x-key",
+                "a+b/c=",
+                r"a\u002Bb/c\u003d a&#43;b&#x2F;c&equals; a%252bb%2fc%3D",
+                "*** *** ***",
+            ),
+            ("x-key", "a&é😀", r"a\\u0026amp;\u00e9\ud83d\ude00.", "***."),
+            ("x-key", "41abc", "%41abc", "%***"),
         ] {
             assert_eq!(of(&[(name, value)]).redact_text(echo.as_bytes(), 100), stored);
         }
@@ -194,6 +231,7 @@ mod tests {
         let secrets = of(&[("x-key", "SECRET")]);
         assert_eq!(secrets.redact(b"key SECRET", 8, true), (b"key ***".to_vec(), true));
         assert_eq!(secrets.redact(b"key SECR", 99, false), (b"key ***".to_vec(), true));
+        assert_eq!(secrets.redact(b"key S%45C%5", 99, false), (b"key ***".to_vec(), true));
         assert_eq!(secrets.redact(b"key SECR", 99, true), (b"key SECR".to_vec(), false));
     }
 

@@ -1,4 +1,4 @@
-//! The bytes of a request on a kept connection (RFC 9112). Pure.
+//! The bytes of a request (RFC 9112). Pure.
 
 use http::HeaderMap;
 

@@ -1,4 +1,4 @@
-//! Finds the head, the body and the end of a response in the bytes of a kept connection (RFC 9112, 6 and 7). Pure.
+//! Finds the head, the body and the end of a response in the bytes of a connection (RFC 9112, 6 and 7). Pure.
 //!
 //! httparse reads heads and chunk sizes. In any doubt about where a response ends, its connection is not used again.
 

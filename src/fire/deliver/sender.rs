@@ -1,38 +1,35 @@
-//! One attempt from its request to the end of its response: on a kept connection, or on one of its own.
+//! One attempt from its request to the end of its response.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::body::Body as _;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::deliver::Learned;
+use crate::deliver::acquire::Acquiring;
 use crate::deliver::ahead::{self, Expected};
-use crate::deliver::answer::{ResponseBody, read_and_drop, summary};
+use crate::deliver::answer::summary;
+use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
+use crate::deliver::endpoint::Endpoint;
 use crate::deliver::failure::Failure;
 use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
-use crate::deliver::last_look::{CheckedBody, LastCheck};
-use crate::deliver::pool::Kept;
 use crate::deliver::redact::Secrets;
 use crate::deliver::report::Reports;
 use crate::deliver::request::RequestBytes;
 use crate::deliver::site::{Site, path_of};
 use crate::deliver::{Attempt, Delivered, Exchanged, Extras, MaySend};
-use xcron_core::origin::url_of;
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{self, Captured};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::CAPTURED_BYTES_MAX;
 use xcron_types::task::Capture;
-
-/// How often an attempt that is connecting looks for an idle connection.
-const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Sender {
@@ -50,7 +47,7 @@ type Answered = (TargetAnswer, Option<Box<Captured>>);
 struct Sending<'a> {
     attempt: &'a Attempt,
     extras: &'a Extras,
-    look: &'a LastCheck,
+    may_send: &'a MaySend,
     clients: &'a Clients,
     credential: Option<&'a Credential>,
     token: Option<Arc<Token>>,
@@ -59,14 +56,26 @@ struct Sending<'a> {
     deadline: Instant,
 }
 
+/// How far an attempt has come.
+#[derive(Default)]
+struct Progress {
+    is_sent: bool,
+    learned: Learned,
+}
+
 impl Sender {
-    pub(super) async fn attempt(self: Arc<Self>, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanged {
-        let look = LastCheck::new(may_send);
-        match self.send(&attempt, &extras, &look).await {
-            Ok((answer, captured)) => (Delivered::Ended { answer, is_sent: true }, captured),
-            Err(_) if look.is_refused() => (Delivered::Withdrawn, None),
+    pub(super) async fn attempt(
+        self: Arc<Self>,
+        attempt: Attempt,
+        extras: Extras,
+        may_send: MaySend,
+    ) -> (Exchanged, Learned) {
+        let mut progress = Progress::default();
+        let exchanged = match self.send(&attempt, &extras, &may_send, &mut progress).await {
+            Ok(Some((answer, captured))) => (Delivered::Ended { answer, is_sent: true }, captured),
+            Ok(None) => (Delivered::Withdrawn, None),
             Err(failure) => {
-                let is_sent = look.close();
+                let is_sent = progress.is_sent;
                 if !is_sent && failure.doubts_the_address() {
                     self.clients.look_up_again_soon(&attempt.url);
                 }
@@ -76,7 +85,8 @@ impl Sender {
                 let captured = is_kept.then(|| Box::new(self.error(&attempt, &extras, &failure)));
                 (self.reports.failed(&attempt.url, &failure, is_sent), captured)
             }
-        }
+        };
+        (exchanged, progress.learned)
     }
 
     /// What is kept of an attempt without a response.
@@ -121,8 +131,14 @@ impl Sender {
         Ok(site)
     }
 
-    /// Sends the request with the credentials of its target.
-    async fn send(&self, attempt: &Attempt, extras: &Extras, look: &LastCheck) -> Result<Answered, Failure> {
+    /// Sends the request with the credentials of its target. `None`: it was withdrawn.
+    async fn send(
+        &self,
+        attempt: &Attempt,
+        extras: &Extras,
+        may_send: &MaySend,
+        progress: &mut Progress,
+    ) -> Result<Option<Answered>, Failure> {
         let time = match attempt.timeout_ms {
             0 => self.clients.attempt_time(),
             own => Duration::from_millis(own),
@@ -145,54 +161,25 @@ impl Sender {
                 token = Some(got);
             }
         }
-        let sending = Sending {
+        let mut sending = Sending {
             attempt,
             extras,
-            look,
+            may_send,
             clients,
             credential: credential.as_deref(),
             token,
             secret: &self.secret,
             deadline,
         };
-        // What few attempts need is boxed, so that the future of all others stays small.
-        match sending.kept(&site).await? {
-            Some(kept) => sending.on_kept(kept, &site, &headers).await,
-            None => Box::pin(sending.on_own(Arc::unwrap_or_clone(headers))).await,
-        }
+        let endpoint = clients.endpoint(&site);
+        let answered = sending.exchange(&endpoint, &site, &headers, progress).await;
+        progress.learned.connect_limit = Some(endpoint.limit());
+        answered
     }
 }
 
 impl Sending<'_> {
-    /// A connection of the pool, unless the attempt needs its own or the pool is full.
-    async fn kept(&self, site: &Site) -> Result<Option<Kept>, Failure> {
-        if self.attempt.needs_own_connection {
-            return Ok(None);
-        }
-        if let Some(kept) = self.clients.pool().take(&self.clients.key(site)) {
-            return Ok(Some(kept));
-        }
-        let Some(place) = self.clients.pool().place() else {
-            return Ok(None);
-        };
-        let opened = Box::pin(timeout_at(self.deadline, self.open_or_take(site, place))).await;
-        opened.map_err(|_| timed_out(false))?.map(Some)
-    }
-
-    /// A server whose backlog is full drops new connections for a second or more. One that becomes idle meanwhile is sooner.
-    async fn open_or_take(&self, site: &Site, place: OwnedSemaphorePermit) -> Result<Kept, Failure> {
-        let mut opening = pin!(self.clients.open(site, place));
-        loop {
-            if let Ok(opened) = tokio::time::timeout(IDLE_POLL_INTERVAL, &mut opening).await {
-                return opened;
-            }
-            if let Some(kept) = self.clients.pool().take(&self.clients.key(site)) {
-                return Ok(kept);
-            }
-        }
-    }
-
-    fn request(&self, site: &Site, headers: &HeaderMap) -> Result<(Vec<u8>, &[u8]), Failure> {
+    fn request(&self, site: &Site, headers: &HeaderMap, may_be_kept: bool) -> Result<(Vec<u8>, &[u8]), Failure> {
         let attempt = self.attempt;
         let path = path_of(&attempt.url).ok_or_else(bad_url)?;
         let mut request = RequestBytes::new(attempt.method, &path, headers, &attempt.body);
@@ -203,45 +190,75 @@ impl Sending<'_> {
             request.header(name.as_str(), value.as_bytes());
         }
         request.header("host", site.host.as_bytes());
+        if !may_be_kept {
+            request.header("connection", b"close");
+        }
         Ok(request.finish())
     }
 
-    async fn on_kept(&self, mut kept: Kept, site: &Site, headers: &HeaderMap) -> Result<Answered, Failure> {
-        let (start, rest) = self.request(site, headers)?;
-        let (pool, key) = (self.clients.pool(), self.clients.key(site));
-        if !self.look.ask() {
-            pool.put(&key, kept);
-            return Err(Failure::new(NoAnswer::Other, "withdrawn"));
+    async fn exchange(
+        &mut self,
+        endpoint: &Arc<Endpoint>,
+        site: &Site,
+        headers: &HeaderMap,
+        progress: &mut Progress,
+    ) -> Result<Option<Answered>, Failure> {
+        let needs_new = self.attempt.needs_own_connection;
+        let acquired = match (!needs_new).then(|| endpoint.take()).flatten() {
+            Some(link) if !link.is_on_trial => Some((link, None)),
+            taken => {
+                let (clients, deadline) = (self.clients, &mut self.deadline);
+                // Boxed, so that the future of all other attempts stays small.
+                Box::pin(
+                    Acquiring {
+                        clients,
+                        endpoint,
+                        site,
+                        needs_new,
+                        deadline,
+                    }
+                    .run(taken),
+                )
+                .await?
+            }
+        };
+        let Some((mut link, pending)) = acquired else {
+            return Ok(None);
+        };
+        let (start, rest) = self.request(site, headers, link.may_be_kept())?;
+        // No await lies between the last check and the first byte.
+        if !(self.may_send)() {
+            endpoint.give_back(link);
+            return Ok(None);
         }
+        progress.is_sent = true;
         let is_head_request = self.attempt.method == task::Method::Head;
-        let response = kept
+        let response = match link
             .connection
             .send([&start, rest], is_head_request, self.deadline)
-            .await?;
-        let response = response.ok_or_else(|| timed_out(true))?;
+            .await
+        {
+            Ok(response) => {
+                response.ok_or_else(|| Failure::new(NoAnswer::Timeout, "timed out waiting for a response"))?
+            }
+            Err(failure) => {
+                if failure.is_reset() && link.was_idle() && !link.connection.has_heard() {
+                    progress.learned.was_stale = true;
+                    endpoint.broke(&link);
+                }
+                return Err(failure);
+            }
+        };
+        if let Some(pending) = pending {
+            pending.accepted();
+        }
         let answered = if response.body().is_end_stream() && !self.needs_body(&response) {
             (self.answer(&response), None)
         } else {
             Box::pin(self.read(response)).await
         };
-        pool.put(&key, kept);
-        Ok(answered)
-    }
-
-    async fn on_own(&self, mut headers: HeaderMap) -> Result<Answered, Failure> {
-        let (attempt, look) = (self.attempt, self.look);
-        let method = Method::from_bytes(attempt.method.name().as_bytes()).map_err(|_| bad_url())?;
-        let mut request = reqwest::Request::new(method, url_of(&attempt.url).map_err(|_| bad_url())?);
-        own_headers(attempt, self.extras, self.secret, |name, value| {
-            headers.insert(name, value.parse().unwrap_or(HeaderValue::from_static("")));
-        });
-        *request.headers_mut() = headers;
-        let bytes = (attempt.method.has_body() || !attempt.body.is_empty()).then(|| attempt.body.clone());
-        *request.body_mut() = Some(reqwest::Body::wrap(CheckedBody::new(bytes, look.clone())));
-        let response = timeout_at(self.deadline, self.clients.execute(request)).await;
-        let response = response.map_err(|_| timed_out(look.close()))?;
-        let response = response.map_err(|error| Failure::of(&*error, look.close()))?;
-        Ok(self.read(Response::from(response)).await)
+        endpoint.responded(link);
+        Ok(Some(answered))
     }
 
     fn needs_body<B>(&self, response: &Response<B>) -> bool {
@@ -276,14 +293,6 @@ impl Sending<'_> {
 
 fn bad_url() -> Failure {
     Failure::new(NoAnswer::BadUrl, "invalid callback URL")
-}
-
-fn timed_out(is_sent: bool) -> Failure {
-    if is_sent {
-        Failure::new(NoAnswer::Timeout, "timed out waiting for a response")
-    } else {
-        Failure::new(NoAnswer::ConnectTimeout, "timed out connecting")
-    }
 }
 
 /// Everything secret in the request of an attempt. `token` is the header with an OAuth token.

@@ -31,6 +31,10 @@ impl Site {
         LAST.with(|last| last.get(url, Self::parse))
     }
 
+    pub(super) fn has_tls(&self) -> bool {
+        self.url.scheme() == "https"
+    }
+
     fn parse(start: &str) -> Option<Arc<Self>> {
         let url = Url::parse(start).ok().filter(is_callable)?;
         let name = &url[..Position::BeforePath];

@@ -139,6 +139,7 @@ async fn a_target_is_sent_every_header_and_the_body_byte_for_byte() {
     let length = body.len().to_string();
     let expected = [
         ("accept", "*/*"),
+        ("accept-encoding", "identity"),
         ("content-length", &length),
         ("content-type", "application/json"),
         ("host", &host),

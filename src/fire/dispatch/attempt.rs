@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::deliver::Learned;
 use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend};
 use crate::dispatch::fired::{Fired, Settled};
 use crate::dispatch::made::{Blocked, Made, Requeue, Then};
@@ -176,10 +177,16 @@ impl Dispatcher {
                 ..self.extras(task)
             };
             let request = task.request(fire, attempt, now_ms);
-            let (delivered, captured) = self.deliver(fire, (task, attempt), request, extras, may_send).await;
+            let ((delivered, captured), learned) = self.deliver(fire, (task, attempt), request, extras, may_send).await;
             match delivered {
                 Delivered::Ended { answer, is_sent } => {
-                    let ended = self.count_request(fire.target, (task, attempt), (answer, is_sent), (began, now_ms), 1);
+                    let ended = self.count_request(
+                        fire.target,
+                        (task, attempt),
+                        (answer, is_sent, learned),
+                        (began, now_ms),
+                        1,
+                    );
                     self.count_run(fire.target, (task, attempt), ended);
                     let settle = self.settle(group, fire, task, attempt, ended);
                     let job = task.job.filter(|_| is_acceptance(&answer));
@@ -211,11 +218,11 @@ impl Dispatcher {
         request: Attempt,
         extras: Extras,
         may_send: MaySend,
-    ) -> Exchanged {
+    ) -> (Exchanged, Learned) {
         let (parts, now_ms) = (&self.0.parts, request.now_ms);
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
-        let (delivered, captured) = parts.deliver.exchange(request, extras, may_send).await;
+        let ((delivered, captured), learned) = parts.deliver.attempt(request, extras, may_send).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         let waited_ms =
             || (now_ms.saturating_sub(attempt.not_before_ms)).min(parts.clock.monotonic_ms() - self.0.started_ms);
@@ -230,6 +237,6 @@ impl Dispatcher {
             }
             other => other,
         };
-        (delivered, captured)
+        ((delivered, captured), learned)
     }
 }

@@ -104,6 +104,7 @@ struct Gathered {
     /// Those of the first run, which always fits, and those that the others have taken of [`BatchBytes`].
     first_bytes: usize,
     bytes: usize,
+    bytes_max: usize,
     is_full: bool,
 }
 
@@ -146,11 +147,17 @@ impl Dispatcher {
     /// Makes one request for the fire that holds its permit, and for those of `others` that fit.
     pub(super) async fn batch(&self, begun: Begun, first: Box<Fired>, others: Vec<Waiting>) {
         let (fire, namespace) = (begun.fire, Arc::<str>::from(first.id.namespace()));
+        let learned = self
+            .0
+            .speeds
+            .lock()
+            .batch_bytes(fire.target, self.0.parts.clock.monotonic());
         let mut batch = Gathered {
             members: Vec::with_capacity(1 + others.len()),
             runs_max: first.batch_max.unwrap_or(1).into(),
             first_bytes: item_bytes(&first.id, &first.body),
             bytes: 0,
+            bytes_max: learned.unwrap_or(BATCHED_BYTES_MAX),
             is_full: false,
         };
         let model = first.clone();
@@ -217,7 +224,7 @@ impl Dispatcher {
             });
         }
         let bytes = item_bytes(&task.id, &task.body);
-        let fits = batch.first_bytes + batch.bytes + bytes <= BATCHED_BYTES_MAX;
+        let fits = batch.first_bytes + batch.bytes + bytes <= batch.bytes_max;
         if !fits || !self.0.batch_bytes.lock().take(namespace, bytes) {
             batch.is_full = true;
             return Some(waiting);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::deliver::Learned;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Ended, Fired};
 use crate::metrics::AnswerClass;
@@ -18,7 +19,7 @@ impl Dispatcher {
         &self,
         target: Target,
         (task, attempt): (&Fired, DueAttempt),
-        (answer, is_sent): (TargetAnswer, bool),
+        (answer, is_sent, learned): (TargetAnswer, bool, Learned),
         (began, began_ms): (Duration, u64),
         runs: u64,
     ) -> Ended {
@@ -39,6 +40,7 @@ impl Dispatcher {
                 took,
                 runs,
                 is_saturated,
+                connect_limit: learned.connect_limit,
             };
             self.0
                 .speeds
@@ -51,6 +53,7 @@ impl Dispatcher {
         Ended {
             answer,
             is_sent,
+            was_stale: learned.was_stale,
             at_ms: began_ms + took_ms,
             took_ms,
         }

@@ -135,6 +135,8 @@ pub(super) struct Ended {
     pub(super) answer: TargetAnswer,
     /// Whether a byte of the request may have been sent.
     pub(super) is_sent: bool,
+    /// See [`crate::deliver::Learned::was_stale`].
+    pub(super) was_stale: bool,
     /// When it ended, in milliseconds since the Unix epoch.
     pub(super) at_ms: u64,
     pub(super) took_ms: u64,

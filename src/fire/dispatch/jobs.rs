@@ -42,7 +42,15 @@ impl Dispatcher {
             terms,
             expire_ms: now_ms.saturating_add(task.timeout_ms + terms.timeout_ms + REPORT_LATE_MS_MAX),
         };
-        Some(Box::new(self.0.parts.report_urls.headers(&ticket)))
+        let is_understood = self.0.parts.groups.get(fire.group).is_some_and(|group| {
+            group.store().has_started_tracking() || self.0.parts.nodes.must_start_tracking(&group)
+        });
+        Some(Box::new(
+            self.0
+                .parts
+                .report_urls
+                .headers_in(is_understood.then(|| task.id.namespace()), &ticket),
+        ))
     }
 
     /// Ends the overdue jobs of a task, or gives them more time. Returns the entry that its jobs have in the due index after that.

@@ -40,12 +40,7 @@ impl Dispatcher {
         attempt: DueAttempt,
         ended: Ended,
     ) -> Settle {
-        let Ended {
-            answer,
-            is_sent,
-            at_ms,
-            took_ms,
-        } = ended;
+        let (Ended { answer, is_sent, .. }, at_ms) = (ended, ended.at_ms);
         let parts = &self.0.parts;
         let tried = Tried {
             attempt: attempt.attempt,
@@ -64,7 +59,11 @@ impl Dispatcher {
             Some(_) => batch::without_end(answer, |code| task.success.includes(code)),
             None => answer,
         };
-        let decided = task.retry.decide(tried, &judged, at_ms, random);
+        let mut retry = task.retry;
+        if ended.was_stale {
+            retry.first_delay_ms = 0;
+        }
+        let decided = retry.decide(tried, &judged, at_ms, random);
         let result = match decided {
             // Whatever `success` lists.
             _ if task.job.is_some() && is_acceptance(&answer) && decided.ends_task() => AttemptResult::DeliveredLast,
@@ -84,7 +83,7 @@ impl Dispatcher {
         let mut settle = Settle {
             result,
             is_sent,
-            took_ms: Some(took_ms),
+            took_ms: Some(ended.took_ms),
             ..report_of(fire, task, attempt, reason, at_ms)
         };
         let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || !task.state.failed.is_empty();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use xcron_types::id::Namespace;
 
 use crate::deliver::ReportTo;
 use xcron_core::op::job::JobTicket;
@@ -16,6 +17,8 @@ use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::webhook::{JOB_HEARTBEAT, JOB_TIMEOUT};
 
 const TICKET_V1: u8 = 1;
+/// The ticket and its task's namespace.
+const TICKET_V2: u8 = 2;
 
 /// Returns the origins at which receivers reach the cluster, the preferred one first. There is at least one.
 pub type Origins = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
@@ -32,19 +35,32 @@ pub struct ReportUrls {
 impl ReportUrls {
     /// The headers that tell a receiver where and when to report.
     pub fn headers(&self, ticket: &JobTicket) -> ReportTo {
+        self.headers_in(None, ticket)
+    }
+
+    /// The same with the namespace that is charged for the reports. Only if every node reads `Feature::Charging`.
+    pub(crate) fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
         let (origins, terms) = ((self.origins)(), ticket.terms);
         let origin = origins.first().map_or("", String::as_str);
         let timeout = (JOB_TIMEOUT, terms.timeout_ms.div_ceil(1_000).to_string());
         let heartbeat = (terms.heartbeat_ms).map(|every_ms| (JOB_HEARTBEAT, (every_ms / 1_000).to_string()));
         ReportTo {
-            url: format!("{origin}{REPORTS_PATH}{}", self.token(ticket)),
+            url: format!("{origin}{REPORTS_PATH}{}", self.token_in(namespace, ticket)),
             origins: origins.join(","),
             others: [timeout].into_iter().chain(heartbeat).collect(),
         }
     }
 
     pub fn token(&self, ticket: &JobTicket) -> String {
-        let signed = (self.secret).sign_report_url(self.cluster, &stored::versioned(TICKET_V1, ticket));
+        self.token_in(None, ticket)
+    }
+
+    fn token_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> String {
+        let bytes = match namespace {
+            Some(namespace) => stored::versioned(TICKET_V2, &(namespace, ticket)),
+            None => stored::versioned(TICKET_V1, ticket),
+        };
+        let signed = (self.secret).sign_report_url(self.cluster, &bytes);
         let signed = URL_SAFE_NO_PAD.encode([&self.cluster.to_be_bytes()[..], &signed].concat());
         format!("{}.{signed}", ticket.fire_id())
     }
@@ -57,14 +73,26 @@ impl ReportUrls {
     /// The same, and also of another cluster with this secret, if the run was due before this one was restored from a backup. A restore
     /// changes the cluster's id, and its jobs must still be able to report.
     pub fn open_restored(&self, token: &str, restored_ms: impl FnOnce() -> u64) -> Option<JobTicket> {
+        let (cluster, _, ticket) = self.verified(token)?;
+        (cluster == self.cluster || ticket.fire.due_ms < restored_ms()).then_some(ticket)
+    }
+
+    /// The namespace in a validly signed token.
+    pub fn namespace_of(&self, token: &str) -> Option<Namespace> {
+        self.verified(token)?.1
+    }
+
+    fn verified(&self, token: &str) -> Option<(u128, Option<Namespace>, JobTicket)> {
         let (fire_id, signed) = token.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
         let (cluster, signed) = signed.split_first_chunk()?;
         let cluster = u128::from_be_bytes(*cluster);
         let bytes = self.secret.verify_report_url(cluster, signed)?;
-        let ticket: JobTicket = stored::decode("job ticket", TICKET_V1, bytes).ok()?;
-        let is_ours = cluster == self.cluster || ticket.fire.due_ms < restored_ms();
-        (is_ours && ticket.fire_id().to_string() == fire_id).then_some(ticket)
+        let (namespace, ticket): (_, JobTicket) = match stored::decode("job ticket", TICKET_V2, bytes) {
+            Ok((namespace, ticket)) => (Namespace::parse(namespace).ok(), ticket),
+            Err(_) => (None, stored::decode("job ticket", TICKET_V1, bytes).ok()?),
+        };
+        (ticket.fire_id().to_string() == fire_id).then_some((cluster, namespace, ticket))
     }
 }
 

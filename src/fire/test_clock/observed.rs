@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::deliver::Attempting;
 use crate::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Ready};
 use xcron_core::retry::TargetAnswer;
 use xcron_runtime::clock::Clock;
@@ -68,6 +69,11 @@ impl Deliver for ObservedDeliver {
     }
 
     fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
+        let attempting = self.attempt(attempt, extras, may_send);
+        Box::pin(async move { attempting.await.0 })
+    }
+
+    fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
         let mut seen = ClockAttempt {
             at: Timestamp::from_millis(attempt.now_ms),
             namespace: attempt.task_id.namespace().to_owned(),
@@ -81,16 +87,16 @@ impl Deliver for ObservedDeliver {
             now_ms: self.clock.real_ms(),
             ..attempt
         };
-        let (exchanging, record) = (self.deliver.exchange(attempt, extras, may_send), self.record.clone());
+        let (exchanging, record) = (self.deliver.attempt(attempt, extras, may_send), self.record.clone());
         Box::pin(async move {
-            let exchanged = exchanging.await;
+            let (exchanged, learned) = exchanging.await;
             if let (Delivered::Ended { answer, .. }, Some(record)) = (exchanged.0, &mut *record.lock()) {
                 if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
                     seen.status = Some(code);
                 }
                 record.push(seen);
             }
-            exchanged
+            (exchanged, learned)
         })
     }
 }

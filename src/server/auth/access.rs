@@ -17,6 +17,8 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
+use xcron_fire::jobs::ReportUrls;
+use xcron_types::jobs::REPORTS_PATH;
 
 use crate::http::error::ApiError;
 use crate::http::operation::is_monitoring;
@@ -65,6 +67,7 @@ pub type IsOperator = Arc<dyn Fn(TokenDigest) -> bool + Send + Sync>;
 pub struct Access(Arc<Inner>);
 
 struct Inner {
+    report_urls: OnceLock<ReportUrls>,
     rules: AccessRules,
     clock: Arc<dyn Clock>,
     is_operator: IsOperator,
@@ -107,6 +110,9 @@ pub(crate) enum Unidentified {
     Unknown,
     #[error("token {name:?} expired at {at}")]
     Expired { name: String, at: String },
+    /// A job of this namespace, with its signed report URL. It has no other rights.
+    #[error("a report URL is no token")]
+    Job(Namespace),
     /// It may have been revoked.
     #[error("cannot verify the token, because this node has lost contact with the cluster; try another node")]
     Unconfirmed,
@@ -136,6 +142,7 @@ impl Access {
             clock,
             is_operator,
             directory: OnceLock::new(),
+            report_urls: OnceLock::new(),
             tokens: Mutex::default(),
         }))
     }
@@ -144,6 +151,11 @@ impl Access {
     pub fn follow(&self, directory: Arc<dyn DirectoryCalls>) {
         // This happens once: a node enters its cluster once.
         let _ = self.0.directory.set(directory);
+    }
+
+    /// From now on a report is charged to the namespace of its job.
+    pub(crate) fn recognise_reports(&self, urls: ReportUrls) {
+        self.0.report_urls.get_or_init(|| urls);
     }
 
     pub(crate) fn trusted_proxies(&self) -> &Networks {
@@ -157,18 +169,26 @@ impl Access {
 
     pub(crate) fn identify(&self, headers: &HeaderMap, path: &str, client: IpAddr) -> Identified {
         let token = self.token(headers);
+        let job = path
+            .strip_prefix(REPORTS_PATH)
+            .and_then(|token| self.0.report_urls.get()?.namespace_of(token));
         let caller = match token {
             Some(token) => self.owner(TokenDigest::of(token)),
             None if headers.contains_key(CALLBACK) => self.callback_without_token(),
             None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
             None => self.without_token(path, client),
         };
+        let caller = job.map_or(caller, |namespace| Err(Unidentified::Job(namespace)));
         if is_monitoring(path) {
             // Whoever watches the node must see it when it has too much to do.
             return Identified(caller);
         }
         let client = match &caller {
             Ok(caller) if token.is_some() => caller.as_client(),
+            // The jobs of several teams may share an address.
+            Err(Unidentified::Job(namespace)) => {
+                RequestClient::Token(format!("jobs of {namespace} at {client}").into())
+            }
             _ => RequestClient::Address(client.to_canonical()),
         };
         if let Some(rate) = &self.0.rate
@@ -362,9 +382,11 @@ impl From<Unidentified> for ApiError {
     fn from(why: Unidentified) -> Self {
         let code = match why {
             Unidentified::Unconfirmed => Code::Unavailable,
-            Unidentified::NoToken | Unidentified::Callback | Unidentified::Unknown | Unidentified::Expired { .. } => {
-                Code::Unauthorised
-            }
+            Unidentified::NoToken
+            | Unidentified::Callback
+            | Unidentified::Job(_)
+            | Unidentified::Unknown
+            | Unidentified::Expired { .. } => Code::Unauthorised,
             Unidentified::TooFast { .. } => Code::TooManyRequests,
         };
         let retry_after_ms = match &why {

@@ -9,6 +9,7 @@ use axum::extract::Request;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::auth::access::Identified;
+use crate::auth::access::Unidentified;
 
 /// Whose share a request uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,8 +30,10 @@ impl Tenant {
 
     /// Only a caller that may use every namespace chooses one by the query string.
     pub(crate) fn of(request: &Request) -> Self {
-        let Some(Identified(Ok(caller))) = request.extensions().get() else {
-            return Self::Strangers;
+        let caller = match request.extensions().get() {
+            Some(Identified(Ok(caller))) => caller,
+            Some(Identified(Err(Unidentified::Job(namespace)))) => return Self::named(namespace.as_str()),
+            _ => return Self::Strangers,
         };
         if let Some(own) = &caller.namespace {
             return Self::named(own.as_str());

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use xcron_core::activity::Measurements;
+use xcron_core::apply::View;
+use xcron_core::output::OutputUsage;
+use xcron_types::id::GroupId;
 
 use crate::node::metrics::AllMetrics;
 use xcron_cluster::admin::OwnActivity;
@@ -19,12 +23,30 @@ pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
 
 pub(super) struct ActivitySources {
     pub(super) groups: Groups,
+    pub(super) output_bytes_max: u64,
     pub(super) dispatcher: Dispatcher,
     pub(super) directory: KnownDirectory,
     pub(super) metrics: Arc<AllMetrics>,
 }
 
 impl OwnActivity for ActivitySources {
+    fn measure(&self, namespace: &str) -> Measurements {
+        let used = |number| {
+            let group = self
+                .groups
+                .get(GroupId(number))
+                .filter(|group| group.leads().is_some())?;
+            let usage = group
+                .store()
+                .row::<OutputUsage>(&OutputUsage::row(namespace, group.store().home()));
+            Some(usage.ok()?.unwrap_or_default().0)
+        };
+        let mut own = Measurements::default();
+        own.output_bytes = (0..self.groups.count().get()).map(used).collect();
+        (own.learned, own.output_bytes_max) = (self.dispatcher.learned(namespace), Some(self.output_bytes_max));
+        own
+    }
+
     fn collect(&self, now_ms: u64) -> BoxFuture<'_, NodeActivity> {
         Box::pin(async move {
             let directory = self.directory.borrow().clone().unwrap_or_default();

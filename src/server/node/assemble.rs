@@ -69,6 +69,11 @@ impl Node {
         maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
         let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
         watches.spawn(replicas.clone().keep_runs(failure.clone()));
+        watches.spawn(
+            replicas
+                .clone()
+                .keep_output(config.fire.output_bytes_max, failure.clone()),
+        );
         let routes = Routes {
             direct: call,
             links: Arc::default(),
@@ -273,6 +278,7 @@ fn part_in_cluster<P>(
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
     Cluster::new(admin::ClusterParts {
         observing: Arc::new(admin::Observing::new(ActivitySources {
+            output_bytes_max: config.fire.output_bytes_max,
             groups: groups.clone(),
             dispatcher,
             directory: directory.watch(),

@@ -139,7 +139,13 @@ impl ApiServer {
     }
 
     /// From now on `app` answers every request, and the tokens in the directory are accepted.
-    pub(super) fn show(&self, app: crate::App, directory: Arc<dyn DirectoryCalls>) {
+    pub(super) fn show(
+        &self,
+        app: crate::App,
+        directory: Arc<dyn DirectoryCalls>,
+        reports: &xcron_fire::jobs::ReportUrls,
+    ) {
+        self.access.recognise_reports(reports.clone());
         self.access.follow(directory);
         // This happens once: a node enters its cluster once.
         let _ = self.whole.set(app);

@@ -172,7 +172,13 @@ async fn messages(
         ListedMessage {
             channel: kept.channel,
             sent_at: kept.sent_ms.map(Timestamp::from_millis),
-            error: kept.failure,
+            error: kept.failure.map(|cause| {
+                if sight == Sight::Masked {
+                    xcron_core::channel::without_reply(&cause).to_owned()
+                } else {
+                    cause
+                }
+            }),
             message: notification(&kept.message, None),
         }
     };

@@ -25,7 +25,7 @@ use crate::http::{
     Routes, Signature,
 };
 use crate::v1::bursts::{self, Note};
-use crate::v1::writes::{id_from_key, key_reused, request_key, schedule_notes, words_with};
+use crate::v1::writes::{id_from_key, key_reused, request_key, words_with, write_notes};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::form::read::BatchItem;
@@ -258,7 +258,7 @@ impl Batch {
             let intent::Request { id, intent, .. } = &requests[place];
             notes = (place, Note::of(&api, id, intent).texts(&api, id).await);
         }
-        let results = self.results(&requests, (written, notes), refused);
+        let results = self.results(&api, &requests, (written, notes), refused);
         Some((Ok(results.into()), self))
     }
 
@@ -353,6 +353,7 @@ impl Batch {
 
     fn results(
         &mut self,
+        api: &ApiState,
         requests: &[intent::Request],
         (written, (noted, mut notes)): (Vec<CallResult<Written>>, (usize, Vec<String>)),
         refused: Vec<Option<ApiError>>,
@@ -376,7 +377,7 @@ impl Batch {
             let audited = trail::result(&result);
             let mut result = item_result(self.index, id, &result);
             if let Some(request) = id.filter(|_| result.problem.is_none()) {
-                result.notes = schedule_notes(&request.intent);
+                result.notes = write_notes(api, &request.id, &request.intent);
             }
             if id.is_some() && done.len() == requests.len() - noted - 1 {
                 result.notes.append(&mut notes);

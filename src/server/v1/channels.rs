@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 
 use crate::auth::audit::Change;
+use crate::auth::url_visibility::Sight;
 use crate::http::QueryFirst;
 use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Context, Extended, Json, JsonBytes, Operation, Path, PathParameter, Routes};
@@ -65,9 +66,16 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/channels")
 };
 
-async fn list(State(api): Shared, context: Context, namespace: Namespace) -> Result<Json<ChannelList>, ApiError> {
+async fn list(
+    State(api): Shared,
+    sight: Sight,
+    context: Context,
+    namespace: Namespace,
+) -> Result<Json<ChannelList>, ApiError> {
     let directory = fresh(&api, context.limit).await?;
-    let sending = deliveries(&api, &directory, &namespace, context.limit).await;
+    let sending = deliveries(&api, &directory, &namespace, context.limit)
+        .await
+        .map(|all| as_seen(all, sight));
     let channels = directory.channels_of(namespace.as_str());
     let channels =
         channels.map(|(name, channel)| public(&directory, &flow_key(&namespace, name), channel, sending.as_deref()));
@@ -85,13 +93,16 @@ static GET: Operation = Operation {
 
 async fn get(
     State(api): Shared,
+    sight: Sight,
     context: Context,
     Path(ChannelName(name)): Path<ChannelName>,
     namespace: Namespace,
 ) -> Result<Json<Channel>, ApiError> {
     let (directory, key) = (fresh(&api, context.limit).await?, flow_key(&namespace, &name));
     let channel = find(&directory, &key)?;
-    let sending = deliveries(&api, &directory, &namespace, context.limit).await;
+    let sending = deliveries(&api, &directory, &namespace, context.limit)
+        .await
+        .map(|all| as_seen(all, sight));
     Ok(Json(public(&directory, &key, channel, sending.as_deref())))
 }
 
@@ -242,6 +253,18 @@ async fn deliveries(
         return Some(Vec::new());
     }
     within(limit, api.alerts.deliveries(namespace.as_str())).await?.ok()
+}
+
+/// What a service has replied is only for those who may see the responses to callbacks.
+pub(super) fn as_seen(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delivery> {
+    for failure in deliveries
+        .iter_mut()
+        .flat_map(|delivery| &mut delivery.failure)
+        .filter(|_| sight == Sight::Masked)
+    {
+        failure.cause = channel::without_reply(&failure.cause).to_owned();
+    }
+    deliveries
 }
 
 fn public(directory: &Directory, key: &str, channel: &channel::Channel, sending: Option<&[Delivery]>) -> Channel {

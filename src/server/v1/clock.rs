@@ -31,7 +31,8 @@ static READ: Operation = Operation {
     ..Operation::get("/v1/clock")
 };
 
-async fn read(State(api): Shared) -> Result<Json<ClockReading>, ApiError> {
+/// With the parameter `namespace`, a team's token may call it.
+async fn read(State(api): Shared, _: Option<xcron_types::id::Namespace>) -> Result<Json<ClockReading>, ApiError> {
     Ok(Json(ClockReading {
         now: Timestamp::from_millis(api.clock.wall_ms()),
         frozen: api.test_clock.is_some(),

@@ -153,7 +153,13 @@ pub(super) async fn explanation(
     let timetable = timetable.as_ref();
     let next = shown(timetable, &dues_ms, view.state.delay_ms);
     let Definition { schedule, bounds, .. } = &view.task.definition;
-    let notes = notes((schedule, bounds), timetable, &next, now_ms, language);
+    let mut notes = notes((schedule, bounds), timetable, &next, now_ms, language);
+    notes.extend(crate::v1::writes::idle_notes(
+        api,
+        &view.task.id,
+        &view.task.definition,
+        language,
+    ));
     let id = id.map(|id| id.id().to_owned());
     Ok(Explanation {
         id,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::extract::State;
+use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
 use crate::auth::access::Caller;
 use crate::auth::audit::Change;
@@ -16,9 +17,7 @@ use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{self, Pace, Rate, flow_key, parts_of};
 use xcron_core::target::bare_target;
-use xcron_types::flows::{
-    Flow, FlowActivity, FlowLimits, FlowList, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow,
-};
+use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
@@ -68,19 +67,24 @@ async fn list(
     State(api): Shared,
     namespace: Namespace,
     QueryFirst(query): QueryFirst<FlowListQuery>,
-) -> Result<Json<FlowList>, ApiError> {
-    let observed = match query.activity {
-        Some(true) => Some(api.cluster.observe().await),
+) -> Result<Json<MeasuredFlows>, ApiError> {
+    let (observed, measured) = match query.activity {
+        Some(true) => Some(tokio::join!(biased; api.cluster.observe(), api.cluster.measure(namespace.as_str()))),
         _ => None,
-    };
+    }
+    .unzip();
     let (directory, active) = (known(&api)?, observed.as_ref().map(|observed| &observed.flows));
     let keys = (directory.flows.keys()).chain(active.into_iter().flat_map(BTreeMap::keys));
     let keys: BTreeSet<&String> = keys.filter(|key| parts_of(key).0 == namespace.as_str()).collect();
-    let flows = keys.into_iter().map(|key| Flow {
-        activity: active.map(|active| public_activity(active.get(key).copied().unwrap_or_default())),
-        ..public(&directory, key)
+    let flows = keys.into_iter().map(|key| {
+        let mut shown = public(&directory, key);
+        shown.flow.activity = active.map(|active| public_activity(active.get(key).copied().unwrap_or_default()));
+        shown.learned = measured
+            .as_ref()
+            .and_then(|measured| measured.learned.get(key).copied());
+        shown
     });
-    Ok(Json(FlowList { flows: flows.collect() }))
+    Ok(Json(MeasuredFlows { flows: flows.collect() }))
 }
 
 static GET: Operation = Operation {
@@ -95,7 +99,7 @@ async fn get(
     State(api): Shared,
     Path(FlowName(name)): Path<FlowName>,
     namespace: Namespace,
-) -> Result<Json<Flow>, ApiError> {
+) -> Result<Json<MeasuredFlow>, ApiError> {
     Ok(Json(public(&*known(&api)?, &flow_key(&namespace, &name))))
 }
 
@@ -114,7 +118,7 @@ async fn put(
     flow: FlowInPath,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     Json(limits): Json<FlowLimits>,
-) -> Result<Extended<Json<Flow>, Change>, ApiError> {
+) -> Result<Extended<Json<MeasuredFlow>, Change>, ApiError> {
     let rate = limits.rate.as_deref().map(str::parse::<Rate>).transpose();
     let pace = Pace {
         rate: rate.map_err(|error| must_be("rate", error))?,
@@ -139,7 +143,7 @@ async fn pause(
     flow: FlowInPath,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
-) -> Result<Json<Flow>, ApiError> {
+) -> Result<Json<MeasuredFlow>, ApiError> {
     let note = body.and_then(|Json(body)| body.note).unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
@@ -162,7 +166,7 @@ async fn resume(
     State(api): Shared,
     flow: FlowInPath,
     _: Option<JsonBytes<EmptyRequest>>,
-) -> Result<Json<Flow>, ApiError> {
+) -> Result<Json<MeasuredFlow>, ApiError> {
     let query = FlowWriteQuery::default();
     flow.edit(&api, query, |key| Edit::PauseFlow(key, None)).await
 }
@@ -198,7 +202,7 @@ impl FlowInPath {
         api: &ApiState,
         query: FlowWriteQuery,
         edit: impl FnOnce(String) -> Edit,
-    ) -> Result<Json<Flow>, ApiError> {
+    ) -> Result<Json<MeasuredFlow>, ApiError> {
         let Self { key, team, limit } = self;
         let bytes = parts_of(&key).1.len();
         let is_imported = query.imported == Some(true) && team.is_none();
@@ -212,7 +216,7 @@ impl FlowInPath {
     }
 }
 
-fn public(directory: &Directory, key: &str) -> Flow {
+fn public(directory: &Directory, key: &str) -> MeasuredFlow {
     let flow::FlowLimits { pace, pause } = directory.flows.get(key).cloned().unwrap_or_default();
     Flow {
         name: parts_of(key).1.to_owned(),
@@ -224,6 +228,7 @@ fn public(directory: &Directory, key: &str) -> Flow {
         }),
         activity: None,
     }
+    .into()
 }
 
 fn public_activity(flow: activity::FlowActivity) -> FlowActivity {

@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use futures_util::future::join_all;
+use xcron_types::measured::{MeasuredNamespace, MeasuredNamespaces};
 
 use crate::auth::audit::Change;
+use crate::auth::url_visibility::Sight;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::v1::channels::as_seen;
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
 use xcron_core::alert::rows::Delivery;
@@ -17,7 +20,7 @@ use xcron_core::quota::FullQuota;
 use xcron_core::schedule::Calendar;
 use xcron_types::id::Namespace;
 use xcron_types::language::Language;
-use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, Quota, SetQuota};
+use xcron_types::namespaces::{DefaultQuota, NamespaceStatus, Quota, SetQuota};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
@@ -46,11 +49,11 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/namespaces")
 };
 
-async fn list(State(api): Shared, only: Option<Namespace>) -> Result<Json<NamespaceList>, ApiError> {
+async fn list(State(api): Shared, sight: Sight, only: Option<Namespace>) -> Result<Json<MeasuredNamespaces>, ApiError> {
     let directory = known(&api)?;
     if let Some(only) = only {
-        let namespaces = vec![status(&api, &directory, only.as_str()).await];
-        return Ok(Json(NamespaceList { namespaces }));
+        let namespaces = vec![status(&api, &directory, only.as_str(), sight).await];
+        return Ok(Json(MeasuredNamespaces { namespaces }));
     }
     let with_quotas = directory.with_quotas();
     let with_rules = directory
@@ -59,9 +62,11 @@ async fn list(State(api): Shared, only: Option<Namespace>) -> Result<Json<Namesp
         .chain(directory.calendars.keys())
         .map(|key| parts_of(key).0);
     let names: BTreeSet<&str> = with_rules.chain(with_quotas.iter().map(|name| name.as_str())).collect();
-    let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name))).await;
-    namespaces.retain(|namespace| with_quotas.contains(&namespace.name) || !namespace.problems.is_empty());
-    Ok(Json(NamespaceList { namespaces }))
+    let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name, sight))).await;
+    namespaces.retain(|MeasuredNamespace { status: namespace, .. }| {
+        with_quotas.contains(&namespace.name) || !namespace.problems.is_empty()
+    });
+    Ok(Json(MeasuredNamespaces { namespaces }))
 }
 
 static GET: Operation = Operation {
@@ -73,14 +78,18 @@ static GET: Operation = Operation {
 
 async fn get(
     State(api): Shared,
+    sight: Sight,
     Path(name): Path<Namespace>,
     only: Option<Namespace>,
-) -> Result<Json<NamespaceStatus>, ApiError> {
+) -> Result<Json<MeasuredNamespace>, ApiError> {
     if let Some(only) = only.filter(|only| *only != name) {
         let message = format!("the request is restricted to namespace {only}, but its path names {name}");
         return Err(ApiError::new(Code::NotAllowed, message));
     }
-    Ok(Json(status(&api, &*known(&api)?, name.as_str()).await))
+    let mut shown = status(&api, &*known(&api)?, name.as_str(), sight).await;
+    let measured = api.cluster.measure(name.as_str()).await;
+    (shown.output_bytes, shown.output_bytes_max) = (measured.output_bytes.into_iter().sum(), measured.output_bytes_max);
+    Ok(Json(shown))
 }
 
 static PUT: Operation = Operation {
@@ -102,9 +111,9 @@ async fn put(
     context: Context,
     Path(name): Path<Namespace>,
     Json(quota): Json<SetQuota>,
-) -> Result<Extended<Json<NamespaceStatus>, Change>, ApiError> {
+) -> Result<Extended<Json<MeasuredNamespace>, Change>, ApiError> {
     let change = set(&api, &context, Some(&name), quota).await?;
-    let status = status(&api, &*known(&api)?, name.as_str()).await;
+    let status = status(&api, &*known(&api)?, name.as_str(), Sight::Whole).await;
     Ok(Extended(Json(status), Some(change)))
 }
 
@@ -159,24 +168,25 @@ async fn set(
     Ok(Change::of("quota", &wanted))
 }
 
-async fn status(api: &ApiState, directory: &Directory, name: &str) -> NamespaceStatus {
+async fn status(api: &ApiState, directory: &Directory, name: &str, sight: Sight) -> MeasuredNamespace {
     NamespaceStatus {
         name: name.to_owned(),
         quota: public(directory.own_quota(name)),
         effective: Some(public(directory.quota(name))),
         pending: api.tasks.pending_of(name),
-        problems: problems(api, directory, name).await,
+        problems: problems(api, directory, name, sight).await,
     }
+    .into()
 }
 
-async fn problems(api: &ApiState, directory: &Directory, name: &str) -> Vec<String> {
+async fn problems(api: &ApiState, directory: &Directory, name: &str, sight: Sight) -> Vec<String> {
     let expiry = |(name, calendar): (&str, &Calendar)| {
         expiry_warning(name, &calendar.days, api.clock.wall_ms(), Language::English)
     };
     let mut problems: Vec<String> = directory.calendars_of(name).filter_map(expiry).collect();
     if directory.rules_of(name).next().is_some() {
         match api.alerts.deliveries(name).await {
-            Ok(deliveries) => problems.extend(deliveries.iter().filter_map(Delivery::problem)),
+            Ok(deliveries) => problems.extend(as_seen(deliveries, sight).iter().filter_map(Delivery::problem)),
             Err(_) => problems.push("Alerts may be delayed: the group that sends them is unavailable".to_owned()),
         }
     }

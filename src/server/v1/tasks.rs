@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::extract::State;
+use xcron_types::language::Language;
 
 use crate::auth::url_visibility::Sight;
 use crate::http::call::{self, random_id, random_key, write};
@@ -11,7 +12,7 @@ use crate::http::{
     Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
 };
 use crate::v1::bursts::Note;
-use crate::v1::writes::{id_from_key, key_reused, location, request_key, schedule_notes, words, words_with};
+use crate::v1::writes::{id_from_key, idle_notes, key_reused, location, request_key, words, words_with, write_notes};
 use crate::{ApiState, Shared};
 use arming::ArmingOptions;
 use sizes::SizeLimits;
@@ -81,7 +82,7 @@ async fn create(
     }
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
-    let (notes, burst) = (schedule_notes(&intent), Note::of(&api, &id, &intent));
+    let (notes, burst) = (write_notes(&api, &id, &intent), Note::of(&api, &id, &intent));
     let written = write(&api, limit, key, id.clone(), intent, &words).await;
     let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
     Ok(response(&id, written, [notes, burst.texts(&api, &id).await].concat()))
@@ -259,13 +260,15 @@ async fn change(
         ))
         .await;
     }
-    let (mut notes, burst) = (schedule_notes(intent.bare()), Note::of(api, &id, intent.bare()));
+    let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
     // Restarts come in floods, and are for one-shots.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
     if may_have_notes && !written.is_new && written.revision > 1 {
-        notes.extend(Box::pin(edit_notes(api, limit, &id, key)).await);
+        let mut more = Box::pin(edit_notes(api, limit, &id, key)).await;
+        more.retain(|note| !notes.contains(note));
+        notes.append(&mut more);
     }
     Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
 }
@@ -273,12 +276,16 @@ async fn change(
 /// What the edit with this key has done to runs.
 async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
     match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
-        Ok(TaskView { state, .. })
+        Ok(TaskView { state, task })
             if state
                 .answer_to(key)
                 .is_some_and(|answer| answer.revision == state.revision) =>
         {
-            state.tracking.notes.clone()
+            [
+                idle_notes(api, id, &task.definition, Language::English),
+                state.tracking.notes.clone(),
+            ]
+            .concat()
         }
         Err(error) if error.code != Code::TaskNotFound => vec![
             "The edit is done, but its effect on runs could not be read: check the task's open failures.".to_owned(),

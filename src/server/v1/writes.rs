@@ -1,7 +1,10 @@
 //! What the writes to tasks share: their idempotency keys, their ids, and the wording of their errors.
 
 use sha2::{Digest, Sha256};
+use xcron_core::flow::flow_key_of;
+use xcron_core::task::Definition;
 
+use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::error::Words;
 use crate::http::headers::key_of;
@@ -60,8 +63,18 @@ pub(super) fn key_reused(mut error: ApiError) -> ApiError {
     error
 }
 
-/// What the schedule of a write does that people often mean otherwise.
-pub(super) fn schedule_notes(intent: &Intent) -> Vec<String> {
+/// What a task has that will have no effect.
+pub(super) fn idle_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
+    let has_limits = |flow: &str| {
+        api.directory
+            .known()
+            .is_none_or(|known| known.flows.contains_key(&flow_key_of(id, Some(flow), "")))
+    };
+    explain::without_effect(task, has_limits, language)
+}
+
+/// What a write does that people often mean otherwise.
+pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<String> {
     let of_patch = |patch: &str| {
         let schedule = parse(
             JsonMembers::parse(patch.as_bytes())
@@ -75,9 +88,11 @@ pub(super) fn schedule_notes(intent: &Intent) -> Vec<String> {
         Some(explain::notes(&schedule, &bounds, Language::English))
     };
     match intent {
-        Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => {
-            explain::notes(&task.schedule, &task.bounds, Language::English)
-        }
+        Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => [
+            explain::notes(&task.schedule, &task.bounds, Language::English),
+            idle_notes(api, id, task, Language::English),
+        ]
+        .concat(),
         Intent::Patch(patch, _) => of_patch(patch).unwrap_or_default(),
         _ => Vec::new(),
     }

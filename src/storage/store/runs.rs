@@ -8,7 +8,9 @@ use crate::store::group::GroupStore;
 use crate::store::key;
 use crate::store::snapshot::SCAN_ROWS;
 use xcron_core::apply::Batch;
+use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow};
+use xcron_core::output::{KeptOutput, OutputUsage};
 use xcron_core::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 
 impl GroupStore {
@@ -24,8 +26,14 @@ impl GroupStore {
             }
             old.push(key);
         })?;
+        let mut output = BTreeMap::<String, OutputUsage>::new();
+        self.for_each_row(|key, row: KeptOutput| output.entry(namespace_of(&key)).or_default().0 += row.bytes)?;
+        self.for_each_row(|key, _: OutputUsage| old.push(key))?;
         let mut batch = Batch::new(self, meta.state);
         batch.restore_usage(old, new)?;
+        for (namespace, usage) in output {
+            batch.restore_row(OutputUsage::row(&namespace, self.home()), usage.encode().into())?;
+        }
         let (state, mut changes) = batch.finish();
         meta.state = state;
         self.commit(meta, &mut changes)

@@ -148,11 +148,11 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class Mailbox:
-    async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:
+    async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str | bytes:
         if address.startswith("gone"):
             return "550 No such user"
         if address.startswith("full"):
-            return "452 Mailbox is full"
+            return "452 邮箱已满".encode("gbk")
         envelope.rcpt_tos.append(address)
         return "250 OK"
 

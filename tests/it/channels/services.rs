@@ -274,12 +274,25 @@ async fn a_silent_server_times_out() {
         timeout_ms: 300,
         ..options()
     });
-    for definition in [
-        json!({"kind": "slack", "url": format!("http://{address}/hush-a-path")}),
-        json!({"kind": "email", "url": format!("smtp://{address}"), "from": "a@a.test", "to": ["b@a.test"]}),
-    ] {
-        refused(&messenger, &definition, false, "no reply within 300ms").await;
-    }
+    refused(
+        &messenger,
+        &json!({"kind": "slack", "url": format!("http://{address}/hush-a-path")}),
+        false,
+        "not confirmed: timed out",
+    )
+    .await;
+    drop(listener.accept().await);
+    let mail = json!({"kind": "email", "url": format!("smtp://{address}"), "from": "a@a.test", "to": ["b@a.test"]});
+    let skip_minutes = async {
+        let open = listener.accept().await;
+        tokio::time::sleep(std::time::Duration::from_millis(400)).await;
+        tokio::time::pause();
+        open
+    };
+    drop(tokio::join!(
+        refused(&messenger, &mail, false, "the greeting: no reply"),
+        skip_minutes
+    ));
 }
 
 #[tokio::test]
@@ -353,17 +366,14 @@ async fn a_closed_mailbox_keeps_the_mail_from_nobody_else() {
         services.mail("starttls", &json!({"to": to}))
     });
     refused(&messenger, &to(&["gone@a.test", "gone2@a.test"]), true, "No such user").await;
-    refused(
-        &messenger,
-        &to(&["ann@a.test", "full@a.test"]),
-        false,
-        "Mailbox is full",
-    )
-    .await;
+    refused(&messenger, &to(&["gone@a.test", "full@a.test"]), false, "(452)").await;
     let reply = send(&messenger, &to(&["gone@a.test", "ann@a.test"]))
         .await
         .expect("sent");
-    assert!(reply.starts_with("refused for gone@a.test;"), "{reply}");
+    assert!(
+        reply.starts_with("refused for gone@a.test: permanent error (550): No such user;"),
+        "{reply}"
+    );
     let recipients: Vec<_> = services
         .received()
         .await
@@ -386,4 +396,19 @@ async fn mail_passes_a_proxy_that_sends_the_greeting_with_its_own_response() {
         .expect("sent");
     let received = services.received().await;
     assert_eq!([&received[0]["service"], &received[1]["service"]], ["proxy", "email"]);
+}
+
+#[tokio::test]
+async fn a_full_mailbox_is_named_with_its_code_in_any_encoding() {
+    let Some(services) = Services::with_mail() else { return };
+    let channel = services.mail(
+        "plain",
+        &json!({"starttls": false, "to": ["full@a.test", "ann@a.test"]}),
+    );
+    let reply = send(&messenger(&options()), &channel).await.expect("sent");
+    assert!(
+        reply.starts_with("refused for full@a.test: transient error (452)"),
+        "{reply}"
+    );
+    assert_eq!(services.received().await[0]["to"], json!(["ann@a.test"]));
 }

@@ -1,12 +1,14 @@
 //! One node, and a user whose commands go to it.
 
 use crate::commands::{TARGET, User};
+use crate::harness::command::TeamTokens;
 use crate::harness::eventually;
 use crate::harness::node::{Node, Place};
 
 pub(super) struct Fixture {
     pub(super) user: User,
     _node: Node,
+    tokens: TeamTokens,
     pub(super) place: Place,
 }
 
@@ -20,6 +22,7 @@ impl Fixture {
         };
         Self {
             user,
+            tokens: TeamTokens::new(&node.address().to_string()),
             _node: node,
             place,
         }
@@ -28,7 +31,15 @@ impl Fixture {
     /// The output of a command that must succeed. `line` is split at spaces.
     #[track_caller]
     pub(super) fn ok(&self, line: &str) -> String {
-        let (code, output, errors) = self.user.types(line);
+        let (code, output, errors) = super::told(
+            &self
+                .user
+                .program()
+                .env("XCRON_TOKEN", self.tokens.weakest(line))
+                .args(line.split_whitespace())
+                .output()
+                .expect("it is built"),
+        );
         assert_eq!(code, 0, "{line}: {output} {errors}");
         output
     }

@@ -26,3 +26,41 @@ pub fn ends(line: &str, wanted: i32, part: &str) -> String {
     );
     output
 }
+
+/// Tokens that are limited to the namespace `default`, as a team has them.
+pub struct TeamTokens {
+    pub read: String,
+    pub write: String,
+    pub operate: String,
+}
+
+impl TeamTokens {
+    pub fn new(api: &str) -> Self {
+        let create = |scope| {
+            ends(
+                &format!("token create team-{scope} --scope {scope} --namespace default --api {api}"),
+                0,
+                "",
+            )
+            .trim()
+            .to_owned()
+        };
+        let [read, write, operate] = ["read", "write", "operate"].map(create);
+        Self { read, write, operate }
+    }
+
+    /// The weakest that the manual allows for a command. Empty for what only an operator may do.
+    pub fn weakest(&self, line: &str) -> &str {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [
+                "task" | "flow" | "calendar" | "channel" | "alert",
+                "list" | "show" | "explain",
+                ..,
+            ]
+            | ["cron" | "stats" | "forecast", ..] => &self.read,
+            ["task" | "runs" | "plan" | "apply", ..] | ["export", "--as", ..] => &self.write,
+            ["flow" | "calendar" | "channel" | "alert", ..] => &self.operate,
+            _ => "",
+        }
+    }
+}

@@ -77,7 +77,7 @@ async fn errors_are_told_apart() {
 #[tokio::test]
 async fn the_receiver_accepts_only_its_own_secret() {
     let place = Place::new();
-    let (_node, client) = start(&place).await;
+    let (_node, client) = crate::sdk::start_as_operator(&place).await;
     for (sign_with, reason) in [("shop", "http_204"), ("other", "http_401")] {
         let id = verify_signature::run(&client, sign_with).await.expect("it runs");
         let outcome = eventually("the outcome", async || client.get_task(&id).await.ok()?.outcomes.pop()).await;

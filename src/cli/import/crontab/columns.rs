@@ -1,40 +1,5 @@
 //! Splits a line of a crontab into its schedule, its user and its command.
 
-/// Accounts that no common program is named after.
-const USERS: [&str; 9] = [
-    "root", "www-data", "nobody", "daemon", "apache", "www", "ubuntu", "ec2-user", "munin",
-];
-/// Programs whose first argument is often a path, as a user's command is. A version number may follow the name.
-const PROGRAMS: [&str; 28] = [
-    "sh",
-    "bash",
-    "zsh",
-    "cd",
-    "test",
-    "python",
-    "php",
-    "perl",
-    "ruby",
-    "node",
-    "nice",
-    "nohup",
-    "sudo",
-    "flock",
-    "find",
-    "rm",
-    "cp",
-    "mv",
-    "cat",
-    "touch",
-    "rsync",
-    "source",
-    "exec",
-    "env",
-    "time",
-    "chronic",
-    "run-parts",
-    "logrotate",
-];
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 /// What the user has said of the columns.
@@ -43,6 +8,9 @@ pub(in crate::import) struct Columns {
     pub(in crate::import) has_users: Option<bool>,
     /// A line with six time fields begins with the second.
     pub(in crate::import) has_seconds: bool,
+    /// What this machine knows of a word.
+    pub(in crate::import) is_account: fn(&str) -> bool,
+    pub(in crate::import) is_program: fn(&str) -> bool,
 }
 
 pub(super) struct Line<'a> {
@@ -52,13 +20,18 @@ pub(super) struct Line<'a> {
 }
 
 impl Columns {
-    /// The same with a column of users, if nothing was said, every line could have one, and some line surely has.
-    pub(super) fn guess_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
+    fn is_user(self, word: &str) -> bool {
+        is_name(word) && (self.is_account)(word) && !(self.is_program)(word)
+    }
+
+    /// The same with a column of users, if nothing was said, every line could have one, and some line has an account
+    /// there that is no program.
+    pub(super) fn recognise_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
         let words: Vec<_> = lines.map(|line| first_word(time_fields(line).1)).collect();
         let could_all = words
             .iter()
             .all(|(word, rest)| word.is_empty() || is_name(word) && !rest.is_empty());
-        let is_sure = could_all && words.iter().any(|(word, _)| USERS.contains(word));
+        let is_sure = could_all && words.iter().any(|(word, _)| self.is_user(word));
         (self.has_users.is_none() && is_sure).then_some(Self {
             has_users: Some(true),
             ..self
@@ -85,7 +58,7 @@ impl Columns {
                 ));
             }
             (Some(true), (user, command)) => (Some(user), command),
-            (None, (word, _)) if USERS.contains(&word) => {
+            (None, (word, _)) if self.is_user(word) => {
                 return Err(format!(
                     "{word:?} looks like a user, but other lines have none: pass --users or --no-users"
                 ));
@@ -117,12 +90,13 @@ impl Columns {
 
     /// A note if the command may begin with a user.
     pub(super) fn doubt(self, line: &Line<'_>) -> Option<String> {
-        let is_program =
-            |word: &str| PROGRAMS.contains(&word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'));
         let (word, rest) = first_word(line.command);
-        let is_command = rest.starts_with(['/', '[']) || is_program(first_word(rest).0);
-        (self.has_users.is_none() && is_name(word) && !is_program(word) && is_command)
-            .then(|| format!("{word:?} is read as the program; if it is a user, pass --users"))
+        let is_command = rest.starts_with(['/', '[']) || (self.is_program)(first_word(rest).0);
+        (self.has_users.is_none()
+            && is_name(word)
+            && is_command
+            && (!(self.is_program)(word) || (self.is_account)(word)))
+        .then(|| format!("{word:?} is read as the program; if it is a user, pass --users"))
     }
 }
 

@@ -1,19 +1,22 @@
 //! Serves the calls for alerts from this node's replicas.
 
+use crate::raft::Group;
 use crate::router::alerts::{AlertsCall, AlertsReply, alert_rows};
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use xcron_core::alert::rows::{Delivery, KeptMessage, Mailbox, MailboxId, SentMessages};
 use xcron_core::alert::rules::{RuleSet, home_of};
 use xcron_core::apply::View;
+use xcron_core::op::alert::AlertOp;
 use xcron_core::op::{Op, Reply};
+
+const EDIT_RACES_MAX: usize = 4;
 
 impl Replicas {
     pub(super) async fn alerts(&self, call: &AlertsCall) -> Result<AlertsReply, Refusal> {
         match call {
             AlertsCall::Propose(group, op) => {
-                let reply = self.propose(&self.led(*group)?, &Op::Alert(op.clone())).await?;
-                let is_done = reply == Reply::Done;
+                let is_done = self.propose_alert(&self.led(*group)?, op).await?;
                 Ok(AlertsReply::Applied { is_done })
             }
             AlertsCall::Deliveries(namespace) => {
@@ -49,5 +52,27 @@ impl Replicas {
                 Ok(AlertsReply::Messages(messages))
             }
         }
+    }
+
+    /// New rules enter the log as their difference from the group's copy: most of them are other namespaces', and unchanged.
+    async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
+        let propose = async |op| Ok::<_, Refusal>(self.propose(group, &Op::Alert(Box::new(op))).await? == Reply::Done);
+        if let AlertOp::SetRules { rules, replaces: None } = op
+            && group.store().has_started_tracking()
+        {
+            // The leader's own loop often proposes the same rules at the same moment.
+            for _ in 0..EDIT_RACES_MAX {
+                let copy: RuleSet = group
+                    .store()
+                    .row(&RuleSet::row(group.store().home()))?
+                    .unwrap_or_default();
+                if copy.version >= rules.version {
+                    return Ok(false);
+                } else if propose(AlertOp::edit(&copy, rules)).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        propose(op.clone()).await
     }
 }

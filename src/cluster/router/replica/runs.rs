@@ -20,4 +20,9 @@ impl Replicas {
         let error = runs::keep_runs(self.groups(), self.0.hints.as_ref(), self.0.clock.as_ref()).await;
         failure.report(error.to_string());
     }
+
+    /// Drops the oldest responses and job output of each namespace that has more than `bytes_max`. Runs for as long as it is polled.
+    pub async fn keep_output(self, bytes_max: u64, failure: Failure) {
+        failure.report(runs::keep_output(self.groups(), bytes_max).await.to_string());
+    }
 }

@@ -43,6 +43,7 @@ impl Led for OneGroup {
 
     async fn propose(&self, op: RunsOp) -> bool {
         self.proposed.lock().push(match &op {
+            RunsOp::DropOutput(attempts) => attempts.len(),
             RunsOp::RemoveRuns(remove) => remove.keys.len(),
             RunsOp::RemoveCounts(remove) => remove.keys.len(),
             RunsOp::Start => 0,

@@ -4,9 +4,12 @@
 use std::mem::take;
 
 use crate::alert::message::AlertMessage;
+use crate::alert::message::EventDigest;
 use crate::alert::rows::{
     BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, Outbox, OutboxId, SendFailure, SentMessages,
 };
+use crate::alert::rules::GroupRule;
+use crate::alert::sending::MessageEnd;
 use crate::alert::sending::is_digest_due;
 use crate::apply::{Batch, View};
 use xcron_types::id::{FireId, TaskKey};
@@ -40,6 +43,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(true);
         }
         self.put_row(Collected::row(rule), &collected)?;
+        self.post_events(rule, &batch.events)?;
+        Ok(true)
+    }
+
+    pub(super) fn post_events(&mut self, rule: &GroupRule, events: &EventDigest) -> Result<(), V::Error> {
         for channel in &rule.channels {
             let id = MailboxId {
                 namespace: rule.namespace.clone(),
@@ -48,10 +56,10 @@ impl<V: View> Batch<'_, V> {
             };
             let row = id.row();
             let mut mailbox = self.row(&row)?.unwrap_or_else(|| Mailbox::new(id));
-            mailbox.pending.merge(batch.events.clone());
+            mailbox.pending.merge(events.clone());
             self.put_row(row, &mailbox)?;
         }
-        Ok(true)
+        Ok(())
     }
 
     pub(super) fn acknowledge_events(&mut self, id: OutboxId, number: BatchNumber) -> Result<bool, V::Error> {
@@ -99,17 +107,53 @@ impl<V: View> Batch<'_, V> {
         };
         mailbox.failure = result.err().cloned();
         if let Ok(at_ms) = result {
-            // Nothing would remove the history of a rule that was deleted meanwhile.
-            let is_current = self.alert_rules()?.get(id.rule).is_some();
-            if let Some(kept) = KeptMessage::of(&mailbox, Some(at_ms)).filter(|_| is_current) {
-                let row = SentMessages::row(&id.namespace, id.rule);
-                let mut sent: SentMessages = self.row(&row)?.unwrap_or_default();
-                sent.add(kept);
-                self.put_row(row, &sent)?;
-            }
+            self.keep_message(id, KeptMessage::of(&mailbox, Some(at_ms)))?;
             (mailbox.message, mailbox.sent_ms) = (None, Some(at_ms));
         }
         self.put_row(id.row(), &mailbox)?;
         Ok(true)
+    }
+
+    pub(super) fn close_message(
+        &mut self,
+        id: &MailboxId,
+        message: Option<FireId>,
+        at_ms: u64,
+        ending: &MessageEnd,
+    ) -> Result<bool, V::Error> {
+        let has_it = |mailbox: &Mailbox| mailbox.message.as_ref().map(|held| held.id) == message;
+        let Some(mut mailbox) = self.row(&id.row())?.filter(has_it) else {
+            return Ok(false);
+        };
+        let (sent_ms, failure, told) = match ending {
+            MessageEnd::Partly(reply) => (Some(at_ms), None, Some(reply.clone())),
+            MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => {
+                (None, Some(failure.clone()), Some(failure.cause.clone()))
+            }
+            MessageEnd::Forgotten => (None, None, None),
+        };
+        self.keep_message(
+            id,
+            KeptMessage::of(&mailbox, sent_ms).map(|kept| KeptMessage { failure: told, ..kept }),
+        )?;
+        if let (Some(mut message), MessageEnd::Folded(_)) = (mailbox.message.take(), ending) {
+            message.events.samples.clear();
+            mailbox.pending.merge(message.events);
+        }
+        (mailbox.failure, mailbox.sent_ms) = (failure, sent_ms.or(mailbox.sent_ms));
+        self.put_row(id.row(), &mailbox)?;
+        Ok(true)
+    }
+
+    fn keep_message(&mut self, id: &MailboxId, kept: Option<KeptMessage>) -> Result<(), V::Error> {
+        // Nothing would remove the history of a rule that was deleted meanwhile.
+        let is_current = self.alert_rules()?.get(id.rule).is_some();
+        let Some(kept) = kept.filter(|_| is_current) else {
+            return Ok(());
+        };
+        let row = SentMessages::row(&id.namespace, id.rule);
+        let mut sent: SentMessages = self.row(&row)?.unwrap_or_default();
+        sent.add(kept);
+        self.put_row(row, &sent)
     }
 }

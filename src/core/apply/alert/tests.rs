@@ -2,6 +2,7 @@
 
 mod conditions;
 mod relay;
+mod shared;
 
 use std::collections::BTreeMap;
 

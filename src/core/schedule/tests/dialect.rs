@@ -183,3 +183,19 @@ fn time_ends_with_the_year_9999() {
     }
     assert_eq!(minutely.next_after(0), Some(60_000));
 }
+
+#[test]
+fn a_step_after_a_name_gets_a_note_in_quartz() {
+    let notes = |expression| {
+        crate::schedule::other_meanings(
+            expression,
+            xcron_types::task::Dialect::Quartz,
+            xcron_types::language::Language::English,
+        )
+        .len()
+    };
+    assert_eq!(
+        ["0 0 1 ? * MON/2", "0 0 1 1 JAN/3 ?", "0 0 1 1 1/3 ?"].map(notes),
+        [1, 1, 0]
+    );
+}

@@ -9,16 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use reqwest::StatusCode;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Method, Request, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use url::{Url, form_urlencoded};
+use xcron_core::task::BodyFault;
+use xcron_types::limits::{OAUTH_BACKOFF_MS_MAX, OAUTH_RETRY_AFTER_MS_MAX};
 
 use crate::deliver::clients::Clients;
-use crate::deliver::failure::{BoxError, Failure};
+use crate::deliver::failure::Failure;
+use crate::deliver::service::{ServiceRequest, ServiceResponse};
 use crate::deliver::tunnel::is_this_machine;
 use crate::target_rules::basic;
 use xcron_core::reason::{Cause, NoAnswer};
@@ -91,6 +94,8 @@ struct State {
     running: Option<watch::Receiver<Option<Fetched>>>,
     /// No request begins before this monotonic time, so that a target that refuses every token does not flood the endpoint.
     next: Duration,
+    /// The latest of so many failures in a row.
+    failed: Option<(u32, Failure)>,
 }
 
 impl fmt::Debug for Tokens {
@@ -148,6 +153,14 @@ impl Tokens {
                 return Ok(token.clone());
             }
             let pause = state.next.saturating_sub(now);
+            // A long wait would use up the attempt's time, and hide the cause.
+            if let Some((_, failure)) = state
+                .failed
+                .as_ref()
+                .filter(|_| pause > self.clients.attempt_time() / 2)
+            {
+                return Err(failure.clone());
+            }
             // A request whose task has panicked must not be waited for.
             let running = state.running.take().filter(|running| running.has_changed().is_ok());
             state
@@ -179,53 +192,71 @@ impl Tokens {
         tokio::spawn(async move {
             sleep(pause).await;
             let began = tokens.clients.now();
-            let fetched = tokens.fetch(began).await.map(Arc::new);
-            *tokens.state.lock() = State {
+            let response = tokens.exchange().await;
+            let asked_ms = response.as_ref().ok().and_then(|response| response.retry_after_ms);
+            let fetched = tokens.read(response, began).map(Arc::new);
+            let mut state = tokens.state.lock();
+            let failures = state.failed.as_ref().map_or(0, |(count, _)| *count);
+            *state = State {
                 token: fetched.clone().ok(),
                 running: None,
-                next: began + Duration::from_millis(OAUTH_PAUSE_MS),
+                next: match fetched {
+                    Ok(_) => began + Duration::from_millis(OAUTH_PAUSE_MS),
+                    Err(_) => tokens.clients.now() + backoff(failures, asked_ms),
+                },
+                failed: fetched
+                    .clone()
+                    .err()
+                    .map(|failure| (failures.saturating_add(1), failure)),
             };
             sender.send_replace(Some(fetched));
         });
         receiver
     }
 
-    async fn fetch(&self, began: Duration) -> Result<Token, Failure> {
+    fn read(&self, response: Result<ServiceResponse, Failure>, began: Duration) -> Result<Token, Failure> {
         let who = format!("the token endpoint {}", self.url.origin().ascii_serialization());
-        let (status, body) = match timeout(self.clients.attempt_time(), self.exchange()).await {
-            Ok(answered) => answered.map_err(|error| Failure::of(&*error, false)),
-            Err(_) => Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response")),
-        }
-        .inspect_err(|_| self.clients.look_up_again_soon(self.url.as_str()))
-        .map_err(|failure| failure.at(&who, Cause::TokenFailed))?;
-        let read = token_in(status, &body);
+        let response = response
+            .inspect_err(|_| self.clients.look_up_again_soon(self.url.as_str()))
+            .map_err(|failure| failure.at(&who, Cause::TokenFailed))?;
+        let read = token_in(response.status, &response.body.bytes);
         let (header, life) = read.map_err(|(cause, what)| Failure::caused(cause, format!("{who} {what}")))?;
         let until = began + life.saturating_sub(MARGIN.min(life / 2));
         Ok(Token { header, until })
     }
 
-    async fn exchange(&self) -> Result<(StatusCode, Vec<u8>), BoxError> {
+    async fn exchange(&self) -> Result<ServiceResponse, Failure> {
         if !self.clients.permits(&self.url) {
-            return Err("address is always blocked".into());
+            return Err(Failure::new(NoAnswer::NotAllowed, "address is always blocked"));
         }
-        let mut request = Request::new(Method::POST, self.url.clone());
-        *request.headers_mut() = self.headers.clone();
-        *request.body_mut() = Some(self.form.clone().into());
-        let mut response = self.clients.execute(request).await?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)? {
-            if body.len() + chunk.len() > OAUTH_ANSWER_BYTES_MAX {
-                return Err(format!("response is larger than {OAUTH_ANSWER_BYTES_MAX} bytes").into());
-            }
-            body.extend_from_slice(&chunk);
+        let request = ServiceRequest {
+            url: &self.url,
+            headers: self.headers.clone(),
+            body: Some(self.form.clone().into()),
+            response_bytes_max: OAUTH_ANSWER_BYTES_MAX,
+        };
+        let response = request.send(&self.clients).await.map_err(|(failure, _)| failure)?;
+        if response.status.is_success() && response.body.end == Err(BodyFault::TooLarge) {
+            return Err(Failure::new(
+                NoAnswer::BadAnswer,
+                format!("response is larger than {OAUTH_ANSWER_BYTES_MAX} bytes"),
+            ));
         }
-        Ok((response.status(), body))
+        Ok(response)
     }
+}
+
+/// The pause after a failure that follows so many others.
+fn backoff(failures: u32, asked_ms: Option<u64>) -> Duration {
+    let own_ms = OAUTH_PAUSE_MS
+        .saturating_mul(2_u64.saturating_pow(failures))
+        .min(OAUTH_BACKOFF_MS_MAX);
+    Duration::from_millis(own_ms.max(asked_ms.unwrap_or(0).min(OAUTH_RETRY_AFTER_MS_MAX)))
 }
 
 /// The header and the lifetime of the token in an answer (RFC 6749, 5.1), or what the endpoint did instead.
 fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), (Cause, String)> {
-    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).unwrap_or_default();
     if !status.is_success() {
         let is_refused = matches!(status.as_u16(), 400 | 401 | 403);
         let cause = if is_refused {
@@ -243,7 +274,9 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
     let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
     let mut header = header.ok_or_else(|| unusable("no JSON with an `access_token` that is valid in a header"))?;
     header.set_sensitive(true);
-    if (json["token_type"].as_str()).is_some_and(|kind| !kind.eq_ignore_ascii_case("bearer")) {
+    // Apigee writes the second.
+    let is_bearer = |kind: &str| kind.eq_ignore_ascii_case("bearer") || kind.eq_ignore_ascii_case("BearerToken");
+    if !json["token_type"].as_str().is_none_or(is_bearer) {
         return Err(unusable("a `token_type` other than Bearer"));
     }
     // Some servers write the number as a string.

@@ -23,6 +23,7 @@ use xcron_types::task::Capture;
 
 /// How often a batch is written anew before its runs go back to their windows.
 const ROUNDS_MAX: usize = 8;
+const TOO_LARGE: u16 = 413;
 
 /// One run of a batch.
 pub(super) struct Member {
@@ -84,14 +85,18 @@ impl Dispatcher {
             let (batched, refused) = (reading.batch.clone(), Arc::default());
             let (began, may_send) = (parts.clock.monotonic(), self.may_send_all(holder, &members, &refused));
             let (of, report_to) = ((&*first.task, first.attempt), None);
-            match self
+            let (exchanged, learned) = self
                 .deliver(holder, of, request, Extras { reading, report_to }, may_send)
-                .await
-            {
+                .await;
+            match exchanged {
                 (Delivered::Ended { answer, is_sent }, captured) => {
                     parts.metrics.batches.inc();
+                    if self.must_split(holder, &members, answer) {
+                        ended.extend(members.into_iter().map(|member| member.unsent(Then::Defer(0))));
+                        return ended;
+                    }
                     let runs = members.len() as u64;
-                    let all = self.count_request(holder.target, of, (answer, is_sent), (began, now_ms), runs);
+                    let all = self.count_request(holder.target, of, (answer, is_sent, learned), (began, now_ms), runs);
                     let result = |member| self.result(member, all, batched.as_deref(), captured.as_deref());
                     ended.extend(members.into_iter().map(result));
                     return ended;
@@ -113,6 +118,24 @@ impl Dispatcher {
         }
         ended.extend(members.into_iter().map(|member| member.unsent(Then::Requeue)));
         ended
+    }
+
+    /// Whether the target has refused the batch for its size. Its runs then queue again for smaller ones, and spend no attempt.
+    fn must_split(&self, holder: Queued, members: &[Member], answer: TargetAnswer) -> bool {
+        let is_refused = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. })
+            && members.iter().all(|member| !member.task.success.includes(TOO_LARGE));
+        if is_refused {
+            let bytes = members
+                .iter()
+                .map(|member| batch::item_bytes(&member.task.id, &member.task.body))
+                .sum();
+            let (namespace, now) = (members[0].task.id.namespace(), self.0.parts.clock.monotonic());
+            self.0
+                .speeds
+                .lock()
+                .note_too_large(holder.target, namespace, (members.len(), bytes), now);
+        }
+        is_refused && members.len() > 1
     }
 
     /// The request for these runs, of which there is at least one, and how its response is read.

@@ -3,6 +3,7 @@
 import inspect
 from datetime import UTC, date, datetime, timedelta
 
+import httpx
 import pytest
 from support import eventually, reserved_address
 
@@ -12,8 +13,17 @@ FUTURE = datetime(2099, 1, 1, 8, tzinfo=UTC)
 
 
 @pytest.fixture
-def client(connect, node, namespace):
-    return connect(node.url, namespace=namespace)
+def client(connect, node, namespace, request):
+    """With a team's token of the weakest scope that the test needs. Without a scope it is an operator."""
+    token = None
+    if scope := getattr(request, "param", "write"):
+        wanted = {"name": namespace, "scope": scope, "namespace": namespace}
+        token = httpx.post(f"{node.url}/v1/tokens", json=wanted, trust_env=False).json()["token"]
+    return connect(node.url, namespace=namespace, token=token)
+
+
+def needs(scope):
+    return pytest.mark.parametrize("client", [scope], indirect=True)
 
 
 @pytest.fixture
@@ -188,6 +198,7 @@ def test_a_list_follows_its_pages_with_its_filter(client, later):
     eventually(lambda: sorted(task["id"] for task in client.list_tasks(label=["all=y", "odd=1"], page_size=2)) == odd)
 
 
+@needs("operate")
 def test_calendars(client):
     client.put_calendar("draft", dry_run=True)
     client.put_calendar("bank", holidays=(date(2099, 1, 1),))
@@ -196,6 +207,7 @@ def test_calendars(client):
     assert client.delete_calendar("bank")["deleted"]
 
 
+@needs("operate")
 def test_flows_by_their_target(client, sink):
     client.put_flow(sink, rate="10/s")
     assert client.pause_flow(sink, note="why")["paused"]["note"] == "why"
@@ -204,6 +216,7 @@ def test_flows_by_their_target(client, sink):
     eventually(lambda: sink in [flow["name"] for flow in client.list_flows(activity=True)])
 
 
+@needs("operate")
 def test_channels(client, sink):
     client.put_channel("ops", kind="webhook", url=sink)
     assert client.get_channel("ops")["kind"] == client.list_channels()[0]["kind"] == "webhook"
@@ -211,6 +224,7 @@ def test_channels(client, sink):
     assert client.delete_channel("ops")["deleted"]
 
 
+@needs("operate")
 def test_alert_rules(client, sink):
     client.put_channel("ops", kind="webhook", url=sink)
     client.put_alert("all", channels=["ops"], digest=timedelta(minutes=5))
@@ -218,11 +232,13 @@ def test_alert_rules(client, sink):
     assert client.delete_alert("all")["deleted"]
 
 
+@needs(None)
 def test_request_adds_the_namespace_only_where_a_route_takes_one(client, namespace):
     assert client.request("GET", "/v1/secrets/shop")["namespace"] == namespace
     assert client.request("GET", "/v1/limits")["page_size"]
 
 
+@needs(None)
 def test_request_returns_other_content_as_bytes(client):
     assert b"xcron_" in client.request("GET", "/metrics")
 

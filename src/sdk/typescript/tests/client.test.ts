@@ -10,8 +10,17 @@ let status: number;
 let url: string;
 let later: Definition;
 
+/** Goes on with a team's token. Each test takes the weakest that it can. */
+async function useScope(scope: string) {
+  const namespace = `test-${namespaces}`;
+  const body = JSON.stringify({ name: `${namespace}-${scope}`, scope, namespace });
+  const { token } = (await (await fetch(`${node.url}/v1/tokens`, { method: "POST", body })).json()) as { token: string };
+  xcron = new Xcron({ endpoints: node.url, token, namespace });
+}
+
 beforeEach(async () => {
-  xcron = new Xcron({ endpoints: node.url, token: "", namespace: `test-${++namespaces}` });
+  namespaces++;
+  await useScope("write");
   status = 200;
   url = await serve((_, response) => response.writeHead(status).end());
   later = { schedule: { after: "1h" }, callback: { url } };
@@ -28,7 +37,7 @@ const finished = (id: string, count = 1) =>
 test("a created task can be read in its namespace only", async () => {
   const { id } = await xcron.tasks.create({ ...later, name: "订单" });
   expect(await xcron.tasks.get(id)).toMatchObject({ name: "订单", namespace: `test-${namespaces}` });
-  await expect(xcron.tasks.get(id, {}, { namespace: "other" })).rejects.toMatchObject(code("task_not_found"));
+  await expect(node.xcron.tasks.get(id, {}, { namespace: "other" })).rejects.toMatchObject(code("task_not_found"));
 });
 
 test("one key makes one task", async () => {
@@ -164,6 +173,7 @@ test("a schedule is previewed", async () => {
 });
 
 test("a calendar is put, previewed, read and deleted", async () => {
+  await useScope("operate");
   await xcron.calendars.put("bank", { holidays: ["2030-01-01"] });
   await xcron.calendars.preview("bank", {});
   expect(await xcron.calendars.list()).toMatchObject([{ name: "bank", holidays: ["2030-01-01"] }]);
@@ -173,6 +183,7 @@ test("a calendar is put, previewed, read and deleted", async () => {
 });
 
 test("a target's flow is limited, paused and resumed", async () => {
+  await useScope("operate");
   await xcron.flows.put(url, { concurrency: 2 });
   expect((await xcron.flows.pause(url)).paused).toBeTruthy();
   expect((await xcron.flows.resume(url)).paused).toBeFalsy();
@@ -180,11 +191,13 @@ test("a target's flow is limited, paused and resumed", async () => {
 });
 
 test("a channel is tested", async () => {
+  await useScope("operate");
   await xcron.channels.put("ops", { kind: "webhook", url });
   expect((await xcron.channels.test("ops")).sent).toBe(true);
 });
 
 test("an alert rule holds its channel until it is deleted", async () => {
+  await useScope("operate");
   await xcron.channels.put("ops", { kind: "webhook", url });
   await xcron.alerts.put("all", { channels: ["ops"] });
   expect(await xcron.alerts.list()).toMatchObject([{ name: "all" }]);
@@ -194,6 +207,7 @@ test("an alert rule holds its channel until it is deleted", async () => {
 });
 
 test("a generic request has the namespace only where the route takes one", async () => {
+  await useScope("admin");
   expect(await xcron.request("GET", "/v1/secrets/shop")).toMatchObject({ namespace: `test-${namespaces}` });
   await xcron.request("GET", "/v1/whoami");
 });

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::auth::access::Unidentified;
 use crate::auth::access::{ANYBODY, Identified};
 use xcron_types::id::Namespace;
 
@@ -11,6 +12,8 @@ use xcron_types::id::Namespace;
 pub(crate) enum Party {
     /// All callers that are confined to this namespace. More tokens get no larger share.
     Team(Namespace),
+    /// The reports of this namespace's jobs. They have a share of their own, so that a busy client cannot fail a healthy job.
+    Jobs(Namespace),
     /// A token of the whole cluster.
     Token(Arc<str>),
     /// The requests for this namespace on a node that needs no token.
@@ -22,7 +25,11 @@ pub(crate) enum Party {
 impl Party {
     /// The party of a request with this query string.
     pub(crate) fn of(Identified(caller): &Identified, query: &str) -> Self {
-        let Ok(caller) = caller else { return Self::Unknown };
+        let caller = match caller {
+            Ok(caller) => caller,
+            Err(Unidentified::Job(namespace)) => return Self::Jobs(namespace.clone()),
+            Err(_) => return Self::Unknown,
+        };
         if let Some(own) = &caller.namespace {
             return Self::Team(own.clone());
         }
@@ -44,6 +51,7 @@ impl fmt::Display for Party {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Team(namespace) => write!(f, "namespace {namespace}"),
+            Self::Jobs(namespace) => write!(f, "the jobs of namespace {namespace}"),
             Self::Token(name) => write!(f, "token {name}"),
             Self::Open(namespace) => write!(f, "{ANYBODY} in {namespace}"),
             Self::Unknown => f.write_str("callers without a valid token"),

@@ -12,9 +12,11 @@ use crate::v1::directory::fresh;
 use crate::v1::explain::explanation;
 use crate::v1::tasks::inspect::rendered;
 use crate::v1::writes::words;
+use xcron_cluster::router::NotDone;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form;
 use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_with};
+use xcron_core::quota::Exceeded;
 use xcron_core::release::Feature;
 use xcron_core::task::{Definition, FireKey, TaskView};
 use xcron_types::explain::TaskDiff;
@@ -78,6 +80,9 @@ pub(super) async fn explain(
     };
     let view = searched(api, namespace, search).await?.map_err(rejected)?;
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
+    if old.as_ref().is_none_or(|old| old.definition != view.task.definition) {
+        check_size(api, &view).map_err(|exceeded| words(done).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
+    }
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
     let mut body = WriteResponse::from(explanation(api, &view, id.as_ref(), Vec::new(), Language::English).await?);
     if old.as_ref().is_some_and(|old| old.revision != view.state.revision) {
@@ -97,6 +102,16 @@ pub(super) async fn explain(
         .is_template()
         .then(|| rendered(&view, FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms))));
     Ok(Tagged(0, Upserted { body, location: None }))
+}
+
+fn check_size(api: &ApiState, TaskView { task, .. }: &TaskView) -> Result<(), Exceeded> {
+    let most = api
+        .directory
+        .known()
+        .and_then(|known| known.quota(task.id.namespace()).task_bytes);
+    let bytes = xcron_core::stored::encode_task(task).len() as u64;
+    most.filter(|most| bytes > u64::from(*most))
+        .map_or(Ok(()), |most| Err(Exceeded::TaskBytes { bytes, most }))
 }
 
 fn may_need_calendar(intent: &Intent, stored: Option<&TaskView>) -> bool {

@@ -254,3 +254,21 @@ async fn an_echoed_token_is_not_kept() {
     );
     assert!(body.contains("authorization: ***\n"), "{body}");
 }
+
+#[test]
+fn failures_back_off_and_obey_retry_after() {
+    let cases = [(0, None), (3, None), (99, None), (0, Some(90_000)), (0, Some(u64::MAX))];
+    assert_eq!(
+        cases.map(|(failures, asked_ms)| super::backoff(failures, asked_ms).as_secs()),
+        [1, 8, 30, 90, 300]
+    );
+}
+
+#[test]
+fn a_token_of_apigee_is_a_bearer_token() {
+    let read = super::token_in(
+        http::StatusCode::OK,
+        br#"{"access_token":"a","token_type":"BearerToken"}"#,
+    );
+    assert_eq!(read.expect("a token").0, "Bearer a");
+}

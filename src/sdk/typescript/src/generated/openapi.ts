@@ -2932,6 +2932,8 @@ export interface components {
             activity?: components["schemas"]["FlowActivity"] | null;
             /** @description Its limit on concurrent callbacks. */
             concurrency: number | null;
+            /** @description Only in a list with `activity=true`, for a target that has responded recently. */
+            learned?: components["schemas"]["LearnedLimits"] | null;
             /** @description The `flow` of its tasks, or the target of tasks that have none. */
             name: string;
             /** @description Null unless the flow is paused. */
@@ -3061,6 +3063,13 @@ export interface components {
          * @enum {string}
          */
         KindFilter: "periodic" | "one_shot";
+        /** @description What the nodes have learned of a flow's target. Each value is the lowest of any node. */
+        LearnedLimits: {
+            /** @description The maximum size of a batch. Null unless the target has refused one with 413. */
+            batch_bytes: number | null;
+            /** @description How many new connections of one node may wait for the target to accept them. */
+            connect_limit: number;
+        };
         /**
          * @description `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first. `name`: alphabetical, by the name or else the id.
          * @enum {string}
@@ -3130,6 +3139,10 @@ export interface components {
             effective?: components["schemas"]["Quota"] | null;
             /** @description The namespace's name. */
             name: string;
+            /** @description The size of its kept responses and job output. Omitted in lists, and while a group has no leader. */
+            output_bytes?: number | null;
+            /** @description Beyond this size, the oldest are dropped: the setting `fire.output_bytes_max`. Omitted in lists. */
+            output_bytes_max?: number | null;
             /** @description The number of pending tasks, about a second ago. Null unless a quota limits them. */
             pending: number | null;
             /** @description Its alert channels that are failing, in words. The wording may change. */
@@ -6271,7 +6284,13 @@ export interface operations {
     };
     clock: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;

@@ -14,7 +14,6 @@ export const UNSCOPED: readonly string[] = [
   "GET /v1/audit",
   "GET /v1/backup",
   "POST /v1/backup/complete",
-  "GET /v1/clock",
   "POST /v1/clock/accept",
   "POST /v1/clock/advance",
   "GET /v1/cluster",

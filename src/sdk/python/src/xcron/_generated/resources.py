@@ -82,6 +82,15 @@ class FlowPause(TypedDict):
     """The reason. Empty if none was given."""
 
 
+class LearnedLimits(TypedDict):
+    """What the nodes have learned of a flow's target. Each value is the lowest of any node."""
+
+    batch_bytes: int | None
+    """The maximum size of a batch. Null unless the target has refused one with 413."""
+    connect_limit: int
+    """How many new connections of one node may wait for the target to accept them."""
+
+
 class FlowLimits(TypedDict):
     """The limits of a flow. An omitted limit is removed."""
 
@@ -181,6 +190,8 @@ class Flow(TypedDict):
     """Only in a list with `activity=true`."""
     concurrency: int | None
     """Its limit on concurrent callbacks."""
+    learned: NotRequired[LearnedLimits | None]
+    """Only in a list with `activity=true`, for a target that has responded recently."""
     name: str
     """The `flow` of its tasks, or the target of tasks that have none."""
     paused: FlowPause | None

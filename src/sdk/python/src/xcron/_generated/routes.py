@@ -13,7 +13,6 @@ UNSCOPED = [
     "GET /v1/activity",
     "GET /v1/audit",
     "GET /v1/backup",
-    "GET /v1/clock",
     "GET /v1/cluster",
     "GET /v1/default-quota",
     "GET /v1/limits",

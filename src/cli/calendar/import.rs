@@ -1,0 +1,293 @@
+//! From the bytes of a file to its holidays and workdays. What is unclear is refused, with its row and the flag that settles it. No I/O.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use encoding_rs::{BIG5, Encoding, GBK, SHIFT_JIS};
+use jiff::ToSpan;
+use jiff::civil::Weekday;
+use xcron_types::calendars::CalendarDefinition;
+use xcron_types::json::Date;
+use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
+use xcron_types::text_file::{self, Comments};
+
+use crate::calendar::dates::{Dates, Kind, between, weekend_of};
+use crate::calendar::entry::{Entry, Meaning, Reading};
+use crate::calendar::words::{Mark, normal};
+use crate::calendar::{icalendar, json, spreadsheet, table};
+
+/// More weekdays off than this within so many days are implausible. China's longest closures have eight, and its years about twenty.
+const HOLIDAYS_MAX: [(usize, i32); 2] = [(40, 365), (14, 30)];
+/// A file that has so many ordinary weekdays means to list every day.
+const EVERY_DAY_MIN: usize = 15;
+/// The dates that the rows of a file may stand for together, repeats included.
+const EXPANDED_MAX: usize = 1 << 20;
+const AS: &str = "pass --as holidays, --as workdays or --as business-days for all unmarked dates";
+
+/// The content says which format it is. `given` has the weekend, and the end of events that repeat for ever.
+pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition) -> Result<Dates, String> {
+    let (text, mut dates) = (decode(bytes, reading.encoding.as_deref())?, Dates::default());
+    let mut entries = match text.trim_start() {
+        start if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) => {
+            icalendar::read(&text, given.valid_until, &mut dates.skipped)?
+        }
+        start if start.starts_with(['{', '[']) => table::read(&json::read(&text, &mut dates)?, reading)?,
+        _ => table::read(&spreadsheet::read(&text, reading, &mut dates.skipped)?, reading)?,
+    };
+    let weekend = weekend_of(dates.weekend.as_ref().or(given.weekend.as_ref()))?;
+    for entry in &mut entries {
+        entry.read_names(&weekend);
+    }
+    keep_region(&mut entries, reading.region.as_deref())?;
+    let is_list = add(&mut dates, &entries, reading.meaning)?;
+    // A file with `weekend` is a calendar of the API, and means exactly what it says.
+    if dates.weekend.is_none() {
+        if dates.days.is_empty() {
+            let first = dates
+                .skipped
+                .first()
+                .map_or(String::new(), |first| format!(" (not read: {first})"));
+            return Err(format!(
+                "it has no dates that can be used{first}; 'xcron calendar import --help' lists the formats"
+            ));
+        }
+        let doubt = complete(&mut dates, is_list, &weekend).or_else(|| too_many(&dates, &weekend));
+        if let Some(doubt) = doubt.filter(|_| reading.meaning.is_none()) {
+            return Err(format!(
+                "{doubt}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
+            ));
+        }
+    }
+    if dates.days.len() > CALENDAR_DATES_MAX {
+        return Err(format!("a calendar can have at most {CALENDAR_DATES_MAX} dates"));
+    }
+    Ok(dates)
+}
+
+fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
+    for (start, what) in [(b"PK\x03\x04", "xlsx) or a zip archive"), (b"\xd0\xcf\x11\xe0", "xls)")] {
+        if bytes.starts_with(start) {
+            return Err(format!(
+                "it is an Excel workbook ({what}: save its sheet as CSV, and import that"
+            ));
+        }
+    }
+    let strictly = |encoding: &'static Encoding| encoding.decode_without_bom_handling_and_without_replacement(bytes);
+    let text = match (
+        encoding,
+        text_file::decode(&icalendar::with_whole_characters(bytes), Comments::Lines),
+    ) {
+        (None, Ok(text)) => return Ok(text),
+        (Some(name), _) => {
+            let encoding =
+                Encoding::for_label(name.as_bytes()).ok_or_else(|| format!("--encoding: {name:?} is unknown"))?;
+            strictly(encoding).ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
+        }
+        (None, Err(error)) => {
+            // In a wrong encoding, the bytes of none of these words come out as another of them.
+            let has_word = |text: &Cow<'_, str>| {
+                [
+                    "日期", "假期", "放假", "元旦", "补班", "国庆", "春节", "祝日", "休日", "元日", "日付",
+                ]
+                .iter()
+                .any(|word| text.contains(word))
+            };
+            let readings: Vec<_> = [GBK, SHIFT_JIS, BIG5]
+                .into_iter()
+                .filter_map(strictly)
+                .filter(has_word)
+                .collect();
+            let [text] = readings
+                .try_into()
+                .map_err(|_| format!("{error}, or pass --encoding, such as gbk, shift-jis or windows-1252"))?;
+            text
+        }
+    };
+    text_file::decode(text.as_bytes(), Comments::Lines).map_err(|error| error.to_string())
+}
+
+/// Afterwards only the entries of other regions are [`Mark::Regional`].
+fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Result<(), String> {
+    if entries
+        .iter()
+        .flat_map(|entry| &entry.country)
+        .collect::<BTreeSet<_>>()
+        .len()
+        > 1
+    {
+        for entry in &mut *entries {
+            entry.regions.extend(entry.country.take());
+        }
+    }
+    let all: BTreeSet<String> = entries.iter().flat_map(|entry| entry.regions.clone()).collect();
+    let list = all
+        .iter()
+        .take(40)
+        .map(|region| format!("{region:?}"))
+        .collect::<Vec<_>>()
+        .join(", ");
+    let Some(wanted) = wanted else {
+        match entries.iter().find(|entry| entry.regions != all) {
+            Some(entry) if entries.iter().all(|entry| !entry.regions.is_empty()) => {
+                return Err(format!(
+                    "{}: the file has several regions: pass --region with one of {list}",
+                    entry.place
+                ));
+            }
+            Some(_) => entries
+                .iter_mut()
+                .filter(|entry| !entry.regions.is_empty())
+                .for_each(|entry| entry.mark = Some(Mark::Regional)),
+            None => {}
+        }
+        return Ok(());
+    };
+    let has_it = |regions: &BTreeSet<String>| regions.iter().any(|region| normal(region) == normal(wanted));
+    if !has_it(&all) {
+        return Err(format!(
+            "--region: the file has no region {wanted:?}; it has {}",
+            if all.is_empty() { "none" } else { &list }
+        ));
+    }
+    entries.retain(|entry| entry.regions.is_empty() || has_it(&entry.regions));
+    for entry in entries.iter_mut().filter(|entry| entry.mark == Some(Mark::Regional)) {
+        if entry.regions.is_empty() {
+            return Err(format!(
+                "{}: it does not name its regions: remove it or its marker, or leave out --region",
+                entry.place
+            ));
+        }
+        (entry.mark, entry.is_typed) = (Some(Mark::Off), false);
+    }
+    Ok(())
+}
+
+/// Returns whether the file lists all business days.
+fn add(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<bool, String> {
+    let marks_holidays = entries
+        .iter()
+        .any(|entry| entry.is_typed && entry.mark == Some(Mark::Off));
+    let is_list = meaning.map_or(
+        entries.iter().any(|entry| entry.mark == Some(Mark::Listed)),
+        |meaning| meaning == Meaning::BusinessDays,
+    );
+    let (mut expanded, mut outside) = (0, 0);
+    for Entry {
+        place,
+        spans,
+        names,
+        mark,
+        doubt,
+        ..
+    } in entries
+    {
+        let name = names.join(" ");
+        let kind = match (mark, meaning, doubt) {
+            (Some(Mark::Ordinary), ..) if is_list => Kind::Workday,
+            (Some(mark @ (Mark::Ordinary | Mark::Regional)), ..) => {
+                let why = if *mark == Mark::Ordinary {
+                    "it is an observance or a short day, not a day off"
+                } else {
+                    "it is regional (see --region)"
+                };
+                dates.skipped.push(format!("{place}: {name:?}: {why}"));
+                continue;
+            }
+            (None, None, Some(doubt)) => return Err(format!("{place}: {doubt}: mark or remove such rows, or {AS}")),
+            (None, None, None) if marks_holidays => {
+                return Err(format!(
+                    "{place}: the file marks its holidays, but not {name:?}: mark or remove such rows, or {AS}"
+                ));
+            }
+            (Some(Mark::Off), ..) | (None, None, None) | (None | Some(Mark::Listed), Some(Meaning::Holidays), _) => {
+                Kind::Holiday
+            }
+            _ => Kind::Workday,
+        };
+        for &(first, last) in spans {
+            if last < first {
+                return Err(format!("{place}: it ends on {last}, before it begins on {first}"));
+            }
+            for (index, date) in between(first, last).enumerate() {
+                expanded += 1;
+                if expanded > EXPANDED_MAX || index >= CALENDAR_DATES_MAX || date.0.year() > CALENDAR_YEAR_MAX {
+                    return Err(format!(
+                        "{place}: a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
+                    ));
+                } else if date.0.year() < 1970 {
+                    outside += 1;
+                } else {
+                    dates.add(date, kind, &name).map_err(|why| format!("{place}: {why}"))?;
+                }
+            }
+        }
+    }
+    dates
+        .skipped
+        .extend((outside > 0).then(|| format!("dates before 1970: {outside}")));
+    Ok(is_list)
+}
+
+/// Keeps only the exceptions of a file that covers every day. Returns why its workdays are implausible.
+fn complete(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<String> {
+    let is_usual = |date: &Date, kind: Kind| weekend.contains(&date.0.weekday()) == (kind == Kind::Holiday);
+    let (mut first, mut last) = dates.span()?;
+    let (ordinary, on_weekends): (Vec<Date>, Vec<Date>) =
+        dates.of(Kind::Workday).partition(|date| is_usual(date, Kind::Workday));
+    if is_list {
+        // The list of a year begins after New Year, and may end before New Year's Eve.
+        if ordinary.len() >= 200 {
+            first = if first.0.day_of_year() <= 10 {
+                Date(first.0.first_of_year())
+            } else {
+                first
+            };
+            last = if last.0.day_of_year() >= 362 {
+                Date(last.0.last_of_year())
+            } else {
+                last
+            };
+        }
+        for date in between(first, last) {
+            dates.days.entry(date).or_insert((Kind::Holiday, String::new()));
+        }
+    } else if ordinary.len() < EVERY_DAY_MIN {
+        return None;
+    } else if dates.of(Kind::Holiday).next().is_none() {
+        return Some(format!(
+            "it has no holiday, and {} workdays such as {} that are no weekend",
+            ordinary.len(),
+            ordinary[0]
+        ));
+    }
+    dates.covers = Some((first, last));
+    dates.days.retain(|date, (kind, _)| !is_usual(date, *kind));
+    // "Holiday: no" on a Sunday may only mean that it has no name.
+    (on_weekends.len() * 4 > ordinary.len()).then(|| {
+        format!(
+            "it makes {} weekend days business days, such as {}",
+            on_weekends.len(),
+            on_weekends[0]
+        )
+    })
+}
+
+fn too_many(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
+    let off: Vec<Date> = dates
+        .of(Kind::Holiday)
+        .filter(|date| !weekend.contains(&date.0.weekday()))
+        .collect();
+    HOLIDAYS_MAX.iter().find_map(|&(most, days)| {
+        let run = off
+            .windows(most + 1)
+            .find(|run| run[most].0 < run[0].0.saturating_add(days.days()))?;
+        let count = off
+            .iter()
+            .filter(|date| (run[0].0..run[0].0.saturating_add(days.days())).contains(&date.0))
+            .count();
+        Some(format!(
+            "it makes {count} weekdays holidays in the {days} days from {}",
+            run[0]
+        ))
+    })
+}

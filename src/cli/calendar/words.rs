@@ -1,0 +1,171 @@
+//! The headings and markers that calendar files use. Only a whole heading, cell or part of a name decides what a date is. A word within
+//! a longer text can make a row unclear, and nothing more.
+//!
+//! The lists are separated by spaces, and in the form of [`normal`].
+
+/// What a file says of a date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mark {
+    Off,
+    Worked,
+    /// It is one of a list of all business days.
+    Listed,
+    /// An observance or a short day.
+    Ordinary,
+    /// It is a holiday in regions that the marker does not name.
+    Regional,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Column {
+    /// Its dates have this mark, or its "yes" gives it.
+    Of(Mark),
+    IsPublic,
+    IsNational,
+    Last,
+    Length,
+    Observed,
+    Kind,
+    Region,
+    Remark,
+    Ignored,
+    Other,
+}
+
+const COLUMNS: [(Column, &str); 13] = [
+    (
+        Column::Of(Mark::Off),
+        "holiday holidays isholiday isoffday closed isclosed feiertag 节假日 放假日期 休市日期 是否放假 是否节假日 是否休市",
+    ),
+    (
+        Column::Of(Mark::Worked),
+        "workday workdays workingday workingdays isworkday isworkingday open isopen isbusinessday istradingday makeupday makeupdays \
+     arbeitstag 补班 补班日期 上班日期 工作日 是否上班 是否工作日 是否交易 是否交易日",
+    ),
+    (
+        Column::Of(Mark::Listed),
+        "tradedate tradingdate tradeday tradingday tradingdays businessday businessdays 交易日 交易日期 営業日",
+    ),
+    (
+        Column::Of(Mark::Ordinary),
+        "earlyclose earlycloses halfday halfdays ishalfday",
+    ),
+    (Column::IsPublic, "public ispublic publicholiday ispublicholiday"),
+    (Column::IsNational, "global nationwide national"),
+    (Column::Last, "end enddate to until lastday bis 结束 结束日期"),
+    (Column::Length, "days duration numberofdays tage 天数 放假天数 日数"),
+    (Column::Observed, "observed observance observeddate"),
+    (
+        Column::Kind,
+        "type types kind status category holidaytype daytype typ 类型 类别 状态",
+    ),
+    (
+        Column::Region,
+        "region regions state states province provinces jurisdiction division subdivisions counties applicableto zone exchange market \
+     country countrycode bundesland 地区 交易所",
+    ),
+    (
+        Column::Remark,
+        "note notes remark remarks comment comments description information moreinformation memo 备注 備註 说明",
+    ),
+    (
+        Column::Ignored,
+        "id no index row 序号 bunting fixed substitute weekday dayofweek pretradedate createdat updatedat",
+    ),
+];
+
+const MARKS: [(Mark, &str); 4] = [
+    (
+        Mark::Off,
+        "holiday public publicholiday bank bankholiday national nationalholiday federal federalholiday statutory statutoryholiday closed off \
+     dayoff nonworkingday feiertag gesetzlicherfeiertag 休 休息 休息日 休市 休日 祝日 放假 假期 节假日 公众假期 法定假日 法定节假日 非工作日",
+    ),
+    (
+        Mark::Worked,
+        "work workday workingday businessday tradingday open makeup makeupday makeupworkday makeupworkingday transferworkday arbeitstag \
+     班 补班 補班 上班 工作日 交易日 补班日 调休工作日 補行上班日",
+    ),
+    (
+        Mark::Ordinary,
+        "observance stateobservance localobservance season optional optionalholiday school notapublicholiday earlyclose halfday \
+     gedenktag keingesetzlicherfeiertag 节气 半日市",
+    ),
+    (
+        Mark::Regional,
+        "regional regionalholiday stateholiday localholiday regionalerfeiertag",
+    ),
+];
+
+/// Days that calendars for phones list beside the holidays, and that hardly any bank takes off.
+const CUSTOMS: &str = "valentinesday halloween mothersday fathersday groundhogday aprilfoolsday taxday palmsunday ashwednesday muttertag \
+    valentinstag aschermittwoch rosenmontag 母亲节 父亲节 情人节 元宵节 七夕 七夕节 教师节 植树节 立春 大寒 母の日 節分";
+const WORK_WORDS: &str = "workday workingday makeup 补班 補班 上班 工作日 调休";
+const DOUBT_WORDS: &str =
+    "observance earlyclos closesearly closeearly halfday halfworking regional optional notapublicholiday 半天 半日";
+
+/// In lower case, and only letters and digits.
+pub(super) fn normal(text: &str) -> String {
+    xcron_types::text::plain(text)
+        .chars()
+        .filter(|c| c.is_alphanumeric())
+        .flat_map(char::to_lowercase)
+        .collect()
+}
+
+pub(super) fn is_in(list: &str, text: &str) -> bool {
+    let text = normal(text);
+    list.split(' ').any(|word| word == text)
+}
+
+fn has_any(list: &str, text: &str) -> bool {
+    let text = normal(text);
+    list.split(' ').any(|word| text.contains(word))
+}
+
+pub(super) fn column(heading: &str) -> Column {
+    COLUMNS
+        .iter()
+        .find(|(_, list)| is_in(list, heading))
+        .map_or(Column::Other, |(column, _)| *column)
+}
+
+pub(super) fn mark(cell: &str) -> Option<Mark> {
+    MARKS.iter().find(|(_, list)| is_in(list, cell)).map(|(mark, _)| *mark)
+}
+
+pub(super) fn yes_or_no(cell: &str) -> Option<bool> {
+    let is_yes = is_in("true yes y 1 wahr ja vrai oui verdadero 是", cell);
+    (is_yes || is_in("false no n 0 falsch nein faux non falso 否", cell)).then_some(is_yes)
+}
+
+/// The parts of `元旦（休）`, `国庆节 补班` or `Epiphany (regional holiday)`.
+pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
+    let has_spaced_words = !name.contains(|c| ('\u{4e00}'..='\u{9fff}').contains(&c));
+    name.split(move |c: char| "()（）[]【】「」:：,，".contains(c) || c == ' ' && !has_spaced_words)
+        .flat_map(|part| part.split(" - "))
+}
+
+/// The marker that is set off in a name. On other days than the weekend, one for work is a remark about another date.
+pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
+    let names_a_date = name.contains('月');
+    let is_make_up =
+        |part: &str| ["补班", "補班", "上班"].iter().any(|end| part.ends_with(end)) && !part.contains('不');
+    let mut marks = parts(name).filter_map(|part| mark(part).or(is_make_up(part).then_some(Mark::Worked)));
+    let first = marks.next().filter(|first| marks.all(|other| other == *first));
+    first.filter(|mark| *mark != Mark::Worked || is_weekend && !names_a_date)
+}
+
+/// Why a date without a marker may be no holiday.
+pub(super) fn doubt(name: &str, is_weekend: bool) -> Option<String> {
+    if parts(name).any(|part| is_in(CUSTOMS, part)) {
+        return Some(format!(
+            "{name:?} is hardly a day off, so the file seems to have observances that it does not mark"
+        ));
+    }
+    let is_code = |word: &&str| (2..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    let names_regions = name
+        .split_once('(')
+        .is_some_and(|(_, rest)| rest.split([' ', ',', '/', ')']).filter(is_code).count() > 1);
+    (names_regions || has_any(DOUBT_WORDS, name) || is_weekend && has_any(WORK_WORDS, name))
+        .then(|| format!("it is unclear whether {name:?} is a day off"))
+}

@@ -1,0 +1,134 @@
+//! The one reader of response bodies: bounded in bytes and time, and in UTF-8 whatever their charset.
+
+use std::pin::Pin;
+
+use bytes::Bytes;
+use encoding_rs::Encoding;
+use http::Response;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http_body_util::BodyExt;
+use hyper::body::Body;
+use tokio::time::Sleep;
+use xcron_core::task::BodyFault;
+use xcron_types::limits::ANSWER_BYTES_MAX;
+
+pub(super) struct ReadBody {
+    pub(super) bytes: Vec<u8>,
+    /// Why they are not the whole body.
+    pub(super) end: Result<(), BodyFault>,
+    pub(super) claims_json: bool,
+}
+
+impl ReadBody {
+    /// Reads up to `room` bytes, until `time` is over.
+    pub(super) async fn of(response: &mut Response<impl ResponseBody>, room: usize, time: Pin<&mut Sleep>) -> Self {
+        let mut bytes = Vec::new();
+        let mut end = tokio::select! {
+            biased;
+            end = read_into(&mut bytes, response.body_mut(), room) => end,
+            () = time => Err(BodyFault::Incomplete),
+        };
+        // The search for secrets cannot look into it, and the request has declined it.
+        let mut encodings = response.headers().get_all(CONTENT_ENCODING).into_iter();
+        if !bytes.is_empty() && encodings.any(|name| is_compression(name.as_bytes())) {
+            (bytes, end) = (Vec::new(), Err(BodyFault::Compressed));
+        }
+        let content_type = response
+            .headers()
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok());
+        let content_type = content_type.unwrap_or_default().to_ascii_lowercase();
+        let mut parts = content_type.split(';').map(str::trim);
+        let claims_json = parts
+            .next()
+            .is_some_and(|kind| kind.ends_with("/json") || kind.ends_with("+json"));
+        let charset = parts.find_map(|part| part.strip_prefix("charset="));
+        Self {
+            bytes: in_utf8(bytes, charset.unwrap_or_default().trim_matches('"'), end.is_ok()),
+            end,
+            claims_json,
+        }
+    }
+}
+
+/// Bytes without a byte order mark or a known charset stay as they are.
+fn in_utf8(bytes: Vec<u8>, charset: &str, is_whole: bool) -> Vec<u8> {
+    // Many servers declare ISO-8859-1 by default, and send UTF-8.
+    let is_utf8 = || {
+        str::from_utf8(&bytes)
+            .err()
+            .is_none_or(|error| !is_whole && error.error_len().is_none())
+    };
+    let declared = Encoding::for_label_no_replacement(charset.as_bytes());
+    let declared =
+        declared.filter(|declared| *declared != encoding_rs::UTF_8 && !(declared.is_single_byte() && is_utf8()));
+    let Some(encoding) = Encoding::for_bom(&bytes).map(|(marked, _)| marked).or(declared) else {
+        return bytes;
+    };
+    let mut decoder = encoding.new_decoder();
+    let mut text = String::with_capacity(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or_default());
+    _ = decoder.decode_to_string(&bytes, &mut text, is_whole);
+    text.into_bytes()
+}
+
+/// The body of a response from either client.
+pub(super) trait ResponseBody: Body<Data = Bytes, Error: Send> + Send + Unpin {}
+
+impl<B: Body<Data = Bytes, Error: Send> + Send + Unpin> ResponseBody for B {}
+
+/// `None` at the end of the body. Trailers count as an empty chunk.
+async fn next_chunk<B: ResponseBody>(body: &mut B) -> Result<Option<Bytes>, B::Error> {
+    let frame = body.frame().await.transpose()?;
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+}
+
+/// Reads a body of up to `ANSWER_BYTES_MAX`, so that the connection can be used again. With a longer body the connection is
+/// closed. The timeout of the attempt includes this.
+pub(super) async fn read_and_drop(mut body: impl ResponseBody) {
+    let mut room = ANSWER_BYTES_MAX;
+    while let Ok(Some(chunk)) = next_chunk(&mut body).await {
+        room = room.saturating_sub(chunk.len());
+        if room == 0 {
+            return;
+        }
+    }
+}
+
+/// Some servers put a charset into `content-encoding`, so only known codings count.
+fn is_compression(codings: &[u8]) -> bool {
+    let codings = String::from_utf8_lossy(codings).to_ascii_lowercase();
+    let known = ["br", "compress", "deflate", "gzip", "x-compress", "x-gzip", "zstd"];
+    codings.split(',').any(|coding| known.contains(&coding.trim()))
+}
+
+/// Reads up to `room` bytes. The error says why they are not the whole body.
+async fn read_into(body: &mut Vec<u8>, from: &mut impl ResponseBody, room: usize) -> Result<(), BodyFault> {
+    while let Some(chunk) = next_chunk(from).await.map_err(|_| BodyFault::Incomplete)? {
+        let fits = chunk.len().min(room - body.len());
+        body.extend_from_slice(&chunk[..fits]);
+        if fits < chunk.len() {
+            return Err(BodyFault::TooLarge);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_is_read_in_its_charset() {
+        for (bytes, charset, text) in [
+            (&b"\xb3\xc9\xb9\xa6"[..], "gbk", "成功"),
+            // Its second byte is a backslash in ASCII.
+            (b"\"\x95\x5c\"", "shift_jis", "\"表\""),
+            (b"\xff\xfeo\0k\0", "", "ok"),
+            (b"\xef\xbb\xbfok", "utf-8", "ok"),
+            (b"gr\xfcn", "iso-8859-1", "grün"),
+            ("grün".as_bytes(), "iso-8859-1", "grün"),
+        ] {
+            assert_eq!(in_utf8(bytes.to_vec(), charset, true), text.as_bytes(), "{charset}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Flows and namespaces together with what the nodes have measured of them. Decode the responses of their routes as these types to get it.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::flows::Flow;
+use crate::namespaces::NamespaceStatus;
+
+/// What the nodes have learned of a flow's target. Each value is the lowest of any node.
+// Sent between nodes: frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LearnedLimits {
+    /// How many new connections of one node may wait for the target to accept them.
+    pub connect_limit: usize,
+    /// The maximum size of a batch. Null unless the target has refused one with 413.
+    pub batch_bytes: Option<usize>,
+}
+
+impl LearnedLimits {
+    pub fn new(connect_limit: usize, batch_bytes: Option<usize>) -> Self {
+        Self {
+            connect_limit,
+            batch_bytes,
+        }
+    }
+}
+
+/// A set of callbacks that share limits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Flow")]
+#[non_exhaustive]
+pub struct MeasuredFlow {
+    #[serde(flatten)]
+    pub flow: Flow,
+    /// Only in a list with `activity=true`, for a target that has responded recently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub learned: Option<LearnedLimits>,
+}
+
+impl From<Flow> for MeasuredFlow {
+    fn from(flow: Flow) -> Self {
+        Self { flow, learned: None }
+    }
+}
+
+impl std::ops::Deref for MeasuredFlow {
+    type Target = Flow;
+
+    fn deref(&self) -> &Flow {
+        &self.flow
+    }
+}
+
+/// The flows of a namespace.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FlowList")]
+pub struct MeasuredFlows {
+    /// Sorted by name.
+    pub flows: Vec<MeasuredFlow>,
+}
+
+/// A namespace's quota and usage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NamespaceStatus")]
+#[non_exhaustive]
+pub struct MeasuredNamespace {
+    #[serde(flatten)]
+    pub status: NamespaceStatus,
+    /// The size of its kept responses and job output. Omitted in lists, and while a group has no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_bytes: Option<u64>,
+    /// Beyond this size, the oldest are dropped: the setting `fire.output_bytes_max`. Omitted in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_bytes_max: Option<u64>,
+}
+
+impl From<NamespaceStatus> for MeasuredNamespace {
+    fn from(status: NamespaceStatus) -> Self {
+        Self {
+            status,
+            output_bytes: None,
+            output_bytes_max: None,
+        }
+    }
+}
+
+/// The namespaces that have a quota or a problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NamespaceList")]
+pub struct MeasuredNamespaces {
+    /// Sorted by name.
+    pub namespaces: Vec<MeasuredNamespace>,
+}
