@@ -100,7 +100,13 @@ fn wrong(
 fn possible_days(run: &Run<'_>, task: (i64, Choice), time_ms: u64) -> BTreeSet<Option<i64>> {
     let (writes, error_us, at_us) = (&run.history.calendar, run.clock_error_us(), time_ms * 1_000);
     let mut days = BTreeSet::from([writes.first().and_then(|write| day_under(write, task))]);
-    for (index, write) in writes.iter().enumerate().skip(1) {
+    // A write without a response may wait in a paused node, and land after the next one.
+    let overtaken =
+        |index: usize| Some((index + 1, &writes[index - 1])).filter(|(_, write)| write.confirmed_us.is_none());
+    for (index, write) in (1..writes.len())
+        .flat_map(|index| [Some((index, &writes[index])), overtaken(index)])
+        .flatten()
+    {
         let settled_us = writes[index..].iter().find_map(|later| later.confirmed_us);
         // The last day that has passed for this run when the write takes effect: yesterday, or today.
         let may_precede = write.from_us < at_us + error_us;

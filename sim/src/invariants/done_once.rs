@@ -98,8 +98,13 @@ impl DueTime<'_> {
         let ledger = &self.history.ledger;
         // A restore also undoes the edit that has added a due time.
         let is_kept = |attempt: &Attempt| !ledger.undone_us.iter().any(|us| us.contains(&attempt.at_us));
+        // An edit that was made before the due time may remove it, although its request leaves before the edit commits.
+        let is_raced = ledger
+            .rescheduled
+            .iter()
+            .any(|(task, ms)| task == self.task && ms.contains(&self.due_ms));
         ledger.owed_ms.contains(&self.due_ms)
-            && (self.due_ms.is_multiple_of(PERIOD_MS) || self.attempts().any(is_kept))
+            && (self.due_ms.is_multiple_of(PERIOD_MS) || !is_raced && self.attempts().any(is_kept))
             && !ledger
                 .left_behind
                 .iter()

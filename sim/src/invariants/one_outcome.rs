@@ -68,7 +68,12 @@ impl Jobs<'_, '_> {
         let has_reported = |status| (attempts.iter()).any(|attempt| self.facts.has_reported(attempt, status, by_us));
         let has_lasted = |us| attempts.iter().any(|attempt| attempt.decided_us + us <= by_us);
         let is_explained = match (outcome.verdict, shown.reason.as_str()) {
-            (Verdict::Delivered, "job_succeeded") => has_reported(Status::Succeeded),
+            (Verdict::Delivered, "job_succeeded") => {
+                // A late success of the run itself also ends its redrive.
+                self.facts.all_attempts().iter().any(|attempt| {
+                    attempt.fire_id == shown.fire_id && self.facts.has_reported(attempt, Status::Succeeded, by_us)
+                })
+            }
             (Verdict::Delivered, _) => attempts.iter().any(|attempt| attempt.answered == Answered::Status(200)),
             (Verdict::Failed, "job_failed") => has_reported(Status::Failed),
             (Verdict::Failed, "job_timeout") => has_lasted(self.completion.timeout_secs * 1_000_000),

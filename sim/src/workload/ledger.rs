@@ -90,7 +90,10 @@ impl Accountant {
                     let [from, to] = [365, 366].map(|day| rfc3339_ms(START_WALL_MS + day * DAY_MS));
                     let exclude = self.dice.chance(300).then(|| json!([{ "from": from, "to": to }]));
                     let schedule = json!({ "cron": self.dice.pick(&CRONS), "exclude": exclude });
+                    let from_ms = self.now_ms();
                     self.ask(Method::PATCH, &task, json!({ "schedule": schedule })).await;
+                    let change = (task.replace("/v1/tasks/", ""), from_ms..self.now_ms());
+                    self.stage.recorder.lock().ledger.rescheduled.push(change);
                 }
                 8 => self.ask(Method::POST, &format!("{task}/cancel-run"), json!({})).await,
                 kind => self.settle(kind == 9).await,

@@ -66,7 +66,9 @@ pub(super) async fn check(
         {
             return refuse(
                 step,
-                format!("it would exceed the namespace's quota of {most} pending tasks, of which {pending} are in use"),
+                format!(
+                    "it would exceed the namespace's quota of {most} pending tasks, of which {pending} are in use; deletes come last, so prune in an apply of its own"
+                ),
             );
         }
     }

@@ -34,6 +34,7 @@ pub(super) struct Dates {
     pub(super) valid_until: Option<Date>,
     /// The file says of every date in this period what it is.
     pub(super) covers: Option<(Date, Date)>,
+    pub(super) warning: Option<String>,
     /// What else the file has, for people.
     pub(super) skipped: Vec<String>,
 }
@@ -144,7 +145,7 @@ impl Dates {
 
     /// What is probably not as the user means it.
     pub(super) fn doubts(&self, new: &CalendarDefinition) -> Vec<String> {
-        let mut doubts = Vec::new();
+        let mut doubts = Vec::from_iter(self.warning.clone());
         if let Some((last, until)) = self
             .days
             .keys()

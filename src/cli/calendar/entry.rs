@@ -65,6 +65,8 @@ pub(super) struct Entry {
     pub(super) is_typed: bool,
     /// Where it applies. Empty: everywhere.
     pub(super) regions: BTreeSet<String>,
+    /// A remark that speaks of other days, which are not read from it.
+    pub(super) remark: Option<String>,
     /// It counts as a region if the file has several.
     pub(super) country: Option<String>,
     /// Why it is refused, unless it has a mark or the user gives one.

@@ -40,6 +40,15 @@ pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition)
     }
     keep_region(&mut entries, reading.region.as_deref())?;
     let is_list = add(&mut dates, &entries, reading.meaning)?;
+    if dates.of(Kind::Workday).next().is_none()
+        && reading.meaning.is_none()
+        && let Some((entry, remark)) = entries.iter().find_map(|entry| Some((entry, entry.remark.as_ref()?)))
+    {
+        dates.warning = Some(format!(
+            "{}: no dates are read from {remark:?}: add a row for each, or a column `end`",
+            entry.place
+        ));
+    }
     // A file with `weekend` is a calendar of the API, and means exactly what it says.
     if dates.weekend.is_none() {
         if dates.days.is_empty() {

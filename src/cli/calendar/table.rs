@@ -1,6 +1,7 @@
 //! Reads rows whose cells have headings: those of a CSV file, and the objects of a JSON file. No I/O.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use xcron_types::json::Date;
 
@@ -10,6 +11,8 @@ use crate::calendar::words::{self, Column, Mark};
 /// Its place, and the heading and text of each cell that is not empty.
 pub(super) type Row = (String, Vec<(String, String)>);
 
+const RENAME: &str = r#" (head the column "holiday" or "workday" to have it read; --as ignores it)"#;
+
 pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String> {
     // A 0 or a 1 may also be the number of a row.
     let mut columns = BTreeMap::<&str, (Column, bool)>::new();
@@ -17,6 +20,17 @@ pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String
         let (_, is_flag) = columns.entry(heading).or_insert_with(|| (words::column(heading), true));
         *is_flag = *is_flag && words::yes_or_no(cell).is_some();
     }
+    let is_marking = |(heading, cell): &&(String, String)| {
+        matches!(columns[heading.as_str()].0, Column::Of(Mark::Off))
+            && !words::is_in("isoffday isholiday", heading)
+            && reading.date(cell).is_none()
+    };
+    let marking: BTreeSet<&String> = rows
+        .iter()
+        .flat_map(|(_, cells)| cells)
+        .filter(is_marking)
+        .map(|(heading, _)| heading)
+        .collect();
     let mut entries = Vec::new();
     for (place, cells) in rows {
         let mut row = Cells {
@@ -26,6 +40,15 @@ pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String
             },
             ..Cells::default()
         };
+        row.entry.remark = cells
+            .iter()
+            .map(|(_, cell)| cell)
+            .find(|cell| words::names_other_days(cell))
+            .cloned();
+        let blank = marking
+            .iter()
+            .find(|heading| cells.iter().all(|(own, _)| own != **heading));
+        row.entry.doubt = blank.map(|heading| format!("it has nothing under {heading:?}"));
         let read = cells
             .iter()
             .try_for_each(|(heading, cell)| row.add(columns[heading.as_str()], heading, cell, reading));
@@ -92,6 +115,13 @@ impl Cells {
                 ));
             }
             (Column::Last, None, _) => return Err(no_date(cell)),
+            (Column::Observed, None, None) if cell.contains(char::is_numeric) => return Err(no_date(cell)),
+            (Column::Other, ..) if words::is_in("endtime", heading) => {
+                return Err(
+                    "with a time of day, it is unclear whether its last date is included: export it as iCalendar"
+                        .to_owned(),
+                );
+            }
             (Column::Last, date, _) => self.last = date,
             (Column::Observed, date @ Some(_), _) => self.observed = date,
             (Column::Of(mark), Some(date), _) => self.dates.push((date, Some(mark))),
@@ -121,37 +151,39 @@ impl Cells {
                 self.country = Some(cell.to_owned());
             }
             (Column::Region, ..) => self.entry.add_regions(cell),
-            (Column::Kind, ..) => {
-                let marks: Vec<Mark> = cell.split(',').filter_map(words::mark).collect();
-                let mark = marks.iter().find(|mark| **mark == Mark::Off).or(marks.first()).copied();
-                self.kind = mark.filter(|mark| *mark != Mark::Off).or(self.kind).or(mark);
-                self.entry.is_typed |= mark.is_some();
-                self.entry.doubt = self.entry.doubt.take().or(mark.is_none().then(unclear));
-            }
+            (Column::Kind, ..) => self.add_kind(cell, unclear),
             (Column::Remark, ..) => {
                 self.kind = self.kind.or(words::mark(cell));
                 // A long text tells of customs and of other days.
-                self.entry.doubt = self
-                    .entry
-                    .doubt
-                    .take()
-                    .or(words::doubt(cell, false).filter(|_| cell.len() <= 40));
+                self.entry.doubt = self.entry.doubt.take().or(words::doubt(
+                    cell,
+                    !cell.contains(char::is_numeric) && !cell.is_ascii() && !cell.contains("调休"),
+                )
+                .filter(|_| cell.len() <= 40));
             }
             (Column::Of(_), ..) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
                 self.unread = Some(no_date(cell));
             }
             // Only the heading "holiday" also stands above names.
             (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
-                if !words::is_in("holiday holidays feiertag 节假日", heading) || cell.len() == 1 =>
+                if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
             {
                 self.entry.doubt = Some(unclear());
             }
-            (.., Some(_)) if is_flag && cell != "1" => self.entry.doubt = Some(unclear()),
+            (.., Some(_)) if is_flag && cell != "1" => self.entry.doubt = Some(unclear() + RENAME),
             _ if self.dates.is_empty() && is_meant_as_date(cell) => self.unread = Some(no_date(cell)),
             _ if cell.contains(char::is_alphabetic) => self.entry.names.push(cell.to_owned()),
             _ => {}
         }
         Ok(())
+    }
+
+    fn add_kind(&mut self, cell: &str, unclear: impl FnOnce() -> String) {
+        let marks: Vec<Mark> = cell.split(',').filter_map(words::mark).collect();
+        let mark = marks.iter().find(|mark| **mark == Mark::Off).or(marks.first()).copied();
+        self.kind = mark.filter(|mark| *mark != Mark::Off).or(self.kind).or(mark);
+        self.entry.is_typed |= mark.is_some();
+        self.entry.doubt = self.entry.doubt.take().or(mark.is_none().then(unclear));
     }
 
     fn entries(mut self) -> Result<Vec<Entry>, String> {
@@ -160,7 +192,8 @@ impl Cells {
         }
         if self.dates.is_empty() {
             return Err(self.unread.unwrap_or_else(|| {
-                "it has no date, such as 2027-01-05; for another form, pass --date-format".to_owned()
+                "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format"
+                    .to_owned()
             }));
         } else if self.dates.iter().filter(|(_, mark)| mark.is_none()).count() > 1 {
             return Err(r#"it has two dates: keep one, or if the second is the last day off, give its column the heading "end""#.to_owned());
@@ -207,6 +240,7 @@ impl Cells {
 
 fn no_date(cell: &str) -> String {
     format!(
-        "{cell:?} is not a date such as 2027-01-05; for another form, pass --date-format dmy, mdy, or a format such as '%d %b %Y'"
+        "{cell:?} is not a date such as 2027-01-05: pass --date-format with dmy, mdy, or a format such as '%d.%m.%y' or \
+         '%A, %B %d, %Y' (English names only). Each date needs its year, and a period a second column `end`"
     )
 }

@@ -142,6 +142,13 @@ fn a_refusal_names_the_line_and_the_cause() {
         (String::new(), "no dates"),
         ("2027-10-09,调休".to_owned(), "--as"),
         (events(&["DTSTART:20270106|SUMMARY:Epiphany (BW, BY)"]), "unclear"),
+        (
+            "日付,休日\n2027-01-01,○\n2027-01-04,".to_owned(),
+            "line 3: it has nothing under",
+        ),
+        ("date,observed\n2027-07-04,July 5".to_owned(), "--date-format"),
+        ("2027-11-26,Close at 1pm".to_owned(), "unclear"),
+        ("Datum;BW;BY\n2027-01-06;x;x".to_owned(), "unclear"),
         ("24.12.2027".to_owned(), "--date-format"),
         ("date,type\n2027-01-01,B".to_owned(), "line 2: it is unclear"),
         ("2027-02-14,Valentine's Day".to_owned(), "observances"),
@@ -192,6 +199,7 @@ fn a_missing_year_is_pointed_out() {
     };
     assert!(doubts("2030-01-01").contains("no holidays in 2029"));
 
+    assert!(doubts("2027-10-01,共7天").contains("no dates are read"));
     assert_eq!(doubts("2028-01-03,调休"), "");
 }
 

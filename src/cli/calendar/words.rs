@@ -35,7 +35,7 @@ pub(super) enum Column {
 const COLUMNS: [(Column, &str); 13] = [
     (
         Column::Of(Mark::Off),
-        "holiday holidays isholiday isoffday closed isclosed feiertag 节假日 放假日期 休市日期 是否放假 是否节假日 是否休市",
+        "holiday holidays isholiday isoffday closed isclosed feiertag 节假日 放假日期 休市日期 是否放假 是否节假日 是否休市 休日 祝日 祝日名 officeclosed",
     ),
     (
         Column::Of(Mark::Worked),
@@ -57,12 +57,12 @@ const COLUMNS: [(Column, &str); 13] = [
     (Column::Observed, "observed observance observeddate"),
     (
         Column::Kind,
-        "type types kind status category holidaytype daytype typ 类型 类别 状态",
+        "type types kind status category holidaytype daytype typ 类型 区分 種別 art 类别 状态",
     ),
     (
         Column::Region,
         "region regions state states province provinces jurisdiction division subdivisions counties applicableto zone exchange market \
-     country countrycode bundesland 地区 交易所",
+     country countrycode bundesland bundesländer giltin 地区 交易所",
     ),
     (
         Column::Remark,
@@ -70,7 +70,7 @@ const COLUMNS: [(Column, &str); 13] = [
     ),
     (
         Column::Ignored,
-        "id no index row 序号 bunting fixed substitute weekday dayofweek pretradedate createdat updatedat",
+        "id no index row 序号 bunting alldayevent reminderonoff reminderdate private starttime fixed substitute weekday dayofweek pretradedate createdat updatedat",
     ),
 ];
 
@@ -78,12 +78,12 @@ const MARKS: [(Mark, &str); 4] = [
     (
         Mark::Off,
         "holiday public publicholiday bank bankholiday national nationalholiday federal federalholiday statutory statutoryholiday closed off \
-     dayoff nonworkingday feiertag gesetzlicherfeiertag 休 休息 休息日 休市 休日 祝日 放假 假期 节假日 公众假期 法定假日 法定节假日 非工作日",
+     dayoff nonworkingday feiertag gesetzlicherfeiertag 休 休息 休息日 休市 休日 祝日 放假 休業 休業日 假期 节假日 公众假期 法定假日 法定节假日 非工作日",
     ),
     (
         Mark::Worked,
         "work workday workingday businessday tradingday open makeup makeupday makeupworkday makeupworkingday transferworkday arbeitstag \
-     班 补班 補班 上班 工作日 交易日 补班日 调休工作日 補行上班日",
+     班 补班 補班 上班 工作日 交易日 补班日 调休工作日 補行上班日 正常上班 照常上班 営業 営業日 出勤 出勤日",
     ),
     (
         Mark::Ordinary,
@@ -99,7 +99,7 @@ const MARKS: [(Mark, &str); 4] = [
 /// Days that calendars for phones list beside the holidays, and that hardly any bank takes off.
 const CUSTOMS: &str = "valentinesday halloween mothersday fathersday groundhogday aprilfoolsday taxday palmsunday ashwednesday muttertag \
     valentinstag aschermittwoch rosenmontag 母亲节 父亲节 情人节 元宵节 七夕 七夕节 教师节 植树节 立春 大寒 母の日 節分";
-const WORK_WORDS: &str = "workday workingday makeup 补班 補班 上班 工作日 调休";
+const WORK_WORDS: &str = "workday workingday makeup 补班 補班 上班 工作日 调休 出勤 営業";
 const DOUBT_WORDS: &str =
     "observance earlyclos closesearly closeearly halfday halfworking regional optional notapublicholiday 半天 半日";
 
@@ -134,7 +134,8 @@ pub(super) fn mark(cell: &str) -> Option<Mark> {
 }
 
 pub(super) fn yes_or_no(cell: &str) -> Option<bool> {
-    let is_yes = is_in("true yes y 1 wahr ja vrai oui verdadero 是", cell);
+    let is_yes =
+        is_in("true yes y 1 wahr ja vrai oui verdadero 是 x", cell) || ["○", "〇", "●", "✓", "✔"].contains(&cell);
     (is_yes || is_in("false no n 0 falsch nein faux non falso 否", cell)).then_some(is_yes)
 }
 
@@ -155,6 +156,17 @@ pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
     first.filter(|mark| *mark != Mark::Worked || is_weekend && !names_a_date)
 }
 
+/// Whether a text speaks of other days: of a length, as in `共7天`, or of a make-up day.
+pub(super) fn names_other_days(text: &str) -> bool {
+    let has_length = !text.contains('第')
+        && text
+            .split('天')
+            .rev()
+            .skip(1)
+            .any(|before| before.ends_with(|c| ('2'..='9').contains(&c)));
+    has_length || text.contains('月') && has_any("上班 补班 補班", text)
+}
+
 /// Why a date without a marker may be no holiday.
 pub(super) fn doubt(name: &str, is_weekend: bool) -> Option<String> {
     if parts(name).any(|part| is_in(CUSTOMS, part)) {
@@ -166,6 +178,12 @@ pub(super) fn doubt(name: &str, is_weekend: bool) -> Option<String> {
     let names_regions = name
         .split_once('(')
         .is_some_and(|(_, rest)| rest.split([' ', ',', '/', ')']).filter(is_code).count() > 1);
-    (names_regions || has_any(DOUBT_WORDS, name) || is_weekend && has_any(WORK_WORDS, name))
+    let has_hour = name
+        .to_ascii_lowercase()
+        .replace([' ', '.'], "")
+        .as_bytes()
+        .windows(3)
+        .any(|three| matches!(three, [b'0'..=b'9', b'a' | b'p', b'm']));
+    (has_hour || names_regions || has_any(DOUBT_WORDS, name) || is_weekend && has_any(WORK_WORDS, name))
         .then(|| format!("it is unclear whether {name:?} is a day off"))
 }

@@ -164,6 +164,13 @@ pub(super) fn reconcile(
         }
     }
     for Existing { id, command, .. } in existing.iter().filter(|task| is_ours(task)) {
+        if command.is_empty() {
+            found.note(
+                id,
+                "it calls this URL too, but is not in this worker's file: another worker needs its own port in --to",
+            );
+            continue;
+        }
         found.note(
             id,
             format!("it runs {command:?}, which no imported line has now; to stop it: xcron task delete {id}"),

@@ -9,6 +9,7 @@ use xcron_types::limits::{ALERT_BLOCKING_MS_MAX, ALERT_GIVEN_UP_SHOWN_MS};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::alert::rows::{Mailbox, SendFailure};
+use crate::channel::PARTLY_SENT;
 use crate::channel::UNCONFIRMED;
 use crate::channel::{Channel, MessagePace, NotSent};
 use xcron_types::limits::{ALERT_RETRY_AFTER_MS_MAX, ALERT_RETRY_MS_MAX, ALERT_RETRY_MS_MIN, CLOCK_STEP_MS_MAX};
@@ -60,6 +61,8 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
 
 /// Ends the cause of a later failure of a message that the service may already have.
 const ONCE_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
+/// The only repeat of such a message waits out a short outage.
+const LAST_REPEAT_MS: u64 = 60_000;
 const GIVEN_UP: &str = "given up after two attempts that may have arrived";
 const FOLDED: &str = "counted in the next message";
 
@@ -67,8 +70,8 @@ const FOLDED: &str = "counted in the next message";
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum MessageEnd {
-    /// Some recipients have not got it, as this reply says.
-    Partly(String),
+    /// Some recipients have not got it, so the channel shows as failing.
+    Partly(SendFailure),
     /// The service may have it twice.
     GivenUp(SendFailure),
     /// It holds back later events. They take over its counts, but not its texts, which may be what the service rejects.
@@ -87,7 +90,10 @@ pub fn after_failure(
     let (before, is_permanent) = (mailbox.failure.as_ref(), error.is_permanent);
     let mut failure = failed(before, channel, error, now_ms);
     let own = before.filter(|before| {
-        before.settings == failure.settings && ![GIVEN_UP, FOLDED].iter().any(|end| before.cause.starts_with(end))
+        before.settings == failure.settings
+            && ![GIVEN_UP, FOLDED, PARTLY_SENT]
+                .iter()
+                .any(|end| before.cause.starts_with(end))
     });
     // The receiver of a webhook drops repeats by their id.
     let was_unconfirmed = channel.kind != ChannelKind::Webhook
@@ -108,6 +114,8 @@ pub fn after_failure(
     };
     if was_unconfirmed {
         failure.cause += ONCE_UNCONFIRMED;
+    } else if channel.kind != ChannelKind::Webhook && failure.cause.starts_with(UNCONFIRMED) {
+        failure.retry_ms = failure.retry_ms.max(now_ms + LAST_REPEAT_MS);
     }
     (failure, ending)
 }

@@ -6,6 +6,7 @@ use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::op::Reply;
 use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
+use crate::reason::Reason;
 use crate::runs::{HOUR_MS, HourCounts, RunRow, RunSummary, RunUsage, excerpt, namespace_prefix};
 use crate::task::{Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
@@ -17,7 +18,11 @@ pub(super) struct OpenCounts(BTreeMap<String, Vec<HourCounts>>);
 /// Whether a run gets a row. The others are the bulk of a burst: one-shots that are delivered, or deleted before their time.
 fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.verdict {
-        Verdict::Delivered => state.was_job(outcome.fire) || state.is_recurring(),
+        Verdict::Delivered => {
+            state.was_job(outcome.fire)
+                || state.tracking.resolution(outcome.run()).is_some() && outcome.reason == Reason::JobSucceeded
+                || state.is_recurring()
+        }
         Verdict::Cancelled => outcome.attempts > 0 || state.is_recurring(),
         Verdict::Failed | Verdict::Skipped => true,
     }

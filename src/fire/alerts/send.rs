@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
+use xcron_core::alert::sending::failed;
 use xcron_core::alert::sending::{MessageEnd, after_failure, is_failure_outdated};
 use xcron_core::alert::shared::{EventInbox, SharedOp};
+use xcron_core::channel::NotSent;
 use xcron_core::channel::PARTLY_SENT;
 use xcron_core::release::Feature;
 use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
@@ -194,7 +196,10 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
                 reply,
                 "the mail server refused some recipients of an alert"
             );
-            close(mailbox, MessageEnd::Partly(reply))
+            close(
+                mailbox,
+                MessageEnd::Partly(failed(None, &channel, NotSent::transient(reply), at_ms)),
+            )
         }
         Ok(_) => {
             if before.is_some() {

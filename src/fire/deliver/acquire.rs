@@ -10,6 +10,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 
 use crate::deliver::clients::Clients;
+use crate::deliver::connection::Connection;
 use crate::deliver::endpoint::{Endpoint, Link, Pending, Turn};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::site::Site;
@@ -51,6 +52,10 @@ impl Acquiring<'_> {
             let now = self.clients.now();
             *self.deadline += now.saturating_sub(std::mem::replace(&mut since, now));
             let pending = match turn {
+                Turn::Connect(pending) if pending.is_probe() => {
+                    self.probe(pending).await;
+                    continue;
+                }
                 Turn::Connect(pending) => pending,
                 Turn::Send(mut link) => {
                     if link.connection.is_usable() {
@@ -62,14 +67,47 @@ impl Acquiring<'_> {
             };
             let connected = timeout_at(*self.deadline, self.connect(&pending, stalls)).await;
             match connected.map_err(|_| Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"))?? {
-                Some(link) if self.site.has_tls() => {
-                    pending.accepted();
+                Some(mut link) if self.site.has_tls() => {
+                    pending.shook_hands(&mut link);
                     return Ok(Some((link, None)));
                 }
                 Some(link) => return Ok(Some((link, Some(pending)))),
                 None => pending.overflowed(),
             }
             stalls += 1;
+        }
+    }
+
+    /// With a place in the pool, the probe has an open file of its own, and this attempt need not wait for it.
+    async fn probe(&self, pending: Pending) {
+        let (connector, uri, place) = (
+            self.clients.connector().clone(),
+            self.site.uri.clone(),
+            self.clients.pool().place(),
+        );
+        let closed = async move {
+            Connection::open(connector, uri, || ())
+                .await
+                .ok()?
+                .until_closed()
+                .await
+                .ok()
+        };
+        let probing = Box::pin(async move {
+            match timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed).await {
+                Ok(Some(())) => pending.accepted(),
+                Ok(None) => {}
+                Err(_) => pending.overflowed(),
+            }
+        });
+        match place {
+            Some(place) => {
+                _ = tokio::spawn(async move {
+                    probing.await;
+                    drop(place);
+                });
+            }
+            None => probing.await,
         }
     }
 

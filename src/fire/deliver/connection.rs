@@ -140,6 +140,13 @@ impl Connection {
         })
     }
 
+    /// Sends no request but the end of the stream, and waits for the target to notice that.
+    pub(super) async fn until_closed(mut self) -> io::Result<()> {
+        self.io.shutdown().await?;
+        drop(self.io.read(&mut [0]).await);
+        Ok(())
+    }
+
     /// Closes an idle connection in good order, which TLS tells from a cut.
     pub(super) fn close(mut self) {
         drop(unconstrained(self.io.shutdown()).now_or_never());

@@ -334,3 +334,29 @@ async fn a_reused_connection_that_ends_without_a_byte_is_stale_and_ends_reuse() 
         );
     }
 }
+
+#[tokio::test]
+async fn a_server_that_accepts_connections_gets_all_requests_before_its_first_response() {
+    let (target, deliver) = (HostileTarget::start().await, patient());
+    let all = futures_util::future::join_all((0..40).map(|_| delivered(&deliver, attempt(target.url("/hang")))));
+    let arrived = async {
+        while target.seen().len() < 40 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        _ = all => panic!("only {} have arrived", target.seen().len()),
+        () = arrived => {}
+    }
+}
+
+#[tokio::test]
+async fn requests_wait_unsent_while_a_server_accepts_nothing() {
+    let (busy, deliver) = (
+        std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"),
+        deliver(1_000, 7_000),
+    );
+    let url: Arc<str> = format!("http://{}/", busy.local_addr().expect("bound")).into();
+    let all = futures_util::future::join_all((0..40).map(|_| delivered(&deliver, attempt(url.clone())))).await;
+    assert_eq!(all.iter().filter(|ended| **ended == Delivered::Withdrawn).count(), 36);
+}

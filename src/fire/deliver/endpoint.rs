@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
-use crate::deliver::admission::{Admission, SILENCE_MIN, Ticket};
+use crate::deliver::admission::{Admission, SILENCE, Ticket};
 use crate::deliver::connection::Connection;
 
 const IDLE: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
@@ -24,6 +24,8 @@ pub(super) struct Endpoint {
     state: Mutex<State>,
     /// Has a further handle for each connection that has stayed open after a response.
     alive: Arc<()>,
+    /// The same for each that it has accepted by a TLS handshake, until its first response.
+    working: Arc<()>,
     idle_max: usize,
     clock: Arc<dyn Clock>,
 }
@@ -73,6 +75,7 @@ pub(super) struct Link {
     /// Until when it may lie idle. `None` while it is with the attempt that has opened it.
     usable_until: Option<Duration>,
     alive: Option<Arc<()>>,
+    working: Option<Arc<()>>,
     /// Its target has never served two requests on one connection, and may be about to close this one.
     pub(super) is_on_trial: bool,
 }
@@ -84,6 +87,7 @@ impl Link {
             place,
             usable_until: None,
             alive: None,
+            working: None,
             is_on_trial: false,
         }
     }
@@ -104,6 +108,15 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    pub(super) fn is_probe(&self) -> bool {
+        self.ticket.is_probe
+    }
+
+    pub(super) fn shook_hands(self, link: &mut Link) {
+        link.working = Some(self.endpoint.working.clone());
+        self.accepted();
+    }
+
     pub(super) fn accepted(self) {
         let (now, mut state) = (self.endpoint.clock.monotonic(), self.endpoint.state.lock());
         let is_concurrent = state.held > 0 && state.reuse == Reuse::Works;
@@ -116,9 +129,10 @@ impl Pending {
         (self.ticket.ahead > 0).then_some(tcp)
     }
 
-    /// Whether it has waited behind our other connections, which the target was accepting.
+    /// Whether it has waited behind our other connections, which the target was accepting or working on.
     pub(super) fn was_crowded_out(&self) -> bool {
-        self.ticket.ahead > 0 && self.endpoint.state.lock().admission.has_progressed(self.ticket)
+        Arc::strong_count(&self.endpoint.working) > 1
+            || self.ticket.ahead > 0 && self.endpoint.state.lock().admission.has_progressed(self.ticket)
     }
 
     pub(super) fn overflowed(self) {
@@ -130,7 +144,7 @@ impl Pending {
 impl Drop for Pending {
     fn drop(&mut self) {
         let mut state = self.endpoint.state.lock();
-        state.admission.release(self.ticket);
+        state.admission.release(self.ticket, self.endpoint.clock.monotonic());
         self.endpoint.serve(state);
     }
 }
@@ -163,6 +177,7 @@ impl Endpoint {
         Self {
             state,
             alive: Arc::default(),
+            working: Arc::default(),
             idle_max,
             clock,
         }
@@ -207,9 +222,9 @@ impl Endpoint {
         let (turn, mut given) = oneshot::channel();
         self.state.lock().waiting.push_back(Waiter { needs_new, turn });
         loop {
-            // Silence raises the limit, and no event tells of silence.
+            // Silence calls for a probe, and no event tells of silence.
             self.serve(self.state.lock());
-            if let Ok(turn) = timeout(SILENCE_MIN / 2, &mut given).await {
+            if let Ok(turn) = timeout(SILENCE, &mut given).await {
                 return turn.expect("only a waiter that has left is dropped");
             }
         }
@@ -258,7 +273,7 @@ impl Endpoint {
             link.may_be_kept() && link.connection.is_usable(),
         );
         let mut state = self.state.lock();
-        state.reached_at = Some(now);
+        (state.reached_at, link.working) = (Some(now), None);
         if link.alive.is_some() {
             if state.reuse == Reuse::Untried {
                 state.reuse = Reuse::Works;

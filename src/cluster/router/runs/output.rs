@@ -13,13 +13,18 @@ use crate::raft::Groups;
 use crate::router::alerts::alert_rows;
 use crate::router::runs::prune::Led;
 
+/// The newest output always fits.
+const SHARE_MIN: u64 = 64 << 10;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Scans for one namespace in one round. What is left waits for the next, after the other namespaces.
 const SCANS_MAX: usize = 256;
 
 /// Each group has an equal share of `bytes_max`. Ends only if the store fails.
 pub(in crate::router) async fn keep_output(groups: &Groups, bytes_max: u64) -> StoreError {
-    let (share, mut seen) = (bytes_max / u64::from(groups.count().get()), BTreeMap::new());
+    let (share, mut seen) = (
+        SHARE_MIN.max(bytes_max / u64::from(groups.count().get())),
+        BTreeMap::new(),
+    );
     loop {
         tokio::time::sleep(INTERVAL).await;
         let led = groups.with_tasks().filter(|group| group.leads().is_some());

@@ -125,22 +125,18 @@ impl<V: View> Batch<'_, V> {
         let Some(mut mailbox) = self.row(&id.row())?.filter(has_it) else {
             return Ok(false);
         };
-        let (sent_ms, failure, told) = match ending {
-            MessageEnd::Partly(reply) => (Some(at_ms), None, Some(reply.clone())),
-            MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => {
-                (None, Some(failure.clone()), Some(failure.cause.clone()))
-            }
-            MessageEnd::Forgotten => (None, None, None),
+        let (sent_ms, failure) = match ending {
+            MessageEnd::Partly(failure) => (Some(at_ms), Some(failure)),
+            MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => (None, Some(failure)),
+            MessageEnd::Forgotten => (None, None),
         };
-        self.keep_message(
-            id,
-            KeptMessage::of(&mailbox, sent_ms).map(|kept| KeptMessage { failure: told, ..kept }),
-        )?;
+        (mailbox.failure, mailbox.sent_ms) = (failure.cloned(), sent_ms.or(mailbox.sent_ms));
+        self.keep_message(id, KeptMessage::of(&mailbox, sent_ms))?;
         if let (Some(mut message), MessageEnd::Folded(_)) = (mailbox.message.take(), ending) {
             message.events.samples.clear();
             mailbox.pending.merge(message.events);
         }
-        (mailbox.failure, mailbox.sent_ms) = (failure, sent_ms.or(mailbox.sent_ms));
+
         self.put_row(id.row(), &mailbox)?;
         Ok(true)
     }
