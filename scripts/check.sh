@@ -29,9 +29,9 @@ for check in clients sdk-python sdk-typescript dashboard; do
     in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
 done
 in_background step 'receivers, and pages while nodes die' "${it[@]}" -- receivers:: pages::in_browser::
-in_background step 'real servers' python3 -B scripts/servers.py "$CARGO_TARGET_DIR/debug/xcron"
 step 'format' cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
 step 'dependencies' dependencies
 step 'lint' nice -n 5 cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
+step 'real servers' python3 -B scripts/servers.py "$CARGO_TARGET_DIR/debug/xcron"
 finish

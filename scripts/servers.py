@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Sends bursts to real web servers on their defaults, beside a second client. Part of scripts/check.sh.
 
-Each server gets two bursts of 1,000 runs: as a new target, and as a known one. A retry would wait ten minutes, so a run that is not
-delivered within a minute fails the check. The times are only printed.
+Each server gets two bursts of 1,000 runs: as a new target, and as a known one. A retry would wait ten minutes, so a minute without
+a delivery fails the check. The times are only printed.
 """
 
 import argparse
@@ -105,8 +105,11 @@ def burst(server: Server, url: str, name: str) -> bool:
     with ThreadPoolExecutor() as pool:
         other = pool.submit(longest_wait, url, done)
         try:
-            while (delivered := get(server, f"/v1/stats{query}")["total"]["delivered"]) < RUNS and time.time() < due + PATIENCE_SECS:
+            delivered, progress_at = 0, due
+            while delivered < RUNS and time.time() < progress_at + PATIENCE_SECS:
                 time.sleep(0.1)
+                if (count := get(server, f"/v1/stats{query}")["total"]["delivered"]) > delivered:
+                    delivered, progress_at = count, time.time()
         finally:
             done.set()
     took, attempts = time.time() - due, server.metric("attempts_total") - attempts

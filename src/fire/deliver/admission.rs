@@ -92,6 +92,8 @@ impl Admission {
         let keeps_up = ticket.ahead > 0 && (is_concurrent || took <= quickest * 3 / 2 + JITTER);
         if (ticket.is_probe || self.has_tls) && took > quickest + QUEUED_MAX {
             self.overflowed(ticket, now);
+        } else if ticket.is_probe && took > quickest + SILENCE {
+            self.limit -= self.limit / 8;
         } else if keeps_up && now >= self.backoff_until {
             let shown = IDLE_PER_TARGET_MAX.min(2 * (ticket.ahead + 1));
             self.limit = self.limit.max(shown.min(self.limit + 1 + earlier));

@@ -6,7 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use reqwest::{Client, redirect, retry};
 use rustls::ClientConfig;
 use url::{Host, Url};
