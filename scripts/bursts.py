@@ -146,11 +146,13 @@ async def delay_line(port: int) -> int:
     """Passes connections on to this port as a distant network would: TCP's handshake takes a round trip, and each byte one way."""
 
     async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, not_before: float) -> None:
+        loop = asyncio.get_running_loop()
         with suppress(ConnectionError, asyncio.CancelledError):
             while data := await reader.read(65_536):
-                await asyncio.sleep(max(not_before - time.monotonic(), 0) + ONE_WAY_SECS)
-                writer.write(data)
-        writer.close()
+                # What is on its way does not hold back what follows it.
+                await asyncio.sleep(not_before - time.monotonic())
+                loop.call_later(ONE_WAY_SECS, writer.write, data)
+        loop.call_later(ONE_WAY_SECS, writer.close)
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         established = time.monotonic() + 2 * ONE_WAY_SECS

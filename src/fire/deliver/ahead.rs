@@ -58,11 +58,18 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
     let (last, is_recent) = endpoint.connect_time();
     // Some receivers accept a single connection, as `nc -l` does.
     let may_try = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
-    let connect_time = if is_recent || !may_try {
+    let tries_two = site.has_tls() && endpoint.is_worth_a_trial();
+    let connect_time = if !tries_two && (is_recent || !may_try) {
         last
     } else {
         let began = clients.now();
         let first = clients.open(site, &endpoint, || ()).await?;
+        let took = clients.now().saturating_sub(began);
+        // Single runs would never show that a target serves others.
+        if tries_two && let Ok(Ok(second)) = timeout(2 * took + MARGIN, clients.open(site, &endpoint, || ())).await {
+            endpoint.served_another();
+            second.close();
+        }
         ahead.offer(
             endpoint
                 .lacking(1, due + SLACK)
@@ -70,7 +77,7 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
                 .filter(|_| endpoint.may_hold() > 0),
             first,
         );
-        clients.now().saturating_sub(began)
+        took
     };
     let (limit, held) = (endpoint.limit(), endpoint.may_hold().min(expected.connections));
     if held > 0 {

@@ -42,6 +42,8 @@ struct State {
     coming: usize,
     /// The most connections that it has held open while it served a new one.
     held: usize,
+    /// It has kept its latest new connection alive.
+    keeps_alive: bool,
     reuse: Reuse,
     /// How long the latest connection took until its TCP handshake, and in all.
     connect_times: Option<(Duration, Duration)>,
@@ -193,6 +195,18 @@ impl Endpoint {
         self.state.lock().held
     }
 
+    /// Whether it keeps connections alive, but has never had two at a time. True only once after each such response.
+    pub(super) fn is_worth_a_trial(&self) -> bool {
+        let mut state = self.state.lock();
+        std::mem::take(&mut state.keeps_alive) && state.held == 0
+    }
+
+    /// It has completed a TLS handshake while another connection was idle.
+    pub(super) fn served_another(&self) {
+        let mut state = self.state.lock();
+        state.held = state.held.max(1);
+    }
+
     pub(super) fn has_connections(&self) -> bool {
         let state = self.state.lock();
         state.idle.len() + state.unused.len() > 0
@@ -282,9 +296,9 @@ impl Endpoint {
             if !matches!(state.reuse, Reuse::Broke(_)) {
                 state.held = state.held.max(Arc::strong_count(&self.alive) - 1);
             }
-            link.alive = Some(self.alive.clone());
+            (link.alive, state.keeps_alive) = (Some(self.alive.clone()), !matches!(state.reuse, Reuse::Broke(_)));
         } else if link.may_be_kept() {
-            state.held = 0;
+            (state.held, state.keeps_alive) = (0, false);
         }
         let room = if matches!(state.reuse, Reuse::Broke(_)) {
             1
@@ -338,7 +352,7 @@ impl Endpoint {
         for link in &mut over {
             match (state.reuse, link.connection.is_usable()) {
                 (Reuse::Broke(at), true) if now >= at + NO_REUSE_MIN => state.reuse = Reuse::Untried,
-                (Reuse::Untried, false) => state.held = 0,
+                (Reuse::Untried, false) => (state.held, state.keeps_alive) = (0, false),
                 _ => {}
             }
         }
