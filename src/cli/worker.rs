@@ -111,7 +111,9 @@ fn unreplaced(config: &Config) -> impl Iterator<Item = String> {
             .chain(&job.stdin)
             .any(|text| xcron_core::template::has_placeholder(text))
     };
-    config.jobs.iter().filter(move |(_, job)| has_one(job)).map(|(name, _)| format!("job {name:?} has a placeholder, which its command gets as text: put it into the task's body, and declare it in `parameters`"))
+    let advice = "put it into the task's body, and declare it in `parameters`";
+    let jobs = config.jobs.iter().filter(move |(_, job)| has_one(job));
+    jobs.map(move |(name, _)| format!("job {name:?} has a placeholder, which its command gets as text: {advice}"))
 }
 
 async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Result<()> {

@@ -141,6 +141,8 @@ impl Leader {
             }
             let interval = if is_busy || sweeps.has_left_any() {
                 self.parts.tick()
+            } else if self.parts.trusted_clock.is_frozen() {
+                TICK
             } else {
                 IDLE_INTERVAL
             };

@@ -24,8 +24,8 @@ use script::{Script, Story};
 
 /// The gate's seeds. So many reach all of [`WORTH_REACHING`].
 const SEEDS: u64 = 64;
-const ONCE_FAILED: [u64; 13] = [
-    92, 392, 730, 870, 926, 1_176, 1_484, 1_114, 1_559, 1_566, 1_584, 1_677, 1_822,
+const ONCE_FAILED: [u64; 14] = [
+    92, 230, 392, 730, 870, 926, 1_176, 1_484, 1_114, 1_559, 1_566, 1_584, 1_677, 1_822,
 ];
 const SCRIPTS_PER_NODE: usize = 96;
 const NODES_AT_ONCE: usize = 3;

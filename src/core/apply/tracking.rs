@@ -13,7 +13,7 @@ use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::lifecycle::Restarts;
 use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
-use crate::task::{Life, LongJob, Outcome, TaskState};
+use crate::task::{FireKey, Life, LongJob, Outcome, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
@@ -121,10 +121,10 @@ impl<V: View> Batch<'_, V> {
 
     /// `None` if nothing is tracked after this operation.
     pub(super) fn before(&mut self, op: &Op<'_>) -> Result<Option<Before>, V::Error> {
-        let key = if let Op::Pause(pause) = op {
-            Some(pause.key)
-        } else {
-            op.ends_fires_of()
+        let key = match (op, op.bare()) {
+            (Op::Pause(pause), _) => Some(pause.key),
+            (_, Op::Touch(touch)) => Some(touch.key),
+            _ => op.ends_fires_of(),
         };
         let Some(key) = key else { return Ok(None) };
         if !self.is_tracking()? {
@@ -226,7 +226,16 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
         state.tracking.edit(|tracked| {
             tracked.id_revision = goes_on.then(|| tracked.id_revision(before.revision));
             // A pause has skipped a run that was brought forward.
-let has_passed = matches!(op, Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) if replace.passed.is_some()); tracked.spent_ms.extend(Some(before.moved_from_ms).filter(|from_ms| has_passed && Some(*from_ms) > before.next_due_ms)); tracked.notes = if let Op::ChangeSchedule(_, change) = op {
+            let has_passed = match op {
+                Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => {
+                    replace.passed.is_some()
+                }
+                _ => false,
+            };
+            tracked
+                .spent_ms
+                .extend(Some(before.moved_from_ms).filter(|from_ms| has_passed && Some(*from_ms) > before.next_due_ms));
+            tracked.notes = if let Op::ChangeSchedule(_, change) = op {
                 change.notes.clone()
             } else {
                 Vec::new()
@@ -235,6 +244,20 @@ let has_passed = matches!(op, Op::Replace(replace) | Op::ReplaceDelayed(replace,
     } else if has_advanced && state.is_recurring() {
         let is_early = before.next_due_ms.is_some_and(|due_ms| due_ms < before.moved_from_ms)
             && state.next_due_ms.is_none_or(|due_ms| due_ms > before.moved_from_ms);
+        // A further touch may leave another instant in `moved_from_ms` than the due time that the run replaces.
+        let displaced = Some(before.moved_from_ms)
+            .filter(|from_ms| (1..state.moved_from_ms).contains(from_ms) && Some(*from_ms) != state.next_due_ms);
+        let has_fired = state
+            .attempts
+            .last()
+            .map(|attempt| attempt.fire)
+            .into_iter()
+            .chain(state.jobs.running().iter().map(|job| job.fire))
+            .any(|fire| Some(fire) == before.next_due_ms.map(FireKey::scheduled));
+        if is_early && has_fired && state.next_due_ms.is_some() && state.pause.is_none() {
+            // The calendar may have added due times before the one that this run replaces. A task that is behind it gets them.
+            state.calendar_ms = state.calendar_ms.saturating_sub(1);
+        }
         let skipped = if let Op::SkipNext(skip) = op {
             Some(skip.expected_ms)
         } else {
@@ -246,9 +269,12 @@ let has_passed = matches!(op, Op::Replace(replace) | Op::ReplaceDelayed(replace,
             tracked
                 .spent_ms
                 .retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
-            tracked
-                .spent_ms
-                .extend(skipped.into_iter().chain(is_early.then_some(before.moved_from_ms)));
+            tracked.spent_ms.extend(
+                skipped
+                    .into_iter()
+                    .chain(displaced)
+                    .chain(is_early.then_some(before.moved_from_ms)),
+            );
             tracked.spent_ms.sort_unstable();
             tracked
                 .spent_ms
