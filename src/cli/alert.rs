@@ -1,13 +1,12 @@
 //! `xcron alert`: shows, sets and deletes alert rules.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 
 use clap::Subcommand;
 
 use crate::complain;
 use crate::exit::usage;
-use crate::online::{Api, Online, segment};
+use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::alerts::{
@@ -18,7 +17,7 @@ use xcron_types::json::{Duration, is_default};
 use xcron_types::problem::Code;
 use xcron_types::tasks::{Filter, TaskPage};
 
-const EXAMPLES: &str = "\
+pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron alert set failures --channel chat           # every failed run of the namespace
   xcron alert set billing --label team=billing --channel chat --failed-after 3
@@ -27,19 +26,8 @@ Examples:
   xcron alert delete billing";
 const NAME: &str = "The rule's name";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(super) struct Args {
-    #[command(subcommand)]
-    command: Command,
-    #[command(flatten)]
-    online: Online,
-    #[command(flatten)]
-    show: Show,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(super) enum Command {
     /// List alert rules
     List,
     /// Show an alert rule
@@ -62,7 +50,7 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct Fields {
+pub(super) struct Fields {
     /// Send to this channel; repeat it or separate names with commas
     #[arg(long, value_name = "NAME", required = true, value_delimiter = ',')]
     channel: Vec<String>,
@@ -166,13 +154,7 @@ const ALERTS: Table<AlertRule> = Table {
     if_empty: "no alert rules; create one with 'xcron alert set NAME --channel CHANNEL'",
 };
 
-pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
         Command::List => show.table(&rows(&client.list_alert_rules().raw().await?.body, "alerts")?, &ALERTS),

@@ -6,13 +6,17 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use planner::{Options, Plan};
+
+use crate::apply::manifest::Pins;
 use crate::exit::{Exit, usage};
-use crate::online::Online;
+use crate::online::{Api, Online};
 use crate::task::selection::confirm;
 use crate::{complain, print};
 use xcron_client::Client;
-use xcron_types::id::TaskId;
+use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::text::escaped_json;
+use xcron_types::tokens::IdentityInCluster;
 
 mod document;
 mod execute;
@@ -20,12 +24,11 @@ pub(super) mod export;
 mod limits;
 mod manifest;
 mod planner;
+mod prune;
 mod report;
 mod runs;
 #[cfg(test)]
 mod tests;
-
-use planner::{Options, Plan};
 
 /// The exit code of a plan that has changes, under `--exit-code`. The lower ones are errors.
 const EXIT_CHANGES: u8 = 8;
@@ -49,13 +52,16 @@ struct Sources {
     /// A YAML, TOML or JSON file, or '-' for YAML on standard input; can be repeated
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Name that marks the tasks as belonging to these files, such as that of their repository
+    /// Name that marks the items as belonging to these files, such as that of their repository
     #[arg(long, value_name = "NAME", value_parser = |name: &str| TaskId::parse(name).map(|_| name.to_owned()))]
     owner: Option<String>,
     /// Also delete this owner's tasks that the files no longer have
     #[arg(long, requires = "owner")]
     prune: bool,
-    /// Change tasks that belong to another owner too
+    /// Like --prune, and also this owner's calendars, flows, channels and alert rules
+    #[arg(long, requires = "owner")]
+    prune_all: bool,
+    /// Change and take over what belongs to another owner
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
@@ -133,23 +139,58 @@ impl Sources {
         if self.files.is_empty() {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }
-        let items = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
+        let (items, pins) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
         let api = self.online.api()?;
         api.refuse_curl()?;
         // Without a node, this fails at once instead of after all retries.
         let now = api.lookup().clock().await?.now;
-        let client = api.with_failover().await?;
+        let caller: IdentityInCluster = api.lookup().whoami().decode_as().await?;
+        let namespace = target(&api, &caller, &pins)?;
+        let client = api.with_failover().await?.with_namespace(namespace.clone());
         let options = Options {
             owner: self.owner.as_deref(),
-            prunes: self.prune,
+            prunes: self.prune || self.prune_all,
+            prunes_all: self.prune_all,
             takes_over: self.take_over,
             now,
         };
-        let plan = planner::plan(&client, &items, options).await?;
-        limits::check(&client, &items, &plan.steps, api.told_namespace()).await?;
+        let mut plan = planner::plan(&client, &items, options).await?;
+        prune::add_deletes(&client, &items, options, &mut plan).await?;
+        planner::add_runs(&client, &mut plan, now).await?;
+        limits::check(
+            &client,
+            &items,
+            &plan.steps,
+            namespace.as_str(),
+            caller.identity.namespace,
+        )
+        .await?;
+        let cluster = caller.cluster.map_or(String::new(), |id| format!(" of cluster {id}"));
+        complain(&format!("target: namespace {namespace}{cluster} at {}", api.url()));
         for note in &plan.notes {
             complain(&format!("note: {note}"));
         }
         Ok((client, plan))
     }
+}
+
+/// The namespace to work in. Refuses another namespace or cluster than the files name.
+fn target(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyhow::Result<Namespace> {
+    let told = api.told_namespace().or(caller.identity.namespace.as_deref());
+    let cluster = caller
+        .cluster
+        .as_deref()
+        .unwrap_or("one whose release does not tell its id");
+    for (what, actual) in [("namespace", told), ("cluster", Some(cluster))] {
+        if let Some(((pinned, place), actual)) = pins.get(what).zip(actual)
+            && pinned != actual
+        {
+            let why = format!("{place}: it is for the {what} {pinned:?}, but this command would change {actual}");
+            return Err(manifest::refusal(&[why]));
+        }
+    }
+    let (name, place) = pins
+        .get("namespace")
+        .map_or((told.unwrap_or(DEFAULT), ""), |(name, place)| (name, place));
+    Namespace::parse(name).map_err(|why| manifest::refusal(&[format!("{place}: `namespace` {why}")]))
 }

@@ -2,12 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::Subcommand;
 
 use crate::exit::{Exit, usage};
-use crate::online::{Api, Online, segment};
+use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::{complain, print};
@@ -29,7 +28,7 @@ mod words;
 
 use dates::Dates;
 
-const EXAMPLES: &str = "\
+pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron calendar import cn holidays.ics --dry-run
   xcron calendar import cn holidays.csv
@@ -43,19 +42,8 @@ A change moves the next runs of all tasks that use the calendar; --dry-run lists
 
 const NAME: &str = "The calendar's name";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(super) struct Args {
-    #[command(subcommand)]
-    command: Command,
-    #[command(flatten)]
-    online: Online,
-    #[command(flatten)]
-    show: Show,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(super) enum Command {
     /// List calendars
     List,
     /// Show a calendar's dates
@@ -97,7 +85,7 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct Change {
+pub(super) struct Change {
     #[arg(help = NAME)]
     name: String,
     /// The days of the week that are not business days, or `none` [default for a new calendar: SAT,SUN]
@@ -147,13 +135,7 @@ const RUNS: Table<RunChange> = Table {
     if_empty: "no run would change",
 };
 
-pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
         Command::List => show.table(

@@ -3,19 +3,18 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::Subcommand;
 
 use crate::exit::{CliError, Exit, usage};
-use crate::online::{Api, Online, segment};
+use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelKind, ChannelTest};
 use xcron_types::text_file::{self, Comments};
 
-const EXAMPLES: &str = "\
+pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron channel set chat --kind slack --url-env SLACK_WEBHOOK_URL
   xcron channel set robot --kind dingtalk --url-file robot.url --secret-file robot.secret
@@ -30,19 +29,8 @@ const URL: &str = "The webhook URL, or for email smtp://HOST:PORT or smtps://HOS
 /// Reading a secret's file stops here. It leaves room for the longest URL in UTF-16.
 const FILE_BYTES_MAX: u64 = 16 << 10;
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(super) struct Args {
-    #[command(subcommand)]
-    command: Command,
-    #[command(flatten)]
-    online: Online,
-    #[command(flatten)]
-    show: Show,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(super) enum Command {
     /// List channels, and whether they are failing
     List,
     /// Show a channel, without its secrets
@@ -70,7 +58,7 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct Fields {
+pub(super) struct Fields {
     /// The service: slack, dingtalk, feishu, wecom, webhook or email
     #[arg(long)]
     kind: ChannelKind,
@@ -192,13 +180,7 @@ const CHANNELS: Table<Channel> = Table {
     if_empty: "no channels; create one with 'xcron channel set NAME --kind slack --url-env VARIABLE'",
 };
 
-pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
         Command::List => show.table(&rows(&client.list_channels().raw().await?.body, "channels")?, &CHANNELS),

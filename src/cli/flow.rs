@@ -1,18 +1,16 @@
 //! `xcron flow`: shows and sets the limits of flows, and pauses them.
 
-use std::process::ExitCode;
-
 use clap::Subcommand;
-use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
 use crate::complain;
-use crate::online::{Api, Online};
+use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
+use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 use xcron_types::tasks::Filter;
 
-const EXAMPLES: &str = "\
+pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron flow set billing-api --rate 100/s --concurrency 20
   xcron flow set https://api.example --rate 10/m    # tasks with this target and no flow
@@ -22,19 +20,8 @@ Examples:
   xcron task list --flow billing-api";
 const NAME: &str = "The flow's name, or a target such as https://api.example:8443";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(super) struct Args {
-    #[command(subcommand)]
-    command: Command,
-    #[command(flatten)]
-    online: Online,
-    #[command(flatten)]
-    show: Show,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(super) enum Command {
     /// List flows with limits or recent callbacks, and their activity
     List,
     /// Show a flow's limits
@@ -114,13 +101,7 @@ const FLOWS: Table<Flow> = Table {
     if_empty: "no flows; set a limit with 'xcron flow set NAME --rate 100/s'",
 };
 
-pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     if let Command::Set { name, .. } | Command::Pause { name, .. } = &command {
         note_if_unused(api, name).await;

@@ -12,20 +12,20 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use foreign::Foreign;
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use parts::{Part, Parts};
 
 use crate::online::Online;
 use crate::{complain, print};
 use xcron_client::Client;
+use xcron_core::directory::resource::RESOURCES;
 use xcron_core::export::{Loss, Overdue, QuotaLine};
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::QUOTAS_MAX;
 use xcron_types::problem::{Code, Problem};
 use xcron_types::text_file::Utf8Stream;
-
-use foreign::Foreign;
-use parts::{Part, Parts};
 
 mod crontab;
 mod dkron;
@@ -177,8 +177,8 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
         for (name, outcome) in flows {
             count_limit(&mut tally, name, outcome);
         }
-        tally.has_alerting |= !part.channels.is_empty() || !part.alerts.is_empty();
-        tally.has_calendars |= !part.calendars.is_empty();
+        tally.has_alerting |= part.named.iter().any(|named| named.kind.word != "calendar");
+        tally.has_calendars |= part.named.iter().any(|named| named.kind.word == "calendar");
         for (name, result) in tasks {
             if let Some(why) = count(&mut tally, &result) {
                 refuse(&name, &why);
@@ -210,24 +210,18 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
 /// Imports the flows of a part, and waits until every node knows them. Then imports its calendars, channels and alert rules. Each outcome has a name.
 async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(String, limits::Outcome)>)> {
     let mut outcomes = Vec::new();
-    for flow in &part.flows {
+    for (flow, owner) in &part.flows {
         let name = format!("flow {:?} of {}", flow.name, flow.namespace);
-        outcomes.push((name, limits::import_flow(client, flow).await?));
+        outcomes.push((name, limits::import_flow(client, flow, owner.as_deref()).await?));
     }
     if !outcomes.is_empty() {
         tokio::time::sleep(limits::SPREAD).await;
     }
-    for line in &part.calendars {
-        let name = format!("calendar {:?} of {}", line.name, line.namespace);
-        outcomes.push((name, named::import_calendar(client, line).await?));
-    }
-    for line in &part.channels {
-        let name = format!("channel {:?} of {}", line.name, line.namespace);
-        outcomes.push((name, named::import_channel(client, line).await?));
-    }
-    for line in &part.alerts {
-        let name = format!("alert rule {:?} of {}", line.name, line.namespace);
-        outcomes.push((name, named::import_alert(client, line).await?));
+    for kind in RESOURCES {
+        for one in part.named.iter().filter(|one| one.kind.word == kind.word) {
+            let name = format!("{} {:?} of {}", kind.noun, one.line.name, one.line.namespace);
+            outcomes.push((name, named::import(client, one).await?));
+        }
     }
     Ok((part, outcomes))
 }

@@ -31,6 +31,7 @@ mod output;
 mod process;
 mod profile;
 mod recover;
+mod resource;
 mod runs;
 mod secret;
 mod serve;
@@ -115,15 +116,20 @@ enum Command {
     /// Make the cluster match such a file
     Apply(apply::ApplyArgs),
     /// Set up the business days that schedules can follow
-    Calendar(calendar::Args),
+    #[command(after_help = calendar::EXAMPLES)]
+    Calendar(Remote<calendar::Command>),
     /// Rate-limit or pause the callbacks of a group of tasks
-    Flow(flow::Args),
+    #[command(after_help = flow::EXAMPLES)]
+    Flow(Remote<flow::Command>),
     /// Set up and test the chats, webhooks and mailboxes that alerts are sent to
-    Channel(channel::Args),
+    #[command(after_help = channel::EXAMPLES)]
+    Channel(Remote<channel::Command>),
     /// Choose which failures and delays are sent to which channels
-    Alert(alert::Args),
+    #[command(after_help = alert::EXAMPLES)]
+    Alert(Remote<alert::Command>),
     /// Manage namespace quotas
-    Namespace(namespace::Args),
+    #[command(after_help = namespace::EXAMPLES)]
+    Namespace(Remote<namespace::Command>),
     /// Create, list and revoke API tokens
     Token(token::Args),
     /// Show or check settings
@@ -195,15 +201,38 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Secret(args) => secret::run(&args),
         Command::Plan(args) => apply::plan(&args),
         Command::Apply(args) => apply::apply(&args),
-        Command::Calendar(args) => calendar::run(args),
-        Command::Flow(args) => flow::run(args),
-        Command::Channel(args) => channel::run(args),
-        Command::Alert(args) => alert::run(args),
-        Command::Namespace(args) => namespace::run(args),
+        Command::Calendar(args) => args.run(calendar::online),
+        Command::Flow(args) => args.run(flow::online),
+        Command::Channel(args) => args.run(channel::online),
+        Command::Alert(args) => args.run(alert::online),
+        Command::Namespace(args) => args.run(namespace::online),
         Command::Token(args) => token::run(args),
         Command::Config(args) => config::run(args),
         Command::Completion(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
         Command::Man(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
+    }
+}
+
+/// The arguments of a command whose subcommands talk to a node.
+#[derive(Debug, clap::Args)]
+#[command(about = None, long_about = None)]
+struct Remote<C: Subcommand> {
+    #[command(subcommand)]
+    command: C,
+    #[command(flatten)]
+    online: online::Online,
+    #[command(flatten)]
+    show: output::Show,
+}
+
+impl<C: Subcommand> Remote<C> {
+    fn run(
+        self,
+        run: impl AsyncFnOnce(&online::Api, output::Show, C) -> anyhow::Result<()>,
+    ) -> anyhow::Result<ExitCode> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(run(&self.online.api()?, self.show, self.command))?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 

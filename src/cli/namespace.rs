@@ -1,16 +1,14 @@
 //! `xcron namespace`: shows and sets the quotas of namespaces.
 
-use std::process::ExitCode;
-
 use clap::Subcommand;
 
-use crate::online::{Api, Online};
+use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::id::Namespace;
 use xcron_types::namespaces::{NamespaceStatus, SetQuota};
 
-const EXAMPLES: &str = "\
+pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron namespace set billing --pending 1000000 --creates-per-second 500
   xcron namespace show billing
@@ -18,19 +16,8 @@ Examples:
   xcron namespace set-default --attempts-per-second 500 --callbacks-in-flight 200
   xcron task list --namespace billing";
 
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(super) struct Args {
-    #[command(subcommand)]
-    command: Command,
-    #[command(flatten)]
-    online: Online,
-    #[command(flatten)]
-    show: Show,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(super) enum Command {
     /// List namespaces with quotas, or your token's namespace, and the limits in effect
     List,
     /// Show a namespace's quota and usage
@@ -55,7 +42,7 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct Limits {
+pub(super) struct Limits {
     /// Maximum pending tasks
     #[arg(long, value_name = "COUNT")]
     pending: Option<u64>,
@@ -99,13 +86,7 @@ const NAMESPACES: Table<NamespaceStatus> = Table {
     if_empty: "no namespace has a quota; set one with 'xcron namespace set NAME --pending 1000000', or see 'xcron namespace show-default'",
 };
 
-pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
         Command::List => {

@@ -19,13 +19,12 @@ impl Client {
 
     /// Reads a channel, without its secrets.
     pub fn get_channel(&self, name: &str) -> Request<Channel> {
-        self.scoped(Method::GET, &channel(name))
+        self.resource(Method::GET, "channel", Some(name))
     }
 
     /// Creates or replaces a channel. A secret that is `***` keeps its stored value.
     pub fn put_channel(&self, name: &str, definition: &ChannelDefinition) -> Request<Channel> {
-        let request = self.scoped(Method::PUT, &channel(name));
-        request.repeat(Repeat::Always).body(definition)
+        self.resource(Method::PUT, "channel", Some(name)).body(definition)
     }
 
     /// Says in `changed` whether [`Self::put_channel`] would change anything.
@@ -35,12 +34,12 @@ impl Client {
 
     /// Deletes a channel that no alert rule names.
     pub fn delete_channel(&self, name: &str) -> Request<Removed> {
-        self.scoped(Method::DELETE, &channel(name)).repeat(Repeat::Never)
+        self.resource(Method::DELETE, "channel", Some(name))
     }
 
     /// Sends one test message. A message that the service refuses is not an error: check `sent`.
     pub fn test_channel(&self, name: &str) -> Request<ChannelTest> {
-        let request = self.scoped(Method::POST, &(channel(name) + "/test"));
+        let request = self.scoped(Method::POST, &format!("/v1/channels/{}/test", segment(name)));
         request.repeat(Repeat::Never)
     }
 }
@@ -54,13 +53,12 @@ impl Client {
 
     /// Reads an alert rule.
     pub fn get_alert(&self, name: &str) -> Request<Alert> {
-        self.scoped(Method::GET, &alert(name))
+        self.resource(Method::GET, "alert", Some(name))
     }
 
     /// Creates or replaces an alert rule. Its channels must exist.
     pub fn put_alert(&self, name: &str, definition: &AlertDefinition) -> Request<Alert> {
-        let request = self.scoped(Method::PUT, &alert(name));
-        request.repeat(Repeat::Always).body(definition)
+        self.resource(Method::PUT, "alert", Some(name)).body(definition)
     }
 
     /// Like [`Self::list_alerts`], with every condition.
@@ -75,26 +73,16 @@ impl Client {
 
     /// Like [`Self::put_alert`], with every condition.
     pub fn put_alert_rule(&self, name: &str, definition: &AlertRuleDefinition) -> Request<AlertRule> {
-        self.scoped(Method::PUT, &alert(name))
-            .repeat(Repeat::Always)
-            .body(definition)
+        self.resource(Method::PUT, "alert", Some(name)).body(definition)
     }
 
     /// Lists the latest messages of an alert rule, sent or not.
     pub fn list_alert_messages(&self, name: &str) -> Request<AlertMessageList> {
-        self.scoped(Method::GET, &(alert(name) + "/messages"))
+        self.scoped(Method::GET, &format!("/v1/alerts/{}/messages", segment(name)))
     }
 
     /// Deletes an alert rule.
     pub fn delete_alert(&self, name: &str) -> Request<Removed> {
-        self.scoped(Method::DELETE, &alert(name)).repeat(Repeat::Never)
+        self.resource(Method::DELETE, "alert", Some(name))
     }
-}
-
-fn channel(name: &str) -> String {
-    format!("/v1/channels/{}", segment(name))
-}
-
-fn alert(name: &str) -> String {
-    format!("/v1/alerts/{}", segment(name))
 }

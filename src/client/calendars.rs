@@ -2,9 +2,8 @@
 
 use http::Method;
 
-use crate::client::{Client, segment};
+use crate::client::Client;
 use crate::request::Request;
-use crate::sender::Repeat;
 use xcron_types::alerts::Removed;
 use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarList};
 
@@ -17,13 +16,12 @@ impl Client {
 
     /// Reads a calendar.
     pub fn get_calendar(&self, name: &str) -> Request<Calendar> {
-        self.scoped(Method::GET, &calendar(name))
+        self.resource(Method::GET, "calendar", Some(name))
     }
 
     /// Creates or replaces a calendar, and moves the runs of its tasks.
     pub fn put_calendar(&self, name: &str, definition: &CalendarDefinition) -> Request<Calendar> {
-        let request = self.scoped(Method::PUT, &calendar(name));
-        request.repeat(Repeat::Always).body(definition)
+        self.resource(Method::PUT, "calendar", Some(name)).body(definition)
     }
 
     /// Lists the runs that [`Self::put_calendar`] would move, add or remove, in `effect`.
@@ -33,10 +31,6 @@ impl Client {
 
     /// Deletes a calendar that no pending task names.
     pub fn delete_calendar(&self, name: &str) -> Request<Removed> {
-        self.scoped(Method::DELETE, &calendar(name)).repeat(Repeat::Never)
+        self.resource(Method::DELETE, "calendar", Some(name))
     }
-}
-
-fn calendar(name: &str) -> String {
-    format!("/v1/calendars/{}", segment(name))
 }

@@ -7,7 +7,7 @@ use http::Method;
 use serde::de::DeserializeOwned;
 
 use crate::request::Request;
-use crate::sender::Sender;
+use crate::sender::{Repeat, Sender};
 use xcron_types::id::Namespace;
 
 /// A client for one cluster. Clones are cheap, and share their connections.
@@ -39,6 +39,17 @@ impl Client {
     /// The client's namespace is not added. Only a `GET` is retried after a node may have received it.
     pub fn request<T: DeserializeOwned>(&self, method: Method, path: &str) -> Request<T> {
         Request::new(self.sender.clone(), method, path)
+    }
+
+    /// A request for the `calendar`, `flow`, `channel` or `alert` with this name, or without one for the list of that `kind`.
+    pub fn resource<T: DeserializeOwned>(&self, method: Method, kind: &str, name: Option<&str>) -> Request<T> {
+        let repeat = if method.is_safe() || method == Method::PUT {
+            Repeat::Always
+        } else {
+            Repeat::Never
+        };
+        let name = name.map_or(String::new(), |name| format!("/{}", segment(name)));
+        self.scoped(method, &format!("/v1/{kind}s{name}")).repeat(repeat)
     }
 
     /// A request in the client's namespace.

@@ -1,7 +1,7 @@
 //! The API's access to all tasks, whichever group and node they are on.
 //!
-//! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `call.rs` finds
-//! the leader of a task's group, `replica.rs` does the call there, and `wire.rs` encodes it for other nodes.
+//! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `rpc.rs` defines
+//! a request to a group, `call.rs` finds the replica for it, and each feature's module has its own requests.
 
 pub mod alerts;
 mod backups;
@@ -13,16 +13,19 @@ mod dues;
 mod fires;
 mod flows;
 mod forecast;
+mod handlers;
 pub mod jobs;
-mod lists;
 mod pages;
 mod quotas;
 mod read;
+mod reads;
 mod refusal;
 mod replica;
+mod rpc;
 pub mod runs;
-mod scatter;
 mod selection;
+mod tasks;
+mod timeline;
 mod turns;
 mod wire;
 

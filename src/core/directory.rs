@@ -19,6 +19,7 @@ use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
 mod alerting;
 mod order;
+pub mod resource;
 mod team;
 
 pub use alerting::Conflict;
@@ -59,6 +60,8 @@ pub struct Directory {
     pub calendars: BTreeMap<String, Calendar>,
     /// Raised by each change or removal of a calendar; 0 before the first.
     pub calendar_version: u64,
+    /// By the [`resource::Resource::WORD`] and the key of a resource that exists.
+    pub owners: BTreeMap<(String, String), String>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -92,6 +95,8 @@ pub enum Edit {
     /// Adds or changes the calendar with this key, at this instant in milliseconds since the Unix epoch.
     PutCalendar(String, Box<BusinessDays>, u64),
     RemoveCalendar(String),
+    /// Writes a resource, and sets its owner. An empty one is none.
+    WithOwner(String, Box<Edit>),
 }
 
 impl Edit {
@@ -122,6 +127,7 @@ impl Edit {
             | Self::PaceFlow(..)
             | Self::PauseFlow(..)
             | Self::LimitNamespace(..) => Feature::Base,
+            Self::WithOwner(_, edit) => edit.feature().max(Feature::ResourceOwners),
             Self::HoldFiring(_) => Feature::FiringHold,
             Self::RemoveNode(_) => Feature::RemovedNodes,
             Self::SetQuota(..) => Feature::CallbackQuotas,
@@ -185,7 +191,17 @@ impl Directory {
     pub fn edited(&self, edit: &Edit) -> Option<Self> {
         self.check_alerting(edit).ok()?;
         let mut next = self.clone();
-        match edit {
+        if let Some(resource) = edit.resource().map(|(word, key)| (word.to_owned(), key.to_owned())) {
+            match edit {
+                Edit::WithOwner(owner, _) if !owner.is_empty() && !edit.is_removal() => {
+                    next.owners.insert(resource, owner.clone())
+                }
+                _ if edit.is_removal() || edit.bare() != edit => next.owners.remove(&resource),
+                _ => None,
+            };
+        }
+        match edit.bare() {
+            Edit::WithOwner(..) => return None,
             Edit::Replicas(replicas) => next.replicas = *replicas,
             Edit::AddToken(name, token) => {
                 let is_expired = |old: &Token| old.expire_ms.is_some_and(|expire_ms| expire_ms <= token.created_ms);

@@ -78,6 +78,7 @@ features! {
     Tracking since THIRD,
 /// Alert events that rules share, edits of single rules, messages that are given up, the quota on output, and measurements.
 Charging since THIRD,
+    ResourceOwners since THIRD,
 }
 
 impl Feature {

@@ -2,11 +2,72 @@
 //!
 //! With fixed shares a few namespaces could take all places. Here a share shrinks as the places run out, so some stay free.
 
+use std::collections::BTreeMap;
+
 use xcron_types::limits::FREE_PER_PLACE_HELD;
 
 /// Whether a namespace that holds `own` places may take one more, while all namespaces together hold `all` of `total`.
 pub const fn has_room(own: usize, all: usize, total: usize) -> bool {
     all < total && (own == 0 || (own + 1) * FREE_PER_PLACE_HELD < total - all)
+}
+
+/// Who holds how much of something that namespaces share. `runtime/fair_queue.rs` is for what they wait for.
+#[derive(Debug)]
+pub struct FairShare<K> {
+    used: usize,
+    /// No entry is 0.
+    held: BTreeMap<K, usize>,
+}
+
+impl<K> Default for FairShare<K> {
+    fn default() -> Self {
+        Self {
+            used: 0,
+            held: BTreeMap::new(),
+        }
+    }
+}
+
+impl<K: Ord> FairShare<K> {
+    pub fn used(&self) -> usize {
+        self.used
+    }
+
+    pub fn holders(&self) -> usize {
+        self.held.len()
+    }
+
+    pub fn held_by(&self, holder: &K) -> usize {
+        self.held.get(holder).copied().unwrap_or(0)
+    }
+
+    /// What the others leave of `total`. A share is a fixed part of this, so the number of holders need not be known.
+    pub fn left_for(&self, holder: &K, total: usize) -> usize {
+        total.saturating_sub(self.used - self.held_by(holder))
+    }
+
+    /// Whether a request that has `held` so much can have `more`, within a share of so many `percent`. A holder's only request may use all
+    /// that is free.
+    pub fn fits(&self, holder: &K, held: usize, more: usize, (total, percent): (usize, usize)) -> bool {
+        let (own, left) = (self.held_by(holder), self.left_for(holder, total));
+        own + more <= if own == held { left } else { left * percent / 100 }
+    }
+
+    /// Counts it, whether it fits or not.
+    pub fn add(&mut self, holder: K, amount: usize) {
+        if amount > 0 {
+            self.used += amount;
+            *self.held.entry(holder).or_default() += amount;
+        }
+    }
+
+    pub fn remove(&mut self, holder: &K, amount: usize) {
+        self.used -= amount;
+        match self.held.get_mut(holder) {
+            Some(held) if *held > amount => *held -= amount,
+            _ => drop(self.held.remove(holder)),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -37,5 +98,20 @@ mod tests {
             assert_eq!(shares.iter().sum::<usize>(), total);
             assert!(shares.len() > namespaces, "{shares:?}");
         }
+    }
+
+    #[test]
+    fn each_holder_gets_its_part_of_what_the_others_leave() {
+        let (mut shares, limit) = (FairShare::default(), (1_600, 25));
+        let take_all = |name| {
+            while shares.fits(&name, 0, 1, limit) {
+                shares.add(name, 1);
+            }
+            shares.held_by(&name)
+        };
+        assert_eq!(["a", "b", "c"].map(take_all), [400, 300, 225]);
+        assert!(shares.fits(&"d", 0, 675, limit) && !shares.fits(&"d", 0, 676, limit));
+        shares.remove(&"a", 400);
+        assert_eq!((shares.used(), shares.holders()), (525, 2));
     }
 }

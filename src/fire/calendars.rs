@@ -3,17 +3,15 @@
 //! It gives the group the versions that it lacks, moves the next due times after a change (`calendars/sweep.rs`), and tells alert rules
 //! of an expiry (`calendars/expiry.rs`). All state is in the group's rows, so a new leader goes on where the old one has stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Mutex;
-use tokio::task::JoinSet;
-
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
 use xcron_cluster::router::alerts::alert_rows;
+use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::calendar::{CalendarCopy, CalendarId};
 use xcron_core::directory::Directory;
 use xcron_core::op::Op;
@@ -28,7 +26,7 @@ use xcron_types::id::TaskKey;
 mod expiry;
 mod sweep;
 
-/// How often a node looks for groups that it has begun to lead, and a leader at the calendars that have changed lately.
+/// How often a leader looks at the calendars that have changed lately.
 const TICK: Duration = Duration::from_secs(1);
 /// The same on the test clock, whose advance waits for it.
 const FROZEN_TICK: Duration = Duration::from_millis(10);
@@ -51,9 +49,7 @@ pub struct CalendarParts {
 
 struct Leader {
     parts: Arc<CalendarParts>,
-    /// The groups of a node take turns, so that moving tasks never occupies more than one thread.
-    turn: Arc<Mutex<()>>,
-    group: Group,
+    group: LedGroup,
 }
 
 /// Runs until it is dropped.
@@ -63,27 +59,12 @@ pub async fn keep_calendars(parts: CalendarParts) {
     if directory.wait_for(has_had_any).await.is_err() {
         return;
     }
-    let (parts, turn) = (Arc::new(parts), Arc::default());
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
-    loop {
-        while let Some(Ok(ended)) = tasks.try_join_next() {
-            running.remove(&ended);
-        }
-        for group in parts.groups.with_tasks().filter(|group| group.leads().is_some()) {
-            if running.insert(group.id()) {
-                let leader = Leader {
-                    parts: parts.clone(),
-                    turn: Arc::clone(&turn),
-                    group,
-                };
-                tasks.spawn(async move {
-                    leader.lead().await;
-                    leader.group.id()
-                });
-            }
-        }
-        tokio::time::sleep(parts.tick()).await;
-    }
+    let parts = Arc::new(parts);
+    let start = |group| -> LeaderLoop {
+        let parts = parts.clone();
+        Box::pin(async move { Leader { parts, group }.work().await })
+    };
+    supervise("calendars", &parts.groups, &parts.failure, &start).await;
 }
 
 /// Whether the next due time of any task of the group has yet to follow a change of its calendar.
@@ -107,18 +88,6 @@ impl CalendarParts {
 }
 
 impl Leader {
-    /// Works until the leadership ends.
-    async fn lead(&self) {
-        let _guard = self.parts.failure.on_panic("calendars");
-        let mut leadership = self.group.leadership();
-        let Some(own) = *leadership.borrow() else { return };
-        tokio::select! {
-            biased;
-            () = async { drop(leadership.wait_for(|now| *now != Some(own)).await) } => {}
-            Err(error) = self.work() => self.parts.failure.report(error.to_string()),
-        }
-    }
-
     async fn work(&self) -> Result<Infallible, StoreError> {
         let (mut directory, mut sweeps, mut looks) = (
             self.parts.directory.clone(),
@@ -136,7 +105,7 @@ impl Leader {
                 looks.warn(self, copy, now_ms).await?;
                 is_busy |= now_ms < copy.calendar.since_ms + LATELY_MS;
             }
-            if sweeps.advance(self, copies.values().map(seen).collect()).await? {
+            if sweeps.advance(self, &copies).await? {
                 continue;
             }
             let interval = if is_busy || sweeps.has_left_any() {
@@ -212,7 +181,7 @@ impl Leader {
 
     /// If it fails, a later round finds the same work.
     async fn propose(&self, op: CalendarOp) {
-        let _ = self.group.propose_waiting(&Op::Calendar(Box::new(op))).await;
+        self.group.commit(Op::Calendar(Box::new(op))).await;
     }
 }
 

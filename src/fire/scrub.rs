@@ -5,17 +5,18 @@
 //! clock that had jumped is trusted again. The number of tasks per second is limited, so the cost is very low.
 //! `core/drift.rs` computes the correct due time. Started by `node/time.rs`.
 
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use xcron_cluster::raft::{Group, Groups, Leadership};
+use xcron_cluster::raft::Groups;
+use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::drift::corrected;
 use xcron_core::op::tracking::TrackingOp;
-use xcron_core::op::{Op, Reply, Reschedule};
+use xcron_core::op::{Op, Reschedule};
 use xcron_core::task::{Task, TaskState};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::failure::Failure;
@@ -23,12 +24,12 @@ use xcron_runtime::log_limit::LogLimit;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::store::StoreError;
-use xcron_types::id::GroupId;
+use xcron_storage::store::group::TaskRow;
 
 /// Delay between two batches of tasks.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
-/// Further delay when all groups are checked.
-const IDLE_DELAY: Duration = Duration::from_millis(800);
+/// How often a group that is checked looks for a reason to check again.
+const IDLE_DELAY: Duration = Duration::from_secs(1);
 /// Tasks in a batch; this makes 500 a second.
 const BATCH_TASKS: usize = 100;
 /// Time after which a group is checked again.
@@ -43,96 +44,69 @@ pub struct Scrub {
     pub failure: Failure,
 }
 
-/// The progress of the check of one group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Round {
-    leadership: Leadership,
-    /// Number of clock corrections when the check began.
-    corrections: u64,
-    /// Whether the group could index a task anew then.
-    is_tracking: bool,
-    /// The next row to check, or the time at which the check was finished.
-    next: Result<Vec<u8>, Duration>,
-}
-
 impl Scrub {
     /// Runs for as long as it is polled.
     pub async fn run(self) {
-        let corrections = self.trusted_clock.corrections();
-        let (mut rounds, log) = (BTreeMap::new(), LogLimit::default());
-        loop {
-            tokio::time::sleep(BATCH_DELAY).await;
-            let Some(now_ms) = self.trusted_clock.wall_ms() else {
-                continue;
-            };
-            let epoch = *corrections.borrow();
-            let Some((group, round)) = self.next(&mut rounds, epoch) else {
-                tokio::time::sleep(IDLE_DELAY).await;
-                continue;
-            };
-            match self.look(&group, round, now_ms).await {
-                Ok(0) => {}
-                Ok(moved) => {
-                    if let Some(unlogged) = log.line((), self.clock.monotonic()) {
-                        tracing::warn!(
-                            moved,
-                            group = group.id().0,
-                            unlogged,
-                            "corrected next run times that did not match their schedules: the clock was wrong when \
-                             they were computed, or the rules of a time zone or a release have changed"
-                        );
-                    }
-                }
-                Err(fault) => return self.failure.report(fault.to_string()),
-            }
-        }
+        let (scrub, log) = (Arc::new(self), Arc::<LogLimit<()>>::default());
+        let start = |group| -> LeaderLoop { Box::pin(scrub.clone().keep(group, log.clone())) };
+        supervise("checking due times", &scrub.groups, &scrub.failure, &start).await;
     }
 
-    /// A group that this node leads and that is not checked completely, with its progress.
-    fn next<'r>(&self, rounds: &'r mut BTreeMap<GroupId, Round>, corrections: u64) -> Option<(Group, &'r mut Round)> {
-        let now = self.clock.monotonic();
-        for group in self.groups.with_tasks() {
-            let Some(leadership) = group.authority() else {
-                rounds.remove(&group.id());
-                continue;
-            };
-            let fresh = Round {
-                leadership,
-                corrections,
-                next: Ok(Vec::new()),
-                is_tracking: group.store().has_started_tracking(),
-            };
-            let round = rounds.entry(group.id()).or_insert_with(|| fresh.clone());
-            let is_old = matches!(round.next, Err(done) if now >= done + CHECK_INTERVAL);
-            if (round.leadership, round.corrections, round.is_tracking) != (leadership, corrections, fresh.is_tracking)
-                || is_old
-            {
-                *round = fresh;
+    async fn keep(self: Arc<Self>, group: LedGroup, log: Arc<LogLimit<()>>) -> Result<Infallible, StoreError> {
+        let corrections = self.trusted_clock.corrections();
+        // A check begins again when the clock was corrected, or when the group can index a task anew.
+        let epoch = || (*corrections.borrow(), group.store().has_started_tracking());
+        loop {
+            let (began, mut next) = (epoch(), Some(Vec::new()));
+            while let Some(from) = next.as_ref().filter(|_| epoch() == began) {
+                // A batch has tasks of all namespaces.
+                let _turn = group.turn("").await;
+                tokio::time::sleep(BATCH_DELAY).await;
+                let Some((now_ms, own)) = self.trusted_clock.wall_ms().zip(group.authority()) else {
+                    continue;
+                };
+                let states;
+                (states, next) = group.store().states_bounded(from, BATCH_TASKS)?;
+                if let moved @ 1.. = self.look(&group, own.generation, &states, now_ms).await?
+                    && let Some(unlogged) = log.line((), self.clock.monotonic())
+                {
+                    tracing::warn!(
+                        moved,
+                        group = group.id().0,
+                        unlogged,
+                        "corrected next run times that did not match their schedules: the clock was wrong when \
+                         they were computed, or the rules of a time zone or a release have changed"
+                    );
+                }
+            }
+            let again = self.clock.monotonic() + CHECK_INTERVAL;
+            while epoch() == began && self.clock.monotonic() < again {
+                tokio::time::sleep(IDLE_DELAY).await;
             }
         }
-        let (id, round) = rounds.iter_mut().find(|(_, round)| round.next.is_ok())?;
-        Some((self.groups.get(*id)?, round))
     }
 
     /// Checks the next tasks of a group. Returns the number of corrections.
-    async fn look(&self, group: &Group, round: &mut Round, now_ms: u64) -> Result<u64, StoreError> {
-        let Ok(from) = &round.next else { return Ok(0) };
-        let store = group.store();
-        let (states, next) = store.states_bounded(from, BATCH_TASKS)?;
-        let mut ops = Vec::new();
-        for (_, key, state) in &states {
+    async fn look(
+        &self,
+        group: &LedGroup,
+        generation: u64,
+        states: &[TaskRow],
+        now_ms: u64,
+    ) -> Result<usize, StoreError> {
+        let (store, mut ops) = (group.store(), Vec::new());
+        for (_, key, state) in states {
             // A one-shot that is due or over need not be read.
             if state.next_due_ms.is_none_or(|due_ms| due_ms <= now_ms) && state.pause.is_none() && state.dues_past < 2 {
                 continue;
             }
             let Some(task) = store.task(*key)? else { continue };
-            if round.is_tracking && task.definition.schedule.is_periodic() && !state.is_recurring() {
+            if store.has_started_tracking() && task.definition.schedule.is_periodic() && !state.is_recurring() {
                 let op = TrackingOp::Reindex {
                     key: *key,
                     revision: task.revision,
                 };
-                // If it fails, the next check finds the task again.
-                let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
+                group.commit(Op::Tracking(Box::new(op))).await;
             }
             if !task.definition.bounds.exclude.is_empty() && store.has_rezoned_exclusion(*key)? {
                 tracing::warn!(
@@ -155,16 +129,14 @@ impl Scrub {
             ops.extend(due_ms.map(|due_ms| {
                 Op::Reschedule(Reschedule {
                     key: *key,
-                    generation: round.leadership.generation,
+                    generation,
                     revision: state.revision,
                     expected_ms: state.next_due_ms.unwrap_or(0),
                     next_due_ms: due_ms,
                 })
             }));
         }
-        round.next = next.ok_or_else(|| self.clock.monotonic());
-        let replies = join_all(ops.iter().map(|op| group.propose_waiting(op))).await;
-        // A correction that was not recorded is found by the next check.
-        Ok(replies.iter().filter(|reply| matches!(reply, Ok(Reply::Done))).count() as u64)
+        let done = join_all(ops.into_iter().map(|op| group.commit(op))).await;
+        Ok(done.into_iter().filter(|is_done| *is_done).count())
     }
 }

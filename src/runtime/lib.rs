@@ -6,6 +6,7 @@ pub mod disk;
 pub mod entropy;
 pub mod events;
 pub mod failure;
+pub mod fair_queue;
 pub mod fast_map;
 pub mod log_limit;
 pub mod metrics;

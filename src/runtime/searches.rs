@@ -4,13 +4,11 @@
 //! heartbeats or fires never searches for long, and a namespace waits for at most one search of each other one.
 //! See doc/decisions/044-searches.md.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, OwnedMutexGuard};
-
 use crate::blocking::Blocking;
+use crate::fair_queue::{FairPermit, FairQueue};
 use xcron_core::schedule::steps;
 use xcron_types::limits::SEARCH_WAIT_MS_MAX;
 
@@ -23,39 +21,32 @@ pub const WAIT_MAX: Duration = Duration::from_millis(SEARCH_WAIT_MS_MAX);
 #[derive(Clone, Debug)]
 pub struct Searches(Arc<Queues>);
 
-/// The locks are queues: tokio grants them in the order of the calls.
 #[derive(Debug)]
 struct Queues {
     blocking: Arc<dyn Blocking>,
-    /// Has at most one search of each namespace.
-    all: Arc<Mutex<()>>,
-    namespaces: parking_lot::Mutex<BTreeMap<Box<str>, Weak<Mutex<()>>>>,
+    queue: FairQueue,
 }
 
 /// The right to make one search.
 #[derive(Debug)]
 pub struct SearchTurn {
     blocking: Arc<dyn Blocking>,
-    _all: OwnedMutexGuard<()>,
-    _own: OwnedMutexGuard<()>,
+    _permit: FairPermit,
 }
 
 impl Searches {
     pub fn new(blocking: Arc<dyn Blocking>) -> Self {
         Self(Arc::new(Queues {
             blocking,
-            all: Arc::default(),
-            namespaces: parking_lot::Mutex::default(),
+            queue: FairQueue::new(1),
         }))
     }
 
     /// Waits for a turn of the namespace. Dropping the future leaves the queue.
     pub async fn turn(&self, namespace: &str) -> SearchTurn {
-        let own = self.queue_of(namespace).lock_owned().await;
         SearchTurn {
             blocking: self.0.blocking.clone(),
-            _all: self.0.all.clone().lock_owned().await,
-            _own: own,
+            _permit: self.0.queue.acquire(namespace, 1).await,
         }
     }
 
@@ -85,16 +76,6 @@ impl Searches {
             self.turn(namespace).await.run(move || work(&a, &b)).await
         })
         .await
-    }
-
-    fn queue_of(&self, namespace: &str) -> Arc<Mutex<()>> {
-        let mut namespaces = self.0.namespaces.lock();
-        namespaces.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
-            namespaces.retain(|_, queue| queue.strong_count() > 0);
-            let queue = Arc::default();
-            namespaces.insert(namespace.into(), Arc::downgrade(&queue));
-            queue
-        })
     }
 }
 
@@ -154,7 +135,6 @@ mod tests {
             assert_eq!(turn.is_some(), is_served, "{busy:?}");
         }
         let _turn = searches.turn("c").await;
-        assert_eq!(searches.0.namespaces.lock().len(), 1, "the others are forgotten");
     }
 
     #[tokio::test]

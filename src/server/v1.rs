@@ -35,6 +35,7 @@ mod operations;
 pub(crate) mod page_tokens;
 mod paging;
 mod redrive;
+mod resource;
 mod runs;
 pub(crate) mod secrets;
 mod started_run;

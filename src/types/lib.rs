@@ -27,6 +27,7 @@ pub mod namespaces;
 pub mod operations;
 pub mod problem;
 pub mod query;
+pub mod resources;
 pub mod runs;
 pub mod signature;
 pub mod task;

@@ -135,6 +135,17 @@ pub struct Identity {
     pub namespace: Option<String>,
 }
 
+/// The caller of a request, and the cluster that it has reached.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Identity")]
+pub struct IdentityInCluster {
+    #[serde(flatten)]
+    pub identity: Identity,
+    /// The cluster's id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+}
+
 impl Identity {
     /// Whether the caller has at least this scope. False for a scope that this release does not know.
     pub fn has(&self, scope: Scope) -> bool {

@@ -424,3 +424,101 @@ fn an_applied_export_changes_no_byte_of_a_body() {
     setup.ends("apply --yes --owner shop", &file, 0, "1 updated");
     setup.types("task show t -o json", 0, body);
 }
+
+#[test]
+fn prune_all_removes_every_kind_that_the_file_no_longer_has() {
+    let setup = Setup::new();
+    setup.types("flow set by-hand --rate 1/s", 0, "");
+    setup.ends("apply --yes --owner shop", CLEARING, 0, "5 created");
+    setup.types("calendar set cn --holiday 2027-02-01", 0, "");
+    setup.ends(
+        "plan --prune --owner shop",
+        "flows: []",
+        0,
+        "calendar cn of shop is not in the files; --prune-all",
+    );
+    setup.ends("apply --yes --prune-all --owner shop", "flows: []", 0, "5 deleted");
+    let left = ["calendar", "flow", "channel", "alert"].map(|kind| setup.types(&format!("{kind} list -o id"), 0, ""));
+    assert_eq!(left.concat(), "by-hand\n");
+}
+
+#[test]
+fn prune_all_keeps_what_others_use() {
+    let setup = Setup::new();
+    setup.ends("apply --yes --owner shop", CLEARING, 0, "");
+    setup.types("alert set other --channel chat", 0, "");
+    let other = task("other", "{cron: 0 1 * * *, calendar: {name: cn}}");
+    setup.ends("apply --yes", &format!("tasks:{other}"), 0, "");
+    let output = setup.ends("apply --yes --prune-all --owner shop", "flows: []", 0, "3 deleted");
+    assert_eq!(output.matches("stays while it is in use").count(), 2, "{output}");
+}
+
+#[test]
+fn a_resource_changes_its_owner_only_when_that_is_asked_for() {
+    let (setup, file) = (Setup::new(), "flows: [{name: 'https://API.example:443', rate: 5/s}]");
+    setup.ends("apply --yes", file, 0, "1 created");
+    setup.ends("plan --exit-code --prune --owner shop", file, 0, "no changes");
+    setup.ends("apply --yes --prune-all --owner shop", file, 0, "1 updated");
+    setup.ends("plan --exit-code --prune-all --owner shop", file, 0, "no changes");
+    setup.ends(
+        "apply --yes --owner bank",
+        &file.replace('5', "6"),
+        0,
+        r#"belongs to the owner "shop""#,
+    );
+    setup.ends(
+        "apply --yes --owner bank --take-over",
+        file,
+        0,
+        r#"owner: "shop" -> "bank""#,
+    );
+}
+
+#[test]
+fn owners_survive_an_export() {
+    let (old, new) = (Setup::new(), Setup::new());
+    old.ends(
+        "apply --yes --owner shop",
+        CLEARING.split("tasks:").next().expect("a start"),
+        0,
+        "",
+    );
+    let file = new.place.path("export.ndjson");
+    fs::write(&file, xcron(&format!("export --all --api {}", old.node.url()), &[]).1).expect("writable");
+    new.types(&format!("import {}", file.display()), 0, "4 of 4");
+    new.ends("plan --prune-all --owner shop", "flows: []", 0, "4 to delete");
+}
+
+#[test]
+fn a_file_is_refused_where_it_is_not_pinned() {
+    let setup = Setup::new();
+    let plan = setup.ends("plan", "tasks: []", 0, "target: namespace default of cluster ");
+    let id = &plan.split_once("of cluster ").expect("it is there").1[..32];
+    setup.ends(
+        "plan",
+        &format!("cluster: '{id}'\nnamespace: default\ntasks: []"),
+        0,
+        "no changes",
+    );
+    setup.ends(
+        "apply --yes",
+        &format!("cluster: abc{CLEARING}"),
+        2,
+        r#"line 1: it is for the cluster "abc""#,
+    );
+    setup.ends(
+        "apply --yes",
+        &format!("namespace: bank{CLEARING}"),
+        2,
+        r#"it is for the namespace "bank""#,
+    );
+}
+
+#[test]
+fn a_file_chooses_the_namespace_if_nothing_else_does() {
+    let setup = Setup::new();
+    let file = setup.place.path("bank.yaml");
+    fs::write(&file, format!("namespace: bank\ntasks:{}", task("a", "{every: 1h}"))).expect("writable");
+    setup.types(&format!("apply --yes -f {}", file.display()), 0, "1 created");
+    setup.types("task show a --namespace bank", 0, "");
+}

@@ -2,18 +2,21 @@
 
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use http::Method;
 
 use crate::apply::manifest::{Body, Kind};
 use crate::apply::planner::{AT_ONCE, Action, Step, put};
 use crate::complain;
+use crate::resource::{self, NO_LIMITS, Stored, found};
 use xcron_client::Client;
+use xcron_types::json::RawJson;
 
 /// Stops at the first failure. Deletes come last, so that a renamed task never has a gap.
 pub(super) async fn run(client: &Client, steps: &[Step]) -> anyhow::Result<()> {
     let stage = |step: &Step| (step.kind, step.action == Action::Delete);
     for steps in steps.chunk_by(|one, next| stage(one) == stage(next)) {
         // A namespace changes the directory one edit at a time.
-        let at_once = if steps[0].kind == Kind::Task { AT_ONCE } else { 1 };
+        let at_once = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
         let writes = stream::iter(steps).map(async |step| {
             let stopped = || {
                 format!(
@@ -29,24 +32,23 @@ pub(super) async fn run(client: &Client, steps: &[Step]) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn write(
-    client: &Client,
-    Step {
-        name, body, revision, ..
-    }: &Step,
-) -> anyhow::Result<()> {
-    match body {
-        Some(Body::Calendar(calendar)) => {
-            let groups = client.put_calendar(name, calendar).await?.unconfirmed_groups;
-            if !groups.is_empty() {
+async fn write(client: &Client, step: &Step) -> anyhow::Result<()> {
+    let (word, name, revision) = (step.kind.word(), &step.name, &step.revision);
+    match &step.body {
+        Some(Body::Resource(_, definition)) => {
+            let put = resource::put(client, word, name, definition.as_str());
+            let stored: Stored =
+                serde_json::from_str(resource::with_owner(put, step.owner.as_deref()).await?.as_str())?;
+            if let groups @ [_, ..] = &stored.unconfirmed_groups[..] {
                 complain(&format!(
-                    "warning: groups {groups:?} get calendar {name} once they have a leader"
+                    "warning: groups {groups:?} get {word} {name} once they have a leader"
                 ));
             }
         }
-        Some(Body::Flow(limits)) => drop(client.put_flow(name, limits).await?),
-        Some(Body::Channel(channel)) => drop(client.put_channel(name, channel).await?),
-        Some(Body::Alert(rule)) => drop(client.put_alert_rule(name, rule).await?),
+        None if word == "flow" => drop(resource::put(client, word, name, NO_LIMITS).await?),
+        None if step.kind != Kind::TASK => drop(found(
+            client.resource::<RawJson>(Method::DELETE, word, Some(name)).await,
+        )?),
         Some(Body::Task(task)) => {
             let put = put(client, name, task, revision.is_none())?;
             match revision {

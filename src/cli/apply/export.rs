@@ -9,69 +9,32 @@ use serde_json::value::{RawValue, to_raw_value};
 use crate::complain;
 use crate::online::Api;
 use crate::output::yaml;
+use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
+use xcron_core::directory::resource::RESOURCES;
 use xcron_core::task::{HIDDEN, secret};
-use xcron_types::flows::FlowLimits;
 use xcron_types::task::Definition;
 use xcron_types::tasks::{Filter, StatusFilter};
 
 /// A file is read as a whole, so it cannot hold more.
 const TASKS_MAX: usize = 100_000;
 
-#[derive(Serialize)]
-struct File {
-    calendars: Vec<Box<RawValue>>,
-    flows: Vec<Box<RawValue>>,
-    channels: Vec<Box<RawValue>>,
-    alerts: Vec<Box<RawValue>>,
-    tasks: Vec<Box<RawValue>>,
-}
-
 pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
     let client = api.lookup();
     let (tasks, countdowns) = tasks(client, owner).await?;
-    let flows = client.list_flows().await?.flows.into_iter();
-    let flows = flows.map(|flow| {
-        (
-            flow.name,
-            FlowLimits {
-                rate: flow.rate,
-                concurrency: flow.concurrency.map(|most| u64::from(most).into()),
-            },
-        )
-    });
-    let file = File {
-        calendars: items(
-            "name",
-            client
-                .list_calendars()
-                .await?
-                .calendars
-                .into_iter()
-                .map(|one| (one.name, one.definition)),
-        )?,
-        flows: items("name", flows.filter(|(_, limits)| *limits != FlowLimits::default()))?,
-        channels: items(
-            "name",
-            client
-                .list_channels()
-                .await?
-                .channels
-                .into_iter()
-                .map(|one| (one.name, one.definition)),
-        )?,
-        alerts: items(
-            "name",
-            client
-                .list_alert_rules()
-                .await?
-                .alerts
-                .into_iter()
-                .map(|one| (one.name, one.definition)),
-        )?,
-        tasks: items("id", tasks)?,
-    };
-    let text = yaml::with_strings(&to_raw_value(&file)?, |text| text.replace("${", "$${"))?;
+    let mut lists = Vec::new();
+    for kind in RESOURCES {
+        let mut all = resource::list(client, kind).await?;
+        all.retain(|(_, definition)| definition.as_str() != NO_LIMITS);
+        let named = all.into_iter().map(|(one, definition)| (one.name, definition));
+        lists.push(format!("\"{}s\":{}", kind.word, to_raw_value(&items("name", named)?)?));
+    }
+    let file = format!(
+        "{{{},\"tasks\":{}}}",
+        lists.join(","),
+        to_raw_value(&items("id", tasks)?)?
+    );
+    let text = yaml::with_strings(&RawValue::from_string(file)?, |text| text.replace("${", "$${"))?;
     out.write_all(text.as_bytes())?;
     if countdowns > 0 {
         complain(&format!(

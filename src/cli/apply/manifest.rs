@@ -13,54 +13,56 @@ use serde_json::json;
 
 use crate::apply::document::{self, Mistake, Node, Value};
 use crate::exit::usage;
+use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
-use xcron_types::json::{Invalid, parse};
+use xcron_types::json::{Invalid, RawJson, parse};
 use xcron_types::task::NewTask;
 use xcron_types::text_file::{self, Comments};
 
 /// Errors that one message lists.
 const ERRORS_SHOWN: usize = 20;
 
+/// The `namespace` and the `cluster` that the files name, each with its place.
+pub(super) type Pins = BTreeMap<String, (String, String)>;
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// In the order of their writes: each may name those before it.
+/// A place in [`RESOURCES`], or the one after them for tasks: the order of their writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Kind {
-    Calendar,
-    Flow,
-    Channel,
-    Alert,
-    Task,
+#[serde(into = "&str")]
+pub(super) struct Kind(usize);
+
+impl From<Kind> for &str {
+    fn from(kind: Kind) -> Self {
+        kind.word()
+    }
 }
 
 impl Kind {
-    const ALL: [Self; 5] = [Self::Calendar, Self::Flow, Self::Channel, Self::Alert, Self::Task];
+    pub(super) const TASK: Self = Self(RESOURCES.len());
+
+    pub(super) fn all() -> impl DoubleEndedIterator<Item = Self> {
+        (0..=Self::TASK.0).map(Self)
+    }
+
+    pub(super) fn resource(self) -> Option<&'static ResourceKind> {
+        RESOURCES.get(self.0)
+    }
 
     /// With an `s`, it is the name of its list.
     pub(super) fn word(self) -> &'static str {
-        match self {
-            Self::Calendar => "calendar",
-            Self::Flow => "flow",
-            Self::Channel => "channel",
-            Self::Alert => "alert",
-            Self::Task => "task",
-        }
+        self.resource().map_or("task", |kind| kind.word)
     }
 
     fn key(self) -> &'static str {
-        if self == Self::Task { "id" } else { "name" }
+        if self == Self::TASK { "id" } else { "name" }
     }
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Body {
-    Calendar(CalendarDefinition),
-    Flow(FlowLimits),
-    Channel(ChannelDefinition),
-    Alert(AlertRuleDefinition),
+    Resource(&'static ResourceKind, RawJson),
     Task(Box<NewTask>),
 }
 
@@ -114,7 +116,7 @@ pub(super) fn refusal(errors: &[String]) -> anyhow::Error {
     usage(format!("nothing was changed:\n  {}", lines.join("\n  ")))
 }
 
-pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<Vec<Item>> {
+pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<(Vec<Item>, Pins)> {
     let mut files = Vec::new();
     for path in paths {
         let text = if path == Path::new("-") {
@@ -145,10 +147,11 @@ pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow:
 }
 
 /// Reads texts, each with its file's name. The items are sorted by kind and name.
-pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Result<Vec<Item>, Vec<String>> {
+pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Result<(Vec<Item>, Pins), Vec<String>> {
+    let mut pins = Pins::new();
     let (mut items, mut errors) = (BTreeMap::<_, Item>::new(), Vec::new());
     for (text, file) in files {
-        let entries = entries(text, file).unwrap_or_else(|(line, why)| {
+        let entries = entries(text, file, variables, &mut pins).unwrap_or_else(|(line, why)| {
             let mut near = text
                 .lines()
                 .take(line)
@@ -178,13 +181,13 @@ pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Resu
         }
     }
     if errors.is_empty() {
-        Ok(items.into_values().collect())
+        Ok((items.into_values().collect(), pins))
     } else {
         Err(errors)
     }
 }
 
-fn entries(text: &str, file: &str) -> Result<Vec<(Kind, Node)>, Mistake> {
+fn entries(text: &str, file: &str, variables: Variables<'_>, pins: &mut Pins) -> Result<Vec<(Kind, Node)>, Mistake> {
     let documents = match file.to_ascii_lowercase().rsplit('.').next() {
         Some("json") => vec![document::of_json(text)?],
         Some("toml") => vec![document::of_toml(text)?],
@@ -200,13 +203,26 @@ fn entries(text: &str, file: &str) -> Result<Vec<(Kind, Node)>, Mistake> {
             return Err((line, format!("the file must be a map with the lists {lists}")));
         };
         // As in Compose files, `x-` holds anchors.
-        for (name, list) in members
+        for (name, mut list) in members
             .into_iter()
             .filter(|(name, _)| name != "$schema" && !name.starts_with("x-"))
         {
-            let kind = Kind::ALL
-                .into_iter()
-                .find(|kind| name.strip_suffix('s') == Some(kind.word()));
+            if ["namespace", "cluster"].contains(&name.as_str()) {
+                substitute(&mut list, &name, variables, &mut BTreeMap::new())?;
+                let value = match list.value {
+                    Value::Text(value) => value,
+                    Value::Literal(value) if value != "null" => value,
+                    _ => return Err((list.line, format!("`{name}` must be a string"))),
+                };
+                let (first, place) = pins
+                    .entry(name.clone())
+                    .or_insert((value.clone(), format!("{file}, line {}", list.line)));
+                if *first != value {
+                    return Err((list.line, format!("`{name}` is {value:?}, but {first:?} in {place}")));
+                }
+                continue;
+            }
+            let kind = Kind::all().find(|kind| name.strip_suffix('s') == Some(kind.word()));
             let kind = kind.ok_or_else(|| (list.line, format!("`{name}` is unknown: the lists are {lists}")))?;
             let Value::List(nodes) = list.value else {
                 return Err((list.line, format!("`{name}` must be a list; an empty one is []")));
@@ -291,12 +307,9 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
 }
 
 fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
-    Ok(match kind {
-        Kind::Calendar => Body::Calendar(parse(json)?),
-        Kind::Flow => Body::Flow(parse(json)?),
-        Kind::Channel => Body::Channel(parse(json)?),
-        Kind::Alert => Body::Alert(parse(json)?),
-        Kind::Task => Body::Task(parse(json)?),
+    Ok(match kind.resource() {
+        Some(kind) => Body::Resource(kind, (kind.parse)(json)?),
+        None => Body::Task(parse(json)?),
     })
 }
 
@@ -366,6 +379,10 @@ pub(super) fn schema() -> serde_json::Value {
     #[derive(JsonSchema)]
     #[expect(dead_code, reason = "only its schema is used")]
     struct File {
+        /// Applies the file to this namespace, and refuses any other.
+        namespace: String,
+        /// Refuses any cluster but the one with this id, which `xcron plan` prints.
+        cluster: String,
         tasks: Vec<NewTask>,
         calendars: Vec<CalendarDefinition>,
         flows: Vec<FlowLimits>,
@@ -383,7 +400,7 @@ pub(super) fn schema() -> serde_json::Value {
         "AlertDefinition",
         "NewTask",
     ];
-    for (kind, name) in Kind::ALL.into_iter().zip(named) {
+    for (kind, name) in Kind::all().zip(named) {
         let item = &mut schema["definitions"][name];
         item["properties"][kind.key()] = json!({"type": "string", "description": "Identifies it in its namespace."});
         let required = item["required"].as_array().into_iter().flatten().cloned();

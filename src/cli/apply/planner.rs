@@ -8,18 +8,16 @@ use serde::Serialize;
 
 use crate::apply::manifest::{Body, Item, Kind, refusal};
 use crate::apply::runs::{self, Runs};
+use crate::resource::{self, NO_LIMITS, Stored, found};
 use xcron_client::{Client, Error, Request};
-use xcron_core::flow::Rate;
-use xcron_core::form::rule;
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::explain::{Explanation, TaskDiff};
-use xcron_types::flows::FlowLimits;
 use xcron_types::json::diff::{FieldChange, changes};
-use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp, must_be};
+use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, NewTask};
-use xcron_types::tasks::{Filter, TaskRevision};
+use xcron_types::tasks::TaskRevision;
 
 /// Requests in flight.
 pub(super) const AT_ONCE: usize = 32;
@@ -30,6 +28,7 @@ const RUNS_OF_MAX: usize = 200;
 pub(super) struct Options<'a> {
     pub(super) owner: Option<&'a str>,
     pub(super) prunes: bool,
+    pub(super) prunes_all: bool,
     pub(super) takes_over: bool,
     pub(super) now: Timestamp,
 }
@@ -39,6 +38,8 @@ pub(super) struct Plan {
     /// In the order of their writes.
     pub(super) steps: Vec<Step>,
     pub(super) unchanged: usize,
+    /// The items of the files, as the cluster spells them.
+    pub(super) names: BTreeSet<(Kind, String)>,
     pub(super) notes: Vec<String>,
 }
 
@@ -55,6 +56,9 @@ pub(super) struct Step {
     /// That of the stored task.
     #[serde(skip)]
     pub(super) revision: Option<u32>,
+    /// The new owner of a resource.
+    #[serde(skip)]
+    pub(super) owner: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -103,6 +107,8 @@ impl From<serde_json::Error> for Failure {
 struct Comparison {
     /// `None` if it does not exist.
     changes: Option<Vec<FieldChange>>,
+    stored_name: Option<String>,
+    owner: Option<String>,
     revision: Option<u32>,
     runs: Runs,
     notes: Vec<String>,
@@ -127,6 +133,8 @@ pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) 
             revision,
             runs,
             notes,
+            stored_name,
+            owner,
         } = match comparison {
             Ok(comparison) => comparison,
             Err(Failure::Other(error)) => return Err(error.context(item.error(None, "cannot compare it"))),
@@ -135,6 +143,7 @@ pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) 
                 continue;
             }
         };
+        plan.names.insert((item.kind, stored_name.unwrap_or(item.name.clone())));
         plan.notes.extend(notes.iter().map(|note| item.error(None, note)));
         if changes.as_ref().is_some_and(Vec::is_empty) {
             plan.unchanged += 1;
@@ -153,14 +162,14 @@ pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) 
             changes,
             runs,
             body: Some(body),
+            owner,
             revision,
         });
     }
     if !errors.is_empty() {
         return Err(refusal(&errors));
     }
-    planner.add_deletes(&mut plan).await?;
-    planner.add_runs(&mut plan).await?;
+
     Ok(plan)
 }
 
@@ -200,19 +209,10 @@ pub(super) fn put(
     Ok(client.replace_task(id, &Definition::default()).json(json))
 }
 
-/// `None` for what does not exist.
-fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 impl Planner<'_> {
-    fn has(&self, kind: Kind, name: &str) -> bool {
-        self.items
-            .binary_search_by(|item| (item.kind, item.name.as_str()).cmp(&(kind, name)))
-            .is_ok()
+    fn has(&self, word: &str, name: &str) -> bool {
+        let mut resources = self.items.iter().take_while(|item| item.kind != Kind::TASK);
+        resources.any(|item| item.kind.word() == word && item.name == name)
     }
 
     fn body_of(&self, item: &Item) -> Body {
@@ -224,73 +224,59 @@ impl Planner<'_> {
     }
 
     async fn compare(&self, name: &str, body: &mut Body) -> Result<Comparison, Failure> {
-        let (client, mut comparison) = (self.client, Comparison::default());
-        comparison.changes = match body {
+        let (kind, given) = match body {
             Body::Task(task) => return self.compare_task(name, task).await,
-            Body::Calendar(definition) => {
-                let new = client.preview_calendar(name, definition).await?;
-                comparison.runs = new.effect.map(runs::of_calendar).unwrap_or_default();
-                comparison.runs.add_zones(client).await;
-                comparison.notes.extend(new.warning);
-                found(client.get_calendar(name).await)?
-                    .map(|old| changes(&old.definition, &new.definition))
-                    .transpose()?
-            }
-            Body::Flow(new) => {
-                new.rate
-                    .as_deref()
-                    .map(str::parse::<Rate>)
-                    .transpose()
-                    .map_err(|why| must_be("rate", why))?;
-                let old = client.get_flow(name).await?;
-                let old = FlowLimits {
-                    rate: old.rate,
-                    concurrency: old.concurrency.map(|most| u64::from(most).into()),
-                };
-                (old != FlowLimits::default() || old == *new)
-                    .then(|| changes(&old, new))
-                    .transpose()?
-            }
-            Body::Channel(definition) => {
-                let new = client.preview_channel(name, definition).await?;
-                let mut listed = found(client.get_channel(name).await)?
-                    .map(|old| changes(&old.definition, &new.definition))
-                    .transpose()?;
-                if let Some(listed) = listed
-                    .as_mut()
-                    .filter(|listed| listed.is_empty() && new.changed == Some(true))
-                {
-                    let [from, to] = [HIDDEN; 2].map(|hidden| RawJson::of(&hidden).ok());
-                    listed.push(FieldChange {
-                        field: "url or secret".to_owned(),
-                        from,
-                        to,
-                    });
-                }
-                listed
-            }
-            Body::Alert(definition) => self.compare_alert(name, definition).await?,
+            Body::Resource(kind, given) => (*kind, given.as_str()),
         };
-        Ok(comparison)
-    }
-
-    async fn compare_alert(
-        &self,
-        name: &str,
-        definition: &AlertRuleDefinition,
-    ) -> Result<Option<Vec<FieldChange>>, Failure> {
-        let new = rule::show_rule(&rule::read_rule(definition.clone(), 0)?);
-        for channel in new.channels.iter().filter(|channel| !self.has(Kind::Channel, channel)) {
-            if found(self.client.get_channel(channel).await)?.is_none() {
-                return Err(Failure::Wrong(
-                    Some("channels".to_owned()),
-                    format!("`channels`: no channel is named {channel:?}"),
-                ));
+        // Only a node knows the runs of a calendar and the secrets of a channel. A dry run needs the right to write, so the others go without.
+        let (preview, new) = if ["calendar", "channel"].contains(&kind.word) {
+            let dry_run = resource::put(self.client, kind.word, name, given).param("dry_run", true);
+            resource::split(kind, dry_run.await?.as_str())?
+        } else {
+            (Stored::default(), (kind.normalize)(given)?)
+        };
+        for channel in channels_of(&new) {
+            if !self.has("channel", &channel) && found(self.client.get_channel(&channel).await)?.is_none() {
+                let why = format!("`channels`: no channel is named {channel:?}");
+                return Err(Failure::Wrong(Some("channels".to_owned()), why));
             }
         }
-        Ok(found(self.client.get_alert_rule(name).await)?
-            .map(|old| changes(&old.definition, &new))
-            .transpose()?)
+        let mut comparison = Comparison {
+            runs: preview.effect.map(runs::of_calendar).unwrap_or_default(),
+            notes: Vec::from_iter(preview.warning),
+            owner: self.options.owner.map(str::to_owned),
+            ..Comparison::default()
+        };
+        comparison.runs.add_zones(self.client).await;
+        let Some(old) = found(resource::get(self.client, kind.word, name).await)? else {
+            return Ok(comparison);
+        };
+        let (stored, old) = resource::split(kind, old.as_str())?;
+        comparison.stored_name = Some(stored.name);
+        if old.as_str() == NO_LIMITS {
+            comparison.changes = (old == new).then(Vec::new);
+            return Ok(comparison);
+        }
+        let listed = comparison.changes.insert(changes(&old, &new)?);
+        let change = |field: &str, from: Option<&str>, to: Option<&str>| FieldChange {
+            field: field.to_owned(),
+            from: from.and_then(|text| RawJson::of(&text).ok()),
+            to: to.and_then(|text| RawJson::of(&text).ok()),
+        };
+        if listed.is_empty() && preview.changed == Some(true) {
+            listed.push(change("url or secret", Some(HIDDEN), Some(HIDDEN)));
+        }
+        // The files of several owners may have the same resource, and a missing owner alone is no drift.
+        let (Options { owner, takes_over, .. }, other) = (self.options, stored.owner.as_deref());
+        if other != owner && (takes_over || (other.is_none() && (self.options.prunes_all || !listed.is_empty()))) {
+            listed.push(change("owner", other, owner));
+            comparison.owner.get_or_insert_default();
+        } else {
+            comparison.owner = None;
+            let note = |other| format!("it belongs to the owner {other:?}, whose files can change or prune it");
+            comparison.notes.extend(other.filter(|_| other != owner).map(note));
+        }
+        Ok(comparison)
     }
 
     async fn compare_task(&self, id: &str, task: &mut NewTask) -> Result<Comparison, Failure> {
@@ -298,7 +284,7 @@ impl Planner<'_> {
             .schedule
             .calendar
             .iter()
-            .any(|rule| self.has(Kind::Calendar, rule.name.as_deref().unwrap_or_default()));
+            .any(|rule| self.has("calendar", rule.name.as_deref().unwrap_or_default()));
         let (diff, mut notes) = match self.dry_run(id, task).await? {
             Ok(explanation) => (explanation.diff, explanation.notes),
             Err(error) => match error.problem().map(|problem| (&problem.code, &problem.detail)) {
@@ -342,7 +328,7 @@ impl Planner<'_> {
         if changes.as_ref().is_some_and(Vec::is_empty) {
             notes.clear();
         }
-        if let Some(flow) = task.flow.as_ref().filter(|flow| self.has(Kind::Flow, flow)) {
+        if let Some(flow) = task.flow.as_ref().filter(|flow| self.has("flow", flow)) {
             notes.retain(|note| {
                 *note != xcron_core::explain::unlimited_flow(flow, xcron_types::language::Language::English)
             });
@@ -444,87 +430,6 @@ impl Planner<'_> {
             changes: listed,
         }))
     }
-
-    async fn add_deletes(&self, plan: &mut Plan) -> anyhow::Result<()> {
-        let Some(owner) = self.options.owner else { return Ok(()) };
-        let filter = Filter {
-            owner: Some(owner.to_owned()),
-            ..Filter::default()
-        };
-        let (mut pages, mut others) = (
-            self.client.list_tasks(&filter).page_size(1_000).pages(),
-            BTreeSet::new(),
-        );
-        while let Some(page) = pages.try_next().await? {
-            anyhow::ensure!(
-                page.value.incomplete.is_empty(),
-                "cannot list all tasks of {owner}: some groups have no leader"
-            );
-            let tasks = page
-                .value
-                .tasks
-                .into_iter()
-                .filter(|task| !self.has(Kind::Task, &task.id));
-            others.extend(tasks.map(|task| (task.id, task.revision)));
-        }
-        if let Some((first, _)) = others.first().filter(|_| !self.options.prunes) {
-            plan.notes.push(format!(
-                "tasks of {owner} that are not in the files: {}, such as {first}; --prune deletes them",
-                others.len()
-            ));
-            return Ok(());
-        }
-        plan.steps.extend(others.into_iter().map(|(name, revision)| Step {
-            action: Action::Delete,
-            kind: Kind::Task,
-            name,
-            changes: Vec::new(),
-            runs: Runs::default(),
-            body: None,
-            revision: Some(revision),
-        }));
-        Ok(())
-    }
-
-    async fn add_runs(&self, plan: &mut Plan) -> anyhow::Result<()> {
-        let moves_runs = |step: &&mut Step| {
-            step.kind == Kind::Task
-                && (step.action != Action::Update
-                    || step.changes.iter().any(|change| change.field.starts_with("schedule")))
-        };
-        let calendars = plan.steps.iter().filter(|step| step.kind == Kind::Calendar);
-        let calendars: BTreeSet<String> = calendars.map(|step| step.name.clone()).collect();
-        let mut steps = plan.steps.iter_mut().filter(moves_runs);
-        let listed = stream::iter(steps.by_ref().take(RUNS_OF_MAX)).map(async |step| {
-            let old = step.revision.map(|_| self.client.get_task(&step.name).into_future());
-            let old = OptionFuture::from(old).await.transpose()?;
-            let new = if let Some(Body::Task(task)) = &step.body {
-                Some(&task.schedule)
-            } else {
-                None
-            };
-            let calendar = new.and_then(|new| new.calendar.as_ref()?.name.as_ref());
-            step.runs = if calendar.is_some_and(|name| calendars.contains(name)) {
-                Runs {
-                    unknown: true,
-                    ..Runs::default()
-                }
-            } else {
-                runs::of_task(self.client, &step.name, old.as_ref(), new, self.options.now).await?
-            };
-            // For an edit of a recurring task, the cluster names them in a note.
-            let old = old.filter(|old| new.is_none() || !old.definition.schedule.is_recurring());
-            step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
-            anyhow::Ok(())
-        });
-        listed.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-        plan.notes.extend(
-            steps
-                .next()
-                .map(|_| format!("runs are listed for the first {RUNS_OF_MAX} tasks only")),
-        );
-        Ok(())
-    }
 }
 
 /// Whether the node has refused a recurring task only because it is over.
@@ -536,4 +441,48 @@ fn has_ended(task: &NewTask, now: Timestamp, detail: &str) -> bool {
         .and_then(ScheduleTime::timestamp)
         .is_none_or(|start| start <= now);
     has_end && has_begun && detail.contains("no future run")
+}
+
+pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -> anyhow::Result<()> {
+    let moves_runs = |step: &&mut Step| {
+        step.kind == Kind::TASK
+            && (step.action != Action::Update || step.changes.iter().any(|change| change.field.starts_with("schedule")))
+    };
+    let calendars = plan.steps.iter().filter(|step| step.kind.word() == "calendar");
+    let calendars: BTreeSet<String> = calendars.map(|step| step.name.clone()).collect();
+    let mut steps = plan.steps.iter_mut().filter(moves_runs);
+    let listed = stream::iter(steps.by_ref().take(RUNS_OF_MAX)).map(async |step| {
+        let old = step.revision.map(|_| client.get_task(&step.name).into_future());
+        let old = OptionFuture::from(old).await.transpose()?;
+        let new = if let Some(Body::Task(task)) = &step.body {
+            Some(&task.schedule)
+        } else {
+            None
+        };
+        let calendar = new.and_then(|new| new.calendar.as_ref()?.name.as_ref());
+        step.runs = if calendar.is_some_and(|name| calendars.contains(name)) {
+            Runs {
+                unknown: true,
+                ..Runs::default()
+            }
+        } else {
+            runs::of_task(client, &step.name, old.as_ref(), new, now).await?
+        };
+        // For an edit of a recurring task, the cluster names them in a note.
+        let old = old.filter(|old| new.is_none() || !old.definition.schedule.is_recurring());
+        step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
+        anyhow::Ok(())
+    });
+    listed.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+    plan.notes.extend(
+        steps
+            .next()
+            .map(|_| format!("runs are listed for the first {RUNS_OF_MAX} tasks only")),
+    );
+    Ok(())
+}
+
+/// The channels that a definition names.
+pub(super) fn channels_of(definition: &RawJson) -> Vec<String> {
+    serde_json::from_str(definition.as_str()).map_or(Vec::new(), |rule: AlertRuleDefinition| rule.channels)
 }

@@ -8,6 +8,7 @@ fn items(file: &str, text: &str) -> Result<Vec<Item>, Vec<String>> {
     read(&[(text.to_owned(), file.to_owned())], &|name| {
         (name == "KEY").then(|| "a\"b".to_owned())
     })
+    .map(|(items, _)| items)
 }
 
 fn task(file: &str, text: &str) -> String {

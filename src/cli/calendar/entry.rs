@@ -8,7 +8,7 @@ use xcron_types::json::Date;
 use crate::calendar::words::{self, Mark};
 
 #[derive(Debug, Default, clap::Args)]
-pub(super) struct Reading {
+pub(crate) struct Reading {
     /// What the dates are that the file does not mark; also accepts an unusual number of holidays
     #[arg(long = "as", value_name = "KIND")]
     pub(super) meaning: Option<Meaning>,

@@ -19,7 +19,7 @@ pub(super) const SPREAD: Duration = Duration::from_secs(2);
 pub(super) type Outcome = Result<(), String>;
 
 /// A pause is imported even if the flow has other limits here. It is an error if that fails: the flow's tasks would run.
-pub(super) async fn import_flow(client: &Client, flow: &FlowLine) -> anyhow::Result<Outcome> {
+pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
     let name = &flow.name;
     let read = async |request: Request<Flow>| {
         let response = send(request.param("namespace", &flow.namespace)).await?;
@@ -46,7 +46,8 @@ pub(super) async fn import_flow(client: &Client, flow: &FlowLine) -> anyhow::Res
                 rate: rate.clone(),
                 concurrency: concurrency.map(|count| u64::from(count).into()),
             };
-            read(client.put_flow(name, &limits).query(&imported)).await?;
+            let put = client.put_flow(name, &limits).query(&imported);
+            read(owner.iter().fold(put, |put, owner| put.param("owner", owner))).await?;
         }
         _ => return Ok(Err("it has different limits in this cluster".to_owned())),
     }

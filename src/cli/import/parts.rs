@@ -4,12 +4,13 @@ use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
+use crate::import::named::Named;
+use xcron_core::directory::resource::RESOURCES;
 use xcron_core::export::{
     FlowLine, LINE_V1, LimitLine, Loss, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan,
 };
 use xcron_runtime::clock::Clock;
-use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
-use xcron_types::calendars::CalendarDefinition;
+use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::text_file::BYTE_ORDER_MARK;
 
 /// Longest line in bytes: a task whose body has the largest size and is all escapes.
@@ -33,11 +34,9 @@ pub(super) struct Parts<'a, R> {
 /// What is imported together.
 #[derive(Debug, Default)]
 pub(super) struct Part {
-    pub(super) flows: Vec<FlowLine>,
+    pub(super) flows: Vec<(FlowLine, Option<String>)>,
     pub(super) quotas: Vec<QuotaLine>,
-    pub(super) channels: Vec<NamedLine<ChannelDefinition>>,
-    pub(super) alerts: Vec<NamedLine<AlertRuleDefinition>>,
-    pub(super) calendars: Vec<NamedLine<CalendarDefinition>>,
+    pub(super) named: Vec<Named>,
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,
     pub(super) losses: Vec<(String, Loss)>,
@@ -105,11 +104,20 @@ impl<'a, R: BufRead> Parts<'a, R> {
                 .extend(plan.losses.iter().map(|loss| (plan.name.clone(), *loss)));
             part.tasks.extend(plan.task.map(|task| (plan.name, task)));
         } else {
-            part.flows.extend(head.flow);
+            let members = JsonMembers::parse(&text)?;
+            let owner: Option<String> =
+                serde_json::from_str(members.get("owner").map_or("null", |json| json.get())).with_context(is_line)?;
+            let named = RESOURCES
+                .iter()
+                .find_map(|kind| Some((kind, members.get(kind.word).filter(|json| json.get() != "null")?)));
             part.quotas.extend(head.quota);
-            part.channels.extend(head.channel);
-            part.alerts.extend(head.alert);
-            part.calendars.extend(head.calendar);
+            if let Some(flow) = head.flow {
+                part.flows.push((flow, owner));
+            } else if let Some((kind, json)) = named {
+                let mut line: NamedLine<RawJson> = serde_json::from_str(json.get())?;
+                line.definition = (kind.extract)(line.definition.as_str())?;
+                part.named.push(Named { kind, line, owner });
+            }
         }
         (part.lines, part.bytes) = (part.lines + 1, part.bytes + text.len());
         Ok(true)

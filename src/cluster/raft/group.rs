@@ -47,6 +47,8 @@ pub(super) struct Shared {
     pub applier: Arc<Applier>,
     /// Notified when a leadership of this node has begun or ended.
     pub led_changed: Arc<Notify>,
+    /// Wakes all who wait for the start of one.
+    pub led_begun: Notify,
     /// The nodes that will stop soon.
     pub departing: Departing,
     /// The verifications that should not wait for their turn.

@@ -79,6 +79,7 @@ impl Groups {
             parts: Arc::new(parts),
             wake: Arc::default(),
             led_changed: Arc::default(),
+            led_begun: tokio::sync::Notify::new(),
             departing: Departing::default(),
             demand: Demand::default(),
             check_turns: Default::default(),
@@ -167,6 +168,11 @@ impl Groups {
     /// Completes when a leadership of this node has begun or ended since the last call. Only one task may wait here.
     pub async fn led_changed(&self) {
         self.0.shared.led_changed.notified().await;
+    }
+
+    /// Completes when a leadership of this node begins after this call.
+    pub(crate) fn led_begun(&self) -> impl Future<Output = ()> {
+        self.0.shared.led_begun.notified()
     }
 
     /// Every hosted group that has tasks.

@@ -28,6 +28,7 @@ pub(super) async fn follow_leadership(
             {
                 claims.send_replace(Some(Leadership { generation, term }));
                 group.parts().metrics.leaderships.inc();
+                group.0.shared.led_begun.notify_waiters();
                 changed.notify_one();
             }
             std::future::pending().await

@@ -2,6 +2,8 @@
 //!
 //! A view is taken at the group's leader. It stays on that node, whoever leads later.
 
+pub(super) mod requests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

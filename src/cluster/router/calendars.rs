@@ -1,11 +1,18 @@
 //! The calls for calendars: each version goes to every group, and the groups know which tasks name a calendar.
 
-use serde::{Deserialize, Serialize};
+use std::pin::pin;
 
 use crate::peer::BoxFuture;
-use crate::router::CallResult;
-use xcron_core::calendar::CalendarId;
+use crate::raft::Group;
+use crate::router::call::{Router, unavailable};
+use crate::router::refusal::Refusal;
+use crate::router::replica::{Replicas, replied, while_leading};
+use crate::router::rpc::{Route, requests};
+use crate::router::{CallResult, Failed};
+use xcron_core::calendar::{CalendarCopy, CalendarId};
+use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::op::calendar::CalendarUpdate;
+use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 
 /// The API's access to the groups' calendars.
@@ -17,16 +24,60 @@ pub trait CalendarCalls: Send + Sync + 'static {
     fn users(&self, id: CalendarId) -> BoxFuture<'_, CallResult<u64>>;
 }
 
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum CalendarsCall {
-    Set(GroupId, Box<CalendarUpdate>),
-    Users(GroupId, CalendarId),
+requests! { |replicas, group|
+    SetCalendar(id: GroupId, update: CalendarUpdate) -> () {
+        wire: ([29, 0], [21, 0], Feature::Calendars),
+        to: (Route::Write, id),
+        serve: set(replicas, group, update).await?,
+    }
+    CountUsers(id: GroupId, calendar: CalendarId) -> u64 {
+        wire: ([29, 1], [21, 1], Feature::Calendars),
+        to: (Route::Linearizable, id),
+        serve: group.store().facet_count(calendar.users())?.tasks,
+    }
 }
 
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum CalendarsReply {
-    Set,
-    Users(u64),
+async fn set(Replicas(parts, _): &Replicas, group: &Group, update: &CalendarUpdate) -> Result<(), Refusal> {
+    let copy = CalendarCopy::read(group.store().as_ref(), CalendarId::of_key(&update.key))?;
+    if copy.is_none_or(|copy| copy.calendar.version < update.version) {
+        let set = pin!(group.set_calendar(update.clone(), parts.clock.as_ref()));
+        replied(group, while_leading(group, parts.deadline, set).await)?;
+    }
+    Ok(())
+}
+
+impl Router {
+    /// A group that lacks a calendar may only be behind the directory. Then the write is not refused for good.
+    pub(super) async fn check_unknown_calendars(&self, requests: &[Request], results: &mut [CallResult<Written>]) {
+        let newest = self.newest_directory().await;
+        for (request, result) in requests.iter().zip(results) {
+            if let Err(Failed::Rejected(Rejection::UnknownCalendar(name))) = result {
+                let key = format!("{}/{name}", request.id.namespace());
+                if newest.as_ref().is_none_or(|newest| newest.calendars.contains_key(&key)) {
+                    *result = Err(unavailable(&format!(
+                        "the task's group does not have the calendar {name:?} yet"
+                    )));
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn lacks_calendar(result: &CallResult<Written>) -> bool {
+    matches!(result, Err(Failed::Rejected(Rejection::UnknownCalendar(_))))
+}
+
+impl CalendarCalls for Router {
+    fn spread<'a>(&'a self, update: &'a CalendarUpdate) -> BoxFuture<'a, Vec<GroupId>> {
+        Box::pin(self.tell_all(move |group| SetCalendar(group, update.clone())))
+    }
+
+    fn users(&self, id: CalendarId) -> BoxFuture<'_, CallResult<u64>> {
+        Box::pin(async move {
+            let mut users = 0;
+            self.ask_all(|group| CountUsers(group, id), |_, count| users += count)
+                .await?;
+            Ok(users)
+        })
+    }
 }

@@ -1,13 +1,13 @@
 //! A task's history in full: its finished runs, those in progress, and the responses and reports of their attempts.
 
+pub(super) mod requests;
+
 use serde::{Deserialize, Serialize};
 
 use crate::router::fires::{Fires, receive_attempts, send_attempts};
 use xcron_core::reason::Reason;
-use xcron_core::target::Target;
 use xcron_core::task::job::LongJob;
 use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, StoredReport, TaskState};
-use xcron_types::id::TaskId;
 use xcron_types::limits::{HISTORY_DETAIL_BYTES_MAX, HISTORY_PAGE_OUTCOMES};
 use xcron_types::tasks::Fired;
 
@@ -16,39 +16,6 @@ pub const NEWEST: u64 = u64::MAX;
 
 /// When a task was deleted, in milliseconds since the Unix epoch, and what the delete has found.
 pub type DeletedAt = (u64, Option<Fired>);
-
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum DetailsCall {
-    History {
-        id: TaskId,
-        before: u64,
-        limit: usize,
-    },
-    /// Whether the task's leader has failed to connect to this flow's target in advance.
-    Unreachable(TaskId, Target),
-    Deletion(TaskId),
-}
-
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum DetailsReply {
-    /// `None` if the task does not exist.
-    History(Option<Box<History>>),
-    /// When, in milliseconds since the Unix epoch, and why.
-    Unreachable(Option<(u64, Reason)>),
-    /// `None` unless the task is deleted.
-    Deletion(Option<DeletedAt>),
-}
-
-impl DetailsCall {
-    /// Whether a missing response leaves the result unknown.
-    pub(super) fn is_write(&self) -> bool {
-        match self {
-            Self::History { .. } | Self::Unreachable(..) | Self::Deletion(_) => false,
-        }
-    }
-}
 
 /// A page of a task's history. Sent between nodes: frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

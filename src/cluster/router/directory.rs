@@ -4,20 +4,22 @@
 //! The directory is sent only if it has changed.
 //! Creating and reading tasks never wait for the directory. A starting node fires nothing until it has read it once.
 
+pub(super) mod requests;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use self::requests::{EditDirectory, EditDirectoryAt, ReadDirectory, ReadDirectoryAfter, ReadNewestDirectory};
 use crate::peer::BoxFuture;
 use crate::router::call::Router;
 use crate::router::turns::Turns;
-use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Denied, Directory, Edit};
 use xcron_core::release::Feature;
 use xcron_runtime::clock::Clock;
-use xcron_types::id::{GroupId, Namespace};
+use xcron_types::id::Namespace;
 use xcron_types::limits::DIRECTORY_OUTDATED_MS;
 
 mod age;
@@ -113,10 +115,7 @@ impl DirectoryFollower {
             let may_wait = self.known.borrow().is_some();
             let is_confirmed = may_wait && !self.age.is_within(CONFIRM_MS) && self.confirm().await;
             if !is_confirmed {
-                let read = self.router.ask_any(GroupId::DIRECTORY, &self.question(false)).await;
-                if let Ok(GroupReply::Directory(read)) = read {
-                    self.learn(read);
-                }
+                self.read(false).await;
             }
             let is_outdated = self.age.ms() >= DIRECTORY_OUTDATED_MS;
             match (std::mem::replace(&mut was_outdated, is_outdated), is_outdated) {
@@ -132,28 +131,22 @@ impl DirectoryFollower {
         }
     }
 
-    /// The call that reads the directory, if possible only a later revision than this node's.
-    fn question(&self, from_leader: bool) -> GroupCall {
-        match self
-            .known()
-            .filter(|_| self.router.supports(Feature::DirectoryRevisions))
-        {
-            Some(known) => GroupCall::DirectoryAfter {
-                revision: known.revision,
-                from_leader,
-            },
-            None if from_leader => GroupCall::ReadNewestDirectory,
-            None => GroupCall::ReadDirectory,
-        }
+    /// Reads the directory, if possible only a later revision than this node's. `false` if there was no response.
+    async fn read(&self, from_leader: bool) -> bool {
+        let router = &self.router;
+        let read = match self.known().filter(|_| router.supports(Feature::DirectoryRevisions)) {
+            Some(known) => router.call(ReadDirectoryAfter(known.revision, from_leader)).await,
+            None if from_leader => router.call(ReadNewestDirectory()).await,
+            None => router.call(ReadDirectory()).await,
+        };
+        read.map(|newer| newer.map(|newer| self.learn(newer))).is_ok()
     }
 
     /// Reads the directory from its leader. `false` if there was no answer.
     async fn confirm(&self) -> bool {
         let asked_ms = self.clock.monotonic_ms();
-        match self.router.search(GroupId::DIRECTORY, &self.question(true)).await {
-            Ok(GroupReply::Directory(read)) => self.learn(read),
-            Ok(GroupReply::Unchanged) => {}
-            _ => return false,
+        if !self.read(true).await {
+            return false;
         }
         self.age.confirm(asked_ms);
         true
@@ -162,15 +155,10 @@ impl DirectoryFollower {
     /// Sends an edit that was decided on this `revision`, and reads the result. `is_wanted` says whether it is still to be made on a
     /// later one.
     async fn send(&self, edit: &Edit, revision: u64, is_wanted: impl Fn(&Directory) -> bool) -> CallResult<()> {
-        let reply = if self.router.supports(Feature::DirectoryRevisions) {
-            self.send_in_order(edit, revision, is_wanted).await
+        if self.router.supports(Feature::DirectoryRevisions) {
+            self.send_in_order(edit, revision, is_wanted).await?;
         } else {
-            self.router
-                .search(GroupId::DIRECTORY, &GroupCall::Edit(edit.clone()))
-                .await
-        };
-        if reply? != GroupReply::Edited {
-            return Err(Failed::Unknown);
+            self.router.call(EditDirectory(edit.clone())).await?;
         }
         // Who has made a token on this node can use it here at once.
         self.confirm().await;
@@ -184,18 +172,16 @@ impl DirectoryFollower {
         edit: &Edit,
         mut revision: u64,
         is_wanted: impl Fn(&Directory) -> bool,
-    ) -> CallResult<GroupReply> {
+    ) -> CallResult<()> {
         for tries in 0..EDIT_TRIES_MAX {
-            let call = GroupCall::EditAt(edit.clone(), revision);
-            match self.router.search(GroupId::DIRECTORY, &call).await {
-                Ok(GroupReply::Directory(newest)) if !is_wanted(&newest) => return Ok(GroupReply::Edited),
-                Ok(GroupReply::Directory(newest)) => {
+            match self.router.call(EditDirectoryAt(edit.clone(), revision)).await {
+                Ok(Some(newest)) if is_wanted(&newest) => {
                     revision = newest.revision;
                     self.learn(newest);
                 }
                 // The new revision may have come from an earlier try.
                 Err(Failed::NotDone(_)) if tries > 0 => break,
-                reply => return reply,
+                reply => return reply.map(drop),
             }
         }
         Err(Failed::Unknown)

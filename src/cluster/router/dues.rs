@@ -1,6 +1,6 @@
 //! The next due times of the cluster in order, and its failed fires: reads those of one group, and merges those of all groups.
 //!
-//! `scatter.rs` asks the groups.
+//! `timeline.rs` asks the groups.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,9 @@
-//! The ledgers of the flows whose home is on this node. Other nodes ask them through `call/flow.rs`.
+//! The ledgers of the flows whose home is on this node. Other nodes ask them through `flows/requests.rs`.
 //!
 //! The home of a flow is a group, as for a task; its leader keeps the ledger in memory. `core/flow/ledger.rs` says what a new
 //! leader does without the old ledger.
+
+pub(super) mod requests;
 
 use std::collections::HashMap;
 
@@ -11,7 +13,7 @@ use crate::raft::Groups;
 use xcron_core::flow::{Ask, FlowLedger, Grant, Pace};
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
-use xcron_types::id::{GroupId, NodeId, TaskKey};
+use xcron_types::id::{GroupId, NodeId};
 
 /// The ledgers on this node.
 #[derive(Debug, Default)]
@@ -81,11 +83,6 @@ pub struct Asked {
     pub node: NodeId,
     pub ask: Ask,
     pub pace: Pace,
-}
-
-/// The group whose leader has the ledger of this flow.
-pub(super) fn home_of(groups: &Groups, flow: Target) -> GroupId {
-    groups.group_of(TaskKey(flow.0))
 }
 
 fn micros(clock: &dyn Clock) -> u64 {

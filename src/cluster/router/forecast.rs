@@ -1,6 +1,6 @@
 //! How many fires the next day will have: reads the due index of one group.
 //!
-//! `core/forecast.rs` owns what is counted and what is estimated, `scatter.rs` asks the groups.
+//! `core/forecast.rs` owns what is counted and what is estimated, `timeline.rs` asks the groups.
 
 use crate::router::dues::Missing;
 use crate::router::refusal::Refusal;

@@ -1,5 +1,7 @@
-//! The calls for long jobs: a receiver's report, and a client's request to cancel a run. `call/jobs.rs` sends them to the task's leader,
-//! and `replica/jobs.rs` serves them there.
+//! The calls for long jobs: a receiver's report, and a client's request to cancel a run.
+
+pub(super) mod requests;
+mod serve;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +14,7 @@ use xcron_core::op::tracking::ReportSender;
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_core::task::{StoredReport, Task};
-use xcron_types::id::{FireId, GroupId, TaskId};
+use xcron_types::id::{FireId, TaskId};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 
 /// The long jobs of the cluster. After a success the change is durable.
@@ -86,15 +88,6 @@ pub struct CancelRuns {
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum JobsCall {
-    Report(Box<(JobTicket, StoredReport)>),
-    Cancel(Box<CancelRuns>),
-    ReportBy(ReportSender, Box<(JobTicket, StoredReport)>),
-    RaiseGeneration(GroupId, u64),
-}
-
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum JobsReply {
     Reported {
         cancel: bool,
@@ -109,13 +102,4 @@ pub(super) enum JobsReply {
     /// The group cannot take claims or doubts yet.
     Untracked,
     Raised,
-}
-
-impl JobsCall {
-    /// Whether a missing response leaves the result unknown.
-    pub(super) fn is_write(&self) -> bool {
-        match self {
-            Self::Report(_) | Self::Cancel(_) | Self::ReportBy(..) | Self::RaiseGeneration(..) => true,
-        }
-    }
 }

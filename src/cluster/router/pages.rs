@@ -1,13 +1,14 @@
 //! Lists all tasks in pages: defines a page, and reads its rows in a group that this node leads.
-//!
-//! Owns the limits of a page. `call.rs` finds the leader, and `replica.rs` waits for the read barrier before.
 
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 use crate::raft::Group;
 use crate::router::read::{look_up, look_up_in};
 use crate::router::refusal::Refusal;
+use crate::router::wire::SentTask;
 use xcron_core::secondary_index::{Facet, facets_of, id_text};
 use xcron_core::stored;
 use xcron_core::task::{Life, TaskState, TaskView};
@@ -120,7 +121,7 @@ pub fn task_bytes(view: &TaskView) -> usize {
 }
 
 /// Reads these tasks until the answer is full. Returns the existing ones, and how many keys were read.
-pub(super) fn read_tasks(group: &Group, keys: &[TaskKey]) -> Result<(Vec<TaskView>, usize), Refusal> {
+pub(super) fn read_tasks(group: &Group, keys: &[TaskKey]) -> Result<(Vec<SentTask>, usize), Refusal> {
     let (mut tasks, mut bytes) = (Vec::new(), 0);
     for (read, key) in keys.iter().enumerate() {
         if bytes >= PAGE_BYTES {
@@ -133,15 +134,15 @@ pub(super) fn read_tasks(group: &Group, keys: &[TaskKey]) -> Result<(Vec<TaskVie
             continue;
         };
         bytes += task_bytes(&view);
-        tasks.push(view);
+        tasks.push(SentTask(view));
     }
     Ok((tasks, keys.len()))
 }
 
 /// Tasks of one group, and the row where the next page continues.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rows {
-    pub(super) tasks: Vec<TaskView>,
+    pub(super) tasks: Vec<SentTask>,
     pub(super) next: Option<Vec<u8>>,
 }
 
@@ -208,7 +209,7 @@ impl Rows {
             };
             let Some(view) = view else { continue };
             bytes += task_bytes(&view);
-            tasks.push(view);
+            tasks.push(SentTask(view));
         }
         Ok(Self { tasks, next })
     }
@@ -224,7 +225,7 @@ impl Rows {
             }),
             None => None,
         };
-        let tasks = self.tasks;
+        let tasks = self.tasks.into_iter().map(|sent| sent.0).collect();
         Page { tasks, next }
     }
 }

@@ -6,15 +6,14 @@
 //! The default quota holds for any number of namespaces. One of them is counted in each round while it creates tasks, and otherwise in
 //! turn with the other idle ones.
 
+mod exchange;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
 use crate::raft::Groups;
 use xcron_core::directory::Directory;
@@ -233,37 +232,6 @@ fn pending(groups: &Groups, namespace: &str) -> u64 {
     led.filter_map(|group| group.store().facet_count(facet).ok())
         .map(|count| count.tasks)
         .sum()
-}
-
-/// Asks all other nodes for their [`Quotas::own`].
-pub(super) trait AskUsage {
-    fn ask_usage(&self, names: &[String]) -> impl Future<Output = Vec<Vec<Usage>>> + Send;
-}
-
-/// Exchanges the counts until it is dropped.
-pub(super) async fn keep(
-    quotas: &Quotas,
-    groups: &Groups,
-    others: &impl AskUsage,
-    directory: watch::Receiver<Option<Arc<Directory>>>,
-) {
-    loop {
-        let known = directory.borrow().clone();
-        let names = match known {
-            Some(directory) => quotas.begin(&directory, groups).await,
-            None => Vec::new(),
-        };
-        if !names.is_empty() {
-            let answers = others.ask_usage(&names).await;
-            quotas.accounts.lock().learn(&names, &answers);
-        }
-        tokio::time::sleep(ROUND).await;
-    }
-}
-
-/// The answers of all nodes that have one.
-pub(super) async fn answers(asked: impl Iterator<Item = impl Future<Output = Option<Vec<Usage>>>>) -> Vec<Vec<Usage>> {
-    join_all(asked).await.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -1,49 +1,32 @@
-//! Does a call in a group that this node leads: decides and proposes a write, or reads. Refuses the call if this node does not
-//! lead the group.
-//!
-//! Serves this node's own clients and, through [`Replicas::answer`], calls that other nodes have received.
+//! This node's replicas as requests see them. Decides and proposes the writes of the groups that it leads.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-
 use crate::raft::{Bar, Group, Groups, ProposeError};
 use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
-use crate::router::dues::Dues;
-use crate::router::fires::read_fires;
 use crate::router::flows::FlowLedgers;
-use crate::router::forecast;
-use crate::router::pages::{Rows, read_tasks};
 use crate::router::quotas::Quotas;
-use crate::router::read::{READS_MAX, look_up};
+use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
-use crate::router::wire::{self, GroupCall, GroupReply};
+use crate::router::turns::Turns;
 use xcron_core::apply::View;
+use xcron_core::directory::EditLog;
 use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::release::reads_all;
 use xcron_core::schedule::steps;
-use xcron_core::task::{Life, TaskView};
+use xcron_core::task::Life;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
 use xcron_runtime::searches::Searches;
-use xcron_types::id::{GroupId, TaskId};
+use xcron_types::id::GroupId;
 
-mod alerts;
 mod batch;
-mod calendars;
-mod details;
-mod directory;
-mod flows;
-mod jobs;
 mod lifecycle;
-mod lists;
-mod runs;
 mod search;
 
 /// How often a waiting call checks whether this node still has its lease.
@@ -79,7 +62,14 @@ pub struct ReplicaParts {
 
 /// The groups of this node, for the calls of clients.
 #[derive(Clone)]
-pub struct Replicas(Arc<ReplicaParts>, Arc<directory::Editing>);
+pub struct Replicas(pub(super) Arc<ReplicaParts>, pub(super) Arc<Editing>);
+
+/// Lets one edit of the directory be decided at a time.
+#[derive(Default)]
+pub(super) struct Editing {
+    pub(super) turns: Turns,
+    pub(super) log: tokio::sync::Mutex<EditLog>,
+}
 
 impl Replicas {
     pub fn new(parts: ReplicaParts) -> Self {
@@ -104,100 +94,8 @@ impl Replicas {
         self.0.flows.note_led(self.groups(), self.0.clock.as_ref())
     }
 
-    /// Answers a client's call that another node has received.
-    pub async fn answer(&self, call: &[u8]) -> Bytes {
-        let answer = match GroupCall::decode(call) {
-            Ok(call) => self.execute(&call).await,
-            Err(error) => Err(Refusal::Failed(error.to_string())),
-        };
-        wire::encode_answer(&answer)
-    }
-
-    /// Does a call if this node leads the group.
-    pub(super) async fn execute(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
-        match call {
-            GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
-            _ => self.execute_boxed(call).await,
-        }
-    }
-
-    /// Keeps the future of a write small, which is copied several times. And callers in other crates do not compile every call again.
-    fn execute_boxed<'a>(&'a self, call: &'a GroupCall) -> BoxFuture<'a, Result<GroupReply, Refusal>> {
-        Box::pin(self.execute_any(call))
-    }
-
-    async fn execute_any(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
-        match call {
-            GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
-            GroupCall::Batch(all) => Ok(GroupReply::Batch(self.write_all(&all.iter().collect::<Vec<_>>()).await)),
-            GroupCall::Read(id) => self.read(id).await.map(boxed),
-            GroupCall::ReadStale(id) => self.read_stale(id).await.map(boxed),
-            GroupCall::Fires { id, before, limit } => {
-                let group = self.led(self.0.groups.group_of(id.key()))?;
-                self.barrier(&group).await?;
-                read_fires(&group, id, *before, *limit).map(GroupReply::Fires)
-            }
-            GroupCall::Page(group, from) => self.page(*group, from).await.map(GroupReply::Page),
-            GroupCall::PageStale(group, from) => Rows::read(&self.held(*group).await?, from).map(GroupReply::Page),
-            GroupCall::Find(group, facet, from) => {
-                Rows::find(&self.held(*group).await?, *facet, from).map(GroupReply::Page)
-            }
-            GroupCall::PageOf(asked) => self.page_of(asked).await.map(GroupReply::Page),
-            GroupCall::PlacesOf(asked) => self.places_of(asked).await.map(GroupReply::Dues),
-            GroupCall::FindIds(group, start, from) => {
-                Rows::with_ids(&self.held(*group).await?, start, from).map(GroupReply::Page)
-            }
-            GroupCall::Failures {
-                group,
-                from,
-                before_ms,
-                limit,
-            } => Dues::of_failures(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
-            GroupCall::Edit(edit) => self.edit(edit, None).await,
-            GroupCall::EditAt(edit, revision) => self.edit(edit, Some(*revision)).await,
-            GroupCall::ReadDirectory => self.read_directory(None, false).await,
-            GroupCall::ReadNewestDirectory => self.read_directory(None, true).await,
-            GroupCall::DirectoryAfter { revision, from_leader } => {
-                self.read_directory(Some(*revision), *from_leader).await
-            }
-            GroupCall::Backup(group) => {
-                let group = self.led(*group)?;
-                self.barrier(&group).await?;
-                Ok(GroupReply::Backup(self.0.backups.first(self.groups(), &group).await?))
-            }
-            GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
-            GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(self.groups(), names))),
-            GroupCall::Begin(flow, asked) => self.grant(*flow, *asked).await.map(GroupReply::Granted),
-            GroupCall::Dues {
-                group,
-                from,
-                before_ms,
-                limit,
-            } => Dues::read(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
-            GroupCall::Forecast { group, from_ms } => {
-                let group = self.led(*group)?;
-                forecast::count(group.store(), *from_ms).await.map(GroupReply::Forecast)
-            }
-            GroupCall::ForecastOf(group, namespace, from_ms) => {
-                let group = self.led(*group)?;
-                forecast::count_of(group.store(), namespace, *from_ms)
-                    .await
-                    .map(GroupReply::Forecast)
-            }
-            GroupCall::Details(call) => Box::pin(self.details(call)).await.map(GroupReply::Details),
-            GroupCall::Jobs(call) => Box::pin(self.jobs(call)).await.map(GroupReply::Jobs),
-            GroupCall::Runs(call) => Box::pin(self.runs(call)).await.map(GroupReply::Runs),
-            GroupCall::Alerts(call) => Box::pin(self.alerts(call)).await.map(GroupReply::Alerts),
-            GroupCall::Calendars(call) => Box::pin(self.calendars(call)).await.map(GroupReply::Calendars),
-            GroupCall::Tasks(group, keys) => {
-                let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
-                Ok(GroupReply::Tasks { tasks, read })
-            }
-        }
-    }
-
     /// The group, if this node leads it and has its lease.
-    fn led(&self, id: GroupId) -> Result<Group, Refusal> {
+    pub(super) fn led(&self, id: GroupId) -> Result<Group, Refusal> {
         let group = self.0.groups.get(id).ok_or(Refusal::NotLeader(None))?;
         if group.may_act() {
             Ok(group)
@@ -207,7 +105,7 @@ impl Replicas {
     }
 
     /// Decides a write and proposes the operation. If the task has changed since it was read, decides again.
-    async fn write(&self, request: &Request) -> Result<Written, Refusal> {
+    pub(super) async fn write(&self, request: &Request) -> Result<Written, Refusal> {
         let key = request.id.key();
         let group = self.led(self.0.groups.group_of(key))?;
         let (mut is_settled, mut waits_until) = (false, None);
@@ -319,7 +217,7 @@ impl Replicas {
             .map(drop)
     }
 
-    async fn propose(&self, group: &Group, op: &Op<'_>) -> Result<Reply, Refusal> {
+    pub(super) async fn propose(&self, group: &Group, op: &Op<'_>) -> Result<Reply, Refusal> {
         self.limits().check(op)?;
         let replies = self.propose_all(group, EncodedOps::one(op)).await?;
         Ok(replies.into_iter().next().expect("every operation has a reply"))
@@ -342,22 +240,8 @@ impl Replicas {
         )
     }
 
-    /// Reads a task, linearizably; `None` if it does not exist or was deleted.
-    async fn read(&self, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
-        let group = self.led(self.0.groups.group_of(id.key()))?;
-        self.barrier(&group).await?;
-        look_up(&group, id)
-    }
-
-    /// Reads some tasks of a group from a row on, linearizably.
-    async fn page(&self, group: GroupId, from: &[u8]) -> Result<Rows, Refusal> {
-        let group = self.led(group)?;
-        self.barrier(&group).await?;
-        Rows::read(&group, from)
-    }
-
     /// Waits until this replica has applied everything that was acknowledged before.
-    async fn barrier(&self, group: &Group) -> Result<(), Refusal> {
+    pub(super) async fn barrier(&self, group: &Group) -> Result<(), Refusal> {
         match while_leading(group, self.0.deadline, pin!(group.read_barrier())).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(Refusal::NotLeader(group.leader())),
@@ -366,18 +250,13 @@ impl Replicas {
     }
 
     /// This node's replica of the group, if it can be read.
-    async fn held(&self, group: GroupId) -> Result<Group, Refusal> {
+    pub(super) async fn held(&self, group: GroupId) -> Result<Group, Refusal> {
         let group = self.0.groups.get(group).ok_or(Refusal::NotLeader(None))?;
         if group.is_readable().await {
             Ok(group)
         } else {
             Err(Refusal::NotLeader(None))
         }
-    }
-
-    /// Reads a task from this node's replica, which may be behind.
-    async fn read_stale(&self, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
-        look_up(&self.held(self.0.groups.group_of(id.key())).await?, id)
     }
 }
 
@@ -407,7 +286,7 @@ impl Limits {
 }
 
 /// The result of a proposal; `None` if it was not awaited to its end.
-fn replied<T>(group: &Group, result: Option<Result<T, ProposeError>>) -> Result<T, Refusal> {
+pub(super) fn replied<T>(group: &Group, result: Option<Result<T, ProposeError>>) -> Result<T, Refusal> {
     match result {
         Some(Ok(replies)) => Ok(replies),
         Some(Err(ProposeError::NotLeader)) => Err(Refusal::NotLeader(group.leader())),
@@ -416,13 +295,13 @@ fn replied<T>(group: &Group, result: Option<Result<T, ProposeError>>) -> Result<
     }
 }
 
-fn boxed(task: Option<TaskView>) -> GroupReply {
-    GroupReply::Task(task.map(Box::new))
-}
-
 /// Waits at most for `left` for `work`, while this node has its lease for the group. `None` after a while without the lease: a leader
 /// without its replicas would wait forever.
-async fn while_leading<T>(group: &Group, mut left: Duration, mut work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+pub(super) async fn while_leading<T>(
+    group: &Group,
+    mut left: Duration,
+    mut work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
     let mut polls = 0;
     while polls < LEASE_POLLS_MAX && !left.is_zero() {
         let wait = left.min(LEASE_POLL_INTERVAL);

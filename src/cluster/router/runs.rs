@@ -1,6 +1,8 @@
 //! The API's access to the list of runs and to their counts, and the calls between nodes for it.
 //!
-//! `call/runs.rs` asks the groups, `runs/read.rs` reads one of them, and `runs/prune.rs` keeps their rows within bounds.
+//! `runs/requests.rs` asks the groups, `runs/read.rs` reads one of them, and `runs/prune.rs` keeps their rows within bounds.
+
+pub(super) mod requests;
 
 mod output;
 mod prune;
@@ -17,11 +19,9 @@ use crate::router::{CallResult, Missing};
 use xcron_core::runs::{ByVerdict, RunSummary};
 use xcron_core::target::Target;
 use xcron_core::task::{LiveFire, Outcome, Verdict};
-use xcron_types::id::{GroupId, TaskId};
+use xcron_types::id::TaskId;
 
-pub(super) use output::keep_output;
 pub use prune::halve_runs;
-pub(super) use prune::keep_runs;
 
 /// The runs of all tasks. The results may lack the latest changes.
 pub trait RunCalls: Send + Sync + 'static {
@@ -146,27 +146,4 @@ pub(super) struct RunsOf {
     pub(super) limit: usize,
     /// The most rows of each list that are read to find them.
     pub(super) rows: usize,
-}
-
-/// Any replica may respond. Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum RunsCall {
-    List(GroupId, Box<RunsOf>),
-    Count(GroupId, Period),
-}
-
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum RunsReply {
-    Runs(FoundRuns),
-    Counts(Buckets),
-}
-
-impl RunsCall {
-    /// Whether a missing response leaves the result unknown.
-    pub(super) fn is_write(&self) -> bool {
-        match self {
-            Self::List(..) | Self::Count(..) => false,
-        }
-    }
 }

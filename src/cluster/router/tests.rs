@@ -10,6 +10,8 @@ use super::*;
 use crate::net::{Handle, Service};
 use crate::raft::Groups;
 use crate::raft::testing::{Cluster, Endpoint, GROUP, any_change, create, eventually, has};
+use crate::router::directory::requests::{EditDirectory, EditDirectoryAt};
+use crate::router::rpc::GroupRequest;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::intent::{Condition, Intent};
 use xcron_core::op::{AttemptResult, FireRef, Op, Reply, Settle, Skipped};
@@ -400,8 +402,7 @@ async fn an_edit_is_not_sent_to_a_leader_that_may_be_unable_to_read_it() {
     (*hints.0.lock(), *hints.1.lock()) = (Some(1), xcron_core::release::FIRST);
     // Only the accepting node can give the reason.
     cluster.net.only(|_, _, _| false);
-    let call = wire::GroupCall::Edit(Edit::RemoveNode(9));
-    let refused = router.search(GroupId::DIRECTORY, &call).await;
+    let refused = router.call(EditDirectory(Edit::RemoveNode(9))).await;
     assert!(
         matches!(&refused, Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")),
         "{refused:?}"
@@ -415,15 +416,12 @@ async fn an_edit_that_arrives_again_does_not_undo_a_later_one() {
     let has_leader = || router.is_led(GroupId::DIRECTORY).then_some(());
     crate::raft::testing::eventually("the directory has a leader", has_leader).await;
     let follower = || DirectoryFollower::new(router.clone(), cluster.disks[&1].clock.clone());
-    let first = wire::GroupCall::EditAt(Edit::Replicas(Some(3)), 0);
-    assert_eq!(first.encode(), [1, 20, 0, 1, 3, 0][..]);
-    let send = async || router.search(GroupId::DIRECTORY, &first).await;
-    assert_eq!(send().await, Ok(wire::GroupReply::Edited));
+    let first = || EditDirectoryAt(Edit::Replicas(Some(3)), 0);
+    assert_eq!(first().encode(), [1, 20, 0, 1, 3, 0][..]);
+    let send = async || router.call(first()).await;
+    assert_eq!(send().await, Ok(None));
     // It does not know the first edit yet, and has to try again.
     assert_eq!(follower().edit(Edit::Replicas(Some(5))).await, Ok(()));
     let late = send().await;
-    assert!(
-        matches!(&late, Ok(wire::GroupReply::Directory(now)) if now.replicas == Some(5)),
-        "{late:?}"
-    );
+    assert!(matches!(&late, Ok(Some(now)) if now.replicas == Some(5)), "{late:?}");
 }

@@ -1,11 +1,7 @@
 //! The channels, alert rules and calendars of the directory: what refers to what, and how much room they have.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
-use serde::Serialize;
-
 use crate::channel::Channel;
+use crate::directory::resource::Resource;
 use crate::directory::{Directory, Edit};
 use crate::flow::parts_of;
 use crate::rule::Rule;
@@ -35,33 +31,6 @@ pub enum Conflict {
     Versions(#[from] TooManyVersions),
 }
 
-/// A channel, a rule or a calendar.
-trait Entry: Serialize {
-    const PLURAL: &'static str;
-
-    /// What it counts besides its stored bytes.
-    fn surcharge(&self) -> usize {
-        0
-    }
-}
-
-impl Entry for Channel {
-    const PLURAL: &'static str = "channels";
-}
-
-impl Entry for Calendar {
-    const PLURAL: &'static str = "calendars";
-}
-
-impl Entry for Rule {
-    const PLURAL: &'static str = "alert rules";
-
-    /// All rules go into one log entry of each group, with digests in place of ids and labels.
-    fn surcharge(&self) -> usize {
-        16 * (1 + self.tasks.len() + self.labels.len())
-    }
-}
-
 /// The size of one table, after an entry was put into it.
 struct Usage {
     what: &'static str,
@@ -74,13 +43,21 @@ struct Usage {
 }
 
 impl Usage {
-    fn after<T: Entry>(table: &BTreeMap<String, T>, key: &str, value: &T) -> Self {
-        let size = |key: &str, value: &T| {
-            key.len() + value.surcharge() + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
+    /// An entry counts its stored bytes, and a `surcharge`.
+    fn after<R: Resource>(
+        all: &Directory,
+        what: &'static str,
+        key: &str,
+        value: &R,
+        surcharge: fn(&R) -> usize,
+    ) -> Self {
+        let table = R::table(all);
+        let size = |key: &str, value: &R| {
+            key.len() + surcharge(value) + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
         };
         let new = size(key, value);
         let mut usage = Self {
-            what: T::PLURAL,
+            what,
             is_new: !table.contains_key(key),
             has_grown: table.get(key).is_none_or(|old| size(key, old) < new),
             count: [1; 2],
@@ -113,33 +90,20 @@ impl Usage {
     }
 }
 
-/// The entries of one namespace, by name.
-fn within<'t, T>(
-    table: &'t BTreeMap<String, T>,
-    namespace: &str,
-) -> impl Iterator<Item = (&'t str, &'t T)> + use<'t, T> {
-    // '0' follows '/'.
-    let keys = (
-        Bound::Included(format!("{namespace}/")),
-        Bound::Excluded(format!("{namespace}0")),
-    );
-    table.range(keys).map(|(key, value)| (parts_of(key).1, value))
-}
-
 impl Directory {
     /// The channels of a namespace, by name.
     pub fn channels_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Channel)> + use<'d> {
-        within(&self.channels, namespace)
+        self.resources_of(namespace)
     }
 
     /// The alert rules of a namespace, by name.
     pub fn rules_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Rule)> + use<'d> {
-        within(&self.rules, namespace)
+        self.resources_of(namespace)
     }
 
     /// The calendars of a namespace, by name.
     pub fn calendars_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Calendar)> + use<'d> {
-        within(&self.calendars, namespace)
+        self.resources_of(namespace)
     }
 
     /// The calendar as an edit stores it under this key. One that has not changed stays as it is.
@@ -162,7 +126,7 @@ impl Directory {
 
     /// Whether an edit of a channel, a rule or a calendar can be made. Other edits pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
-        match edit {
+        match edit.bare() {
             Edit::RemoveChannel(key) => {
                 if let Some(rule) = self.users_of(key).next() {
                     return Err(Conflict::InUse(rule.to_owned()));
@@ -191,16 +155,16 @@ impl Directory {
     }
 
     fn usage_after(&self, edit: &Edit) -> Option<Usage> {
-        match edit {
-            Edit::PutChannel(key, channel) => Some(Usage::after(&self.channels, key, channel)),
-            Edit::PutRule(key, rule) => Some(Usage::after(&self.rules, key, &self.as_stored(key, rule))),
-            Edit::PutCalendar(key, days, at_ms) => Some(Usage::after(
-                &self.calendars,
-                key,
-                &self.calendar_after(key, days, *at_ms),
-            )),
-            _ => None,
-        }
+        // All rules go into one log entry of each group, with digests in place of ids and labels.
+        let digests = |rule: &Rule| 16 * (1 + rule.tasks.len() + rule.labels.len());
+        Some(match edit.bare() {
+            Edit::PutChannel(key, channel) => Usage::after(self, "channels", key, &**channel, |_| 0),
+            Edit::PutRule(key, rule) => Usage::after(self, "alert rules", key, &self.as_stored(key, rule), digests),
+            Edit::PutCalendar(key, days, at_ms) => {
+                Usage::after(self, "calendars", key, &self.calendar_after(key, days, *at_ms), |_| 0)
+            }
+            _ => return None,
+        })
     }
 
     /// The rule as an edit stores it under this key. One that has not changed stays as it is.

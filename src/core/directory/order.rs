@@ -16,11 +16,9 @@ const EDITS_KEPT: usize = 1_024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Subject {
     Token(String),
-    Flow(String),
+
     Quota(Option<String>),
-    Channel(String),
-    Rule(String),
-    Calendar(String),
+    Resource(&'static str, String),
     Cluster,
 }
 
@@ -39,13 +37,10 @@ impl Edit {
     fn subject(&self) -> Subject {
         match self {
             Self::AddToken(name, _) | Self::RemoveToken(name) => Subject::Token(name.clone()),
-            Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => Subject::Flow(key.clone()),
+
             Self::LimitNamespace(name, _) => Subject::Quota(Some(name.clone())),
             Self::SetQuota(name, ..) => Subject::Quota(name.clone()),
-            Self::PutChannel(key, _) | Self::RemoveChannel(key) => Subject::Channel(key.clone()),
-            Self::PutRule(key, _) | Self::RemoveRule(key) => Subject::Rule(key.clone()),
-            Self::PutCalendar(key, ..) | Self::RemoveCalendar(key) => Subject::Calendar(key.clone()),
-            Self::Replicas(_) | Self::HoldFiring(_) | Self::RemoveNode(_) => Subject::Cluster,
+            _ => (self.resource()).map_or(Subject::Cluster, |(word, key)| Subject::Resource(word, key.to_owned())),
         }
     }
 
@@ -53,19 +48,11 @@ impl Edit {
         matches!(self, Self::RemoveToken(_))
     }
 
-    /// The namespace of the flow, channel, rule or calendar that it changes, or of the token that it adds.
+    /// The namespace of the resource that it changes, or of the token that it adds.
     pub fn namespace(&self) -> Option<&str> {
         match self {
-            Self::PaceFlow(key, _)
-            | Self::PauseFlow(key, _)
-            | Self::PutChannel(key, _)
-            | Self::RemoveChannel(key)
-            | Self::PutRule(key, _)
-            | Self::RemoveRule(key)
-            | Self::PutCalendar(key, ..)
-            | Self::RemoveCalendar(key) => Some(parts_of(key).0),
             Self::AddToken(_, token) => token.namespace.as_deref(),
-            _ => None,
+            _ => Some(parts_of(self.resource()?.1).0),
         }
     }
 }

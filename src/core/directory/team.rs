@@ -32,7 +32,7 @@ impl Directory {
     /// Checks an edit that is made with a token of this namespace.
     pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
         let is_own = |token: &Token| token.namespace.as_deref() == Some(namespace);
-        match edit {
+        match edit.bare() {
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if parts_of(key).0 != namespace => Err(Denied::NotOwn),
             Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
             Edit::PauseFlow(_, None) => Ok(()),
@@ -46,14 +46,7 @@ impl Directory {
                 has_room.then_some(()).ok_or(Denied::Tokens(own))
             }
             Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_own) => Ok(()),
-            Edit::PutChannel(..)
-            | Edit::RemoveChannel(_)
-            | Edit::PutRule(..)
-            | Edit::RemoveRule(_)
-            | Edit::PutCalendar(..)
-            | Edit::RemoveCalendar(_)
-                if edit.namespace() == Some(namespace) =>
-            {
+            _ if edit.namespace() == Some(namespace) => {
                 self.beyond_share(edit).map_or(Ok(()), |what| Err(Denied::Share(what)))
             }
             _ => Err(Denied::NotOwn),

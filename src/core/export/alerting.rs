@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::directory::Directory;
+use crate::directory::resource::{RESOURCES, ResourceKind};
 use crate::export::LINE_V1;
 use crate::flow::parts_of;
-use crate::form::{channel, rule};
 
 /// A channel, a rule or a calendar, with the body of the `PUT` that creates it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,27 +22,38 @@ pub struct SealedChannel(String);
 
 /// The lines of all namespaces or of one, each with its end. Channels come first, with their secrets.
 pub fn alerting_lines(directory: &Directory, only: Option<&str>) -> Result<String, SealedChannel> {
-    let is_wanted = |key: &str| only.is_none_or(|only| only == parts_of(key).0);
-    let mut lines = String::new();
-    for (key, stored) in directory.channels.iter().filter(|(key, _)| is_wanted(key)) {
-        if stored.has_sealed() {
-            return Err(SealedChannel(key.clone()));
-        }
-        lines += &line("channel", key, channel::reveal(stored));
+    let mut channels = directory.channels.iter().filter(|(key, _)| is_wanted(key, only));
+    match channels.find(|(_, channel)| channel.has_sealed()) {
+        Some((key, _)) => Err(SealedChannel(key.clone())),
+        // `limit_lines` has calendars and flows.
+        None => Ok(RESOURCES[2..].iter().map(|kind| lines(kind, directory, only)).collect()),
     }
-    for (key, stored) in directory.rules.iter().filter(|(key, _)| is_wanted(key)) {
-        lines += &line("alert", key, rule::show_rule(stored));
-    }
-    Ok(lines)
 }
 
-pub(super) fn line(field: &str, key: &str, definition: impl Serialize) -> String {
-    let (namespace, name) = parts_of(key);
-    let named = NamedLine {
-        namespace: namespace.to_owned(),
-        name: name.to_owned(),
-        definition,
+fn is_wanted(key: &str, only: Option<&str>) -> bool {
+    only.is_none_or(|only| only == parts_of(key).0)
+}
+
+pub(super) fn lines(kind: &ResourceKind, directory: &Directory, only: Option<&str>) -> String {
+    let wanted = (kind.export)(directory)
+        .into_iter()
+        .filter(|(key, _)| is_wanted(key, only));
+    let text = |(key, definition): (&String, _)| {
+        let (namespace, name) = parts_of(key);
+        let named = NamedLine {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            definition,
+        };
+        line(kind.word, &named, directory.owner(kind.word, key))
     };
-    let named = serde_json::to_string(&named).expect("plain structs always encode");
-    format!("{{\"v\":{LINE_V1},\"{field}\":{named}}}\n")
+    wanted.map(text).collect()
+}
+
+pub(super) fn line(field: &str, value: &impl Serialize, owner: Option<&String>) -> String {
+    let value = serde_json::to_string(value).expect("plain structs always encode");
+    let owner = owner.map_or(String::new(), |owner| {
+        format!(",\"owner\":{}", serde_json::json!(owner))
+    });
+    format!("{{\"v\":{LINE_V1},\"{field}\":{value}{owner}}}\n")
 }

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::directory::Directory;
-use crate::export::LINE_V1;
-use crate::export::alerting::{NamedLine, line};
+use crate::directory::resource::RESOURCES;
+use crate::export::alerting::{NamedLine, line, lines};
 use crate::flow::parts_of;
-use crate::form::calendar;
 use crate::quota::FullQuota;
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
@@ -70,23 +69,18 @@ pub fn limit_lines(directory: &Directory) -> String {
 
 /// The same for one namespace, if there is one. The default quota belongs to none.
 pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
-    let v = LINE_V1;
     let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
     let flows = directory.user_flows().filter(|(key, _)| is_wanted(parts_of(key).0));
     let flows = flows.map(|(key, limits)| {
         let (namespace, name) = parts_of(key);
-        let flow = Some(FlowLine {
+        let flow = FlowLine {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             rate: limits.pace.rate.map(|rate| rate.to_string()),
             concurrency: limits.pace.concurrency,
             paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
-        });
-        LimitLine {
-            v,
-            flow,
-            ..LimitLine::default()
-        }
+        };
+        line("flow", &flow, directory.owner("flow", key))
     });
     let own = directory.with_quotas().into_iter();
     let own = own.map(|namespace| (namespace.as_str(), directory.own_quota(namespace)));
@@ -94,15 +88,7 @@ pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let quotas = own.chain(default).filter(|(namespace, _)| is_wanted(namespace));
     let quotas = quotas.map(|(namespace, quota)| {
         let namespace = namespace.to_owned();
-        let quota = Some(QuotaLine { namespace, quota });
-        LimitLine {
-            v,
-            quota,
-            ..LimitLine::default()
-        }
+        line("quota", &QuotaLine { namespace, quota }, None)
     });
-    let text = |line| serde_json::to_string(&line).expect("plain structs always encode") + "\n";
-    let calendars = directory.calendars.iter().filter(|(key, _)| is_wanted(parts_of(key).0));
-    let calendars = calendars.map(|(key, stored)| line("calendar", key, calendar::show(&stored.days)));
-    flows.chain(quotas).map(text).chain(calendars).collect()
+    flows.chain(quotas).collect::<String>() + &lines(&RESOURCES[0], directory, only)
 }

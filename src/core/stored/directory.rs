@@ -25,6 +25,7 @@ sections! {
     CHANNELS = 9 in Alerts,
     RULES = 10 in Alerts,
     CALENDARS = 11 in Calendars,
+    OWNERS = 12 in ResourceOwners,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -50,6 +51,7 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(RULES, unless_empty(&directory.rules));
     let calendars = (directory.calendar_version, &directory.calendars);
     sections.put(CALENDARS, (directory.calendar_version != 0).then_some(calendars));
+    sections.put(OWNERS, unless_empty(&directory.owners));
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -58,7 +60,7 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
 }
 
 /// An empty table has no section, so that equal directories have equal bytes.
-fn unless_empty<T>(table: &BTreeMap<String, T>) -> Option<&BTreeMap<String, T>> {
+fn unless_empty<K, T>(table: &BTreeMap<K, T>) -> Option<&BTreeMap<K, T>> {
     Some(table).filter(|table| !table.is_empty())
 }
 
@@ -76,6 +78,7 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         calendars,
         calendar_version,
         revision: record.revision,
+        owners: record.sections.get(WHAT, OWNERS)?.unwrap_or_default(),
         replicas: record.sections.get(WHAT, REPLICAS)?,
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),
         flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),

@@ -1,7 +1,6 @@
 //! What the loops for the alerts of one group have in common.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,14 +9,15 @@ use parking_lot::Mutex;
 use crate::channels::Messenger;
 use crate::metrics::Metrics;
 use crate::windows::Windows;
-use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::raft::Groups;
 use xcron_cluster::router::{KnownDirectory, Router};
+use xcron_cluster::supervisor::LedGroup;
 use xcron_core::alert::rules::RuleSet;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxRow;
 use xcron_core::directory::Directory;
+use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::op::{Op, Reply};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::failure::Failure;
 use xcron_runtime::log_limit::LogLimit;
@@ -45,8 +45,7 @@ pub struct AlertParts {
 
 pub(super) struct Shared {
     pub parts: AlertParts,
-    /// How many groups this node leads.
-    pub led: AtomicUsize,
+
     pub log_limit: LogLimit<&'static str>,
     /// The rules of the latest directory.
     wanted: Mutex<Arc<RuleSet>>,
@@ -58,7 +57,7 @@ impl Shared {
     pub fn new(parts: AlertParts) -> Self {
         Self {
             parts,
-            led: AtomicUsize::new(0),
+
             log_limit: LogLimit::default(),
             wanted: Mutex::default(),
             copies: Mutex::default(),
@@ -87,7 +86,7 @@ impl Shared {
 #[derive(Clone)]
 pub(super) struct Leader {
     pub shared: Arc<Shared>,
-    pub group: Group,
+    pub group: LedGroup,
 }
 
 impl Leader {
@@ -117,6 +116,6 @@ impl Leader {
     /// Returns whether the operation was done. If it fails, a later round finds the same work.
     pub async fn propose(&self, op: AlertOp) -> bool {
         let op = Op::Alert(Box::new(op));
-        self.shared.parts.router.supports_alerts() && matches!(self.group.propose_waiting(&op).await, Ok(Reply::Done))
+        self.shared.parts.router.supports_alerts() && self.group.commit(op).await
     }
 }

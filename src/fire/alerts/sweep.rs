@@ -3,25 +3,21 @@
 //! Each condition has an index of its candidates, which is read in bounded steps, and only while a rule has the condition. These indexes
 //! hold all namespaces. While one takes several steps, each namespace with such a rule also gets an equal share to go through its own tasks.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use xcron_core::rule::Conditions;
-use xcron_core::secondary_index::id_text;
-use xcron_types::id::DEFAULT;
 
 use crate::alerts::leader::Leader;
 use xcron_core::alert::conditions::Look;
 use xcron_core::alert::rules::RuleSet;
 use xcron_core::apply::View;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::secondary_index::{Facet, periodic};
+use xcron_core::rule::Conditions;
+use xcron_core::secondary_index::{Facet, id_text, periodic};
 use xcron_storage::store::{GroupStore, StoreError};
-use xcron_types::id::TaskKey;
+use xcron_types::id::{DEFAULT, TaskKey};
 use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
 
 mod overdue;
@@ -88,7 +84,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             continue;
         };
         let rules = leader.rules()?;
-        let limit = ALERT_SWEEP_TASKS_PER_SECOND.div_ceil(shared.led.load(Ordering::Relaxed).max(1));
+        let limit = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
         let late_ms = rules.shortest_ms(|when| when.late_ms);
         // A job that has started late is not in the overdue part of the due index.
         let of_jobs_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());

@@ -38,7 +38,7 @@ impl Looks {
         rules.retain(|rule| rule.namespace == namespace);
         let (mut tasks, mut next) = (Vec::new(), Some(Vec::new()));
         while let Some(from) = next.take().filter(|_| !rules.is_empty()) {
-            let _turn = leader.turn.lock().await;
+            let _turn = leader.group.turn(namespace).await;
             let keys;
             (keys, next) = leader.tasks_of(seen.id, &from)?;
             for key in keys {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::calendars::Leader;
+use crate::calendars::{Leader, seen};
 use xcron_core::apply::View;
-use xcron_core::calendar::{CalendarId, catch_up};
+use xcron_core::calendar::{CalendarCopy, CalendarId, catch_up};
+use xcron_core::flow::parts_of;
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
 use xcron_core::task::{Task, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -22,15 +23,20 @@ pub(super) struct Sweeps {
 
 impl Sweeps {
     /// Makes one step for each calendar. Returns whether any pass is unfinished.
-    pub(super) async fn advance(&mut self, leader: &Leader, calendars: Vec<SeenCalendar>) -> Result<bool, StoreError> {
+    pub(super) async fn advance(
+        &mut self,
+        leader: &Leader,
+        calendars: &BTreeMap<String, CalendarCopy>,
+    ) -> Result<bool, StoreError> {
         let (store, mut positions) = (leader.group.store(), std::mem::take(&mut self.next));
 
         self.has_left_any = false;
-        for seen in calendars {
+        for (key, copy) in calendars {
+            let seen = seen(copy);
             if !is_behind(store, seen)? {
                 continue;
             }
-            let turn = leader.turn.lock().await;
+            let turn = leader.group.turn(parts_of(key).0).await;
             let (keys, next) = leader.tasks_of(seen.id, &positions.remove(&seen.id).unwrap_or_default())?;
             let mut moves = Vec::new();
             for keys in keys.chunks(TASKS_AT_ONCE) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::window::scan::{Refill, after};
 use crate::window::{DuePosition, Phase, Ticket, Window, Work};
 use xcron_core::apply::DueEntry;
+use xcron_core::share::FairShare;
 use xcron_core::target::Target;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::TaskKey;
@@ -25,7 +26,7 @@ const PROBE_ROWS: usize = 16;
 pub(super) struct Crowds {
     /// The namespaces of the lanes that are counted.
     admitted: FastMap<Target, Arc<str>>,
-    lanes: FastMap<Arc<str>, usize>,
+    lanes: FairShare<Arc<str>>,
     dropped: BTreeMap<Arc<str>, Dropped>,
     /// When dropped fires were last read. Those that are dropped again after the end of a pass must wait too.
     read_ms: u64,
@@ -44,31 +45,26 @@ struct Dropped {
 impl Crowds {
     /// The lane has no fire with the dispatcher any more.
     pub(super) fn leave(&mut self, lane: Target) {
-        let Some(namespace) = self.admitted.remove(&lane) else {
-            return;
-        };
-        match self.lanes.get_mut(&namespace) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(self.lanes.remove(&namespace)),
+        if let Some(namespace) = self.admitted.remove(&lane) {
+            self.lanes.remove(&namespace, 1);
         }
     }
 
     /// How many entries of a lane may be taken at the same time, whatever number of lanes other namespaces have. 0 if its namespace
     /// is not known yet.
     pub(super) fn taken_max(&self, lane: Target, entries_max: usize) -> usize {
-        let own = self.admitted.get(&lane).and_then(|namespace| self.lanes.get(namespace));
-        own.map_or(0, |own| entries_max / (8 * own * self.lanes.len().div_ceil(2)))
+        let own = self.admitted.get(&lane).map(|namespace| self.lanes.held_by(namespace));
+        own.map_or(0, |own| entries_max / (8 * own * self.lanes.holders().div_ceil(2)))
     }
 
     /// The lanes of a namespace, and how many it may have: half of what the others leave.
-    fn share(&self, namespace: &str, entries_max: usize) -> (usize, usize) {
-        let has = self.lanes.get(namespace).copied().unwrap_or(0);
-        let left = (entries_max / ENTRIES_PER_LANE).saturating_sub(self.admitted.len() - has);
-        (has, (left / 2).max(LANES_MIN))
+    fn share(&self, namespace: &Arc<str>, entries_max: usize) -> (usize, usize) {
+        let left = self.lanes.left_for(namespace, entries_max / ENTRIES_PER_LANE);
+        (self.lanes.held_by(namespace), (left / 2).max(LANES_MIN))
     }
 
     /// For how many lanes of a namespace there is room, if that is worth a scan.
-    fn room(&self, namespace: &str, entries_max: usize) -> Option<usize> {
+    fn room(&self, namespace: &Arc<str>, entries_max: usize) -> Option<usize> {
         let (has, most) = self.share(namespace, entries_max);
         Some(most.saturating_sub(has)).filter(|room| *room >= most / 4)
     }
@@ -89,7 +85,7 @@ impl Window {
         let (has, most) = self.crowds.share(namespace, self.entries_max);
         if has < most {
             self.crowds.admitted.insert(lane, namespace.clone());
-            *self.crowds.lanes.entry(namespace.clone()).or_default() += 1;
+            self.crowds.lanes.add(namespace.clone(), 1);
             self.lanes.forget_quota(lane);
         }
         has < most

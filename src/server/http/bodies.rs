@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use responses::ResponseMemory;
 use tokio::sync::Notify;
 
-use crate::http::shares::{Shares, Tenant};
-use responses::ResponseMemory;
+use crate::http::shares::Tenant;
+use xcron_core::share::FairShare;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::{REQUEST_BODIES_BYTES_MAX, REQUEST_BODIES_SHARE_PERCENT};
 
@@ -34,12 +35,13 @@ pub struct Bodies {
 
 struct Shared {
     inner: Mutex<Inner>,
+    limit: (usize, usize),
     clock: Arc<dyn Clock>,
     responses: ResponseMemory,
 }
 
 struct Inner {
-    shares: Shares<Tenant>,
+    shares: FairShare<Tenant>,
     last: u64,
     /// Uploads that wait for their next bytes, ordered by the arrival of their last bytes.
     uploads: BTreeMap<u64, Waiting>,
@@ -60,11 +62,11 @@ pub(crate) struct Full;
 impl Inner {
     /// Removes the upload that must make room for a request of `tenant`.
     fn take_stalled(&mut self, tenant: Tenant, now: Duration) -> Option<Waiting> {
-        let own = self.shares.used_by(tenant);
+        let own = self.shares.held_by(&tenant);
         let mut stalled =
             (self.uploads.iter()).take_while(|(_, upload)| now.saturating_sub(upload.since) >= STALLED_AFTER);
         let (&number, _) =
-            stalled.find(|(_, upload)| upload.tenant == tenant || self.shares.used_by(upload.tenant) > own)?;
+            stalled.find(|(_, upload)| upload.tenant == tenant || self.shares.held_by(&upload.tenant) > own)?;
         self.uploads.remove(&number)
     }
 }
@@ -77,12 +79,13 @@ impl Bodies {
 
     pub(crate) fn with_limit(clock: Arc<dyn Clock>, bytes_max: usize) -> Self {
         let inner = Inner {
-            shares: Shares::new(bytes_max, REQUEST_BODIES_SHARE_PERCENT),
+            shares: FairShare::default(),
             last: 0,
             uploads: BTreeMap::new(),
         };
         let shared = Shared {
             inner: Mutex::new(inner),
+            limit: (bytes_max, REQUEST_BODIES_SHARE_PERCENT),
             clock,
             responses: ResponseMemory::default(),
         };
@@ -139,10 +142,10 @@ impl Reservation {
         if self.is_aborted {
             return Err(Full);
         }
-        while !inner.shares.fits(self.tenant, self.bytes, bytes) {
+        while !inner.shares.fits(&self.tenant, self.bytes, bytes, shared.limit) {
             let stalled = inner.take_stalled(self.tenant, now).ok_or(Full)?;
             // The task of the stalled request drops the bytes when it is notified.
-            inner.shares.remove(stalled.tenant, stalled.bytes);
+            inner.shares.remove(&stalled.tenant, stalled.bytes);
             stalled.aborted.notify_one();
         }
         inner.shares.add(self.tenant, bytes);
@@ -227,7 +230,7 @@ impl Drop for Reservation {
         let shared = self.shared.clone();
         let mut inner = shared.inner.lock();
         self.stop_waiting(&mut inner);
-        inner.shares.remove(self.tenant, self.bytes);
+        inner.shares.remove(&self.tenant, self.bytes);
     }
 }
 
@@ -257,7 +260,7 @@ mod tests {
     }
 
     fn used_bytes(bodies: &Bodies) -> usize {
-        bodies.shared.inner.lock().shares.used_by(bodies.tenant)
+        bodies.shared.inner.lock().shares.held_by(&bodies.tenant)
     }
 
     #[test]

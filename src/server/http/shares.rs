@@ -1,15 +1,9 @@
-//! How memory that all requests use is divided among namespaces. `bodies.rs` has such memory for requests and for responses.
-//!
-//! A namespace may have a fixed part of what the others leave. So some always stays free, however many take all that they can, and
-//! the number of namespaces need not be known.
-
-use std::collections::BTreeMap;
+//! Whose share of the memory for requests and responses (`bodies.rs`) a request uses.
 
 use axum::extract::Request;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::auth::access::Identified;
-use crate::auth::access::Unidentified;
+use crate::auth::access::{Identified, Unidentified};
 
 /// Whose share a request uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,56 +38,6 @@ impl Tenant {
     }
 }
 
-/// Who uses how much of some memory.
-#[derive(Debug)]
-pub(crate) struct Shares<T> {
-    bytes_max: usize,
-    percent: usize,
-    used: usize,
-    /// No entry is 0.
-    tenants: BTreeMap<T, usize>,
-}
-
-impl<T: Copy + Ord> Shares<T> {
-    /// A tenant may use `percent` of what the others leave of `bytes_max`.
-    pub(crate) fn new(bytes_max: usize, percent: usize) -> Self {
-        Self {
-            bytes_max,
-            percent,
-            used: 0,
-            tenants: BTreeMap::new(),
-        }
-    }
-
-    pub(crate) fn used_by(&self, tenant: T) -> usize {
-        self.tenants.get(&tenant).copied().unwrap_or(0)
-    }
-
-    /// Whether a request of the tenant, which has `held` bytes, can have `more`. A tenant's only request may use all that is free.
-    pub(crate) fn fits(&self, tenant: T, held: usize, more: usize) -> bool {
-        let own = self.used_by(tenant);
-        let left = self.bytes_max.saturating_sub(self.used - own);
-        let share = if own == held { left } else { left * self.percent / 100 };
-        own + more <= share
-    }
-
-    /// Counts these bytes, whether they fit or not.
-    pub(crate) fn add(&mut self, tenant: T, bytes: usize) {
-        if bytes > 0 {
-            self.used += bytes;
-            *self.tenants.entry(tenant).or_default() += bytes;
-        }
-    }
-
-    pub(crate) fn remove(&mut self, tenant: T, bytes: usize) {
-        self.used -= bytes;
-        match self.used_by(tenant) - bytes {
-            0 => self.tenants.remove(&tenant),
-            rest => self.tenants.insert(tenant, rest),
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
@@ -101,22 +45,6 @@ mod tests {
     use super::*;
     use crate::auth::access::{Caller, Unidentified};
     use xcron_types::id::Namespace;
-
-    #[test]
-    fn each_tenant_gets_its_part_of_what_the_others_leave() {
-        let mut shares = Shares::new(1_600, 25);
-        let mut take_all = |name| {
-            while shares.fits(Tenant::named(name), 0, 1) {
-                shares.add(Tenant::named(name), 1);
-            }
-            shares.used_by(Tenant::named(name))
-        };
-        assert_eq!(["a", "b", "c"].map(&mut take_all), [400, 300, 225]);
-        let last = Tenant::named("d");
-        assert!(shares.fits(last, 0, 675) && !shares.fits(last, 0, 676));
-        shares.remove(Tenant::named("a"), 400);
-        assert_eq!((shares.used, shares.tenants.len()), (525, 2));
-    }
 
     #[test]
     fn only_a_caller_of_all_namespaces_chooses_its_share() {

@@ -195,7 +195,9 @@ fn maintain_store<P>(
     watches: &mut JoinSet<()>,
 ) {
     compact_logs(groups, space.clone(), watches);
-    watches.spawn(trim::trim_history(groups, space, &world.view, failure));
+    let (space, view) = (space.clone(), world.view.clone());
+    let trim = trim::run(groups.clone(), space, view, failure.clone(), trim::POLL_INTERVAL);
+    watches.spawn(trim);
     let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
     watches.spawn(groups.clone().keep_verified(verify_interval));
 }

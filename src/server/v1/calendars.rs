@@ -2,23 +2,17 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
-
 use crate::auth::audit::Change;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
-use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, QueryFirst, Routes};
-use crate::v1::directory::{Editor, fresh, newest};
-use crate::{ApiState, Shared};
+use crate::http::{ApiError, Operation, Routes};
+use crate::v1::directory::ResourceCall;
+use crate::v1::resource::{self, Served};
 use xcron_core::calendar::{CalendarId, expiry_warning};
-use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{flow_key, parts_of};
-use xcron_core::form::calendar::{read, show};
+use xcron_core::directory::resource::Resource;
 use xcron_core::op::calendar::CalendarUpdate;
 use xcron_core::schedule;
-use xcron_types::alerts::Removed;
-use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarList, CalendarQuery};
-use xcron_types::id::{Namespace, TaskId};
+use xcron_types::calendars::Calendar;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::limits::CALENDAR_DELAY_MS;
@@ -28,23 +22,7 @@ use xcron_types::tokens::Scope;
 mod dry_run;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default()
-        .route(&LIST, list)
-        .route(&GET, get)
-        .route(&PUT, put)
-        .route(&DELETE, delete)
-}
-
-struct CalendarName(String);
-
-impl PathParameter for CalendarName {
-    const DESCRIPTION: &str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
-    const EXAMPLE: &str = "cn";
-
-    fn parse(text: String) -> Result<Self, ApiError> {
-        TaskId::parse(&text).map_err(|error| ApiError::malformed(format!("the calendar's name {error}")))?;
-        Ok(Self(text))
-    }
+    resource::routes::<schedule::Calendar>([&LIST, &GET, &PUT, &DELETE])
 }
 
 static LIST: Operation = Operation {
@@ -53,34 +31,12 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/calendars")
 };
 
-async fn list(State(api): Shared, context: Context, namespace: Namespace) -> Result<Json<CalendarList>, ApiError> {
-    let directory = fresh(&api, context.limit).await?;
-    let calendars = directory.calendars_of(namespace.as_str());
-    Ok(Json(CalendarList {
-        calendars: calendars.map(|(name, calendar)| public(&api, name, calendar)).collect(),
-    }))
-}
-
 static GET: Operation = Operation {
     id: "getCalendar",
     summary: "Get a calendar",
     problems: &[&[Code::CalendarNotFound]],
     ..Operation::get("/v1/calendars/{name}")
 };
-
-async fn get(
-    State(api): Shared,
-    context: Context,
-    Path(CalendarName(name)): Path<CalendarName>,
-    namespace: Namespace,
-) -> Result<Json<Calendar>, ApiError> {
-    let directory = fresh(&api, context.limit).await?;
-    Ok(Json(public(
-        &api,
-        &name,
-        find(&directory, &flow_key(&namespace, &name))?,
-    )))
-}
 
 static PUT: Operation = Operation {
     id: "putCalendar",
@@ -93,45 +49,6 @@ static PUT: Operation = Operation {
     ..Operation::put("/v1/calendars/{name}")
 };
 
-async fn put(
-    State(api): Shared,
-    editor: Editor,
-    Path(CalendarName(name)): Path<CalendarName>,
-    QueryFirst(query): QueryFirst<CalendarQuery>,
-    Json(definition): Json<CalendarDefinition>,
-) -> Result<Extended<Json<Calendar>, Change>, ApiError> {
-    let (days, key) = (read(&definition)?, flow_key(&editor.namespace, &name));
-    let (directory, now_ms) = (newest(&api, editor.limit).await?, api.clock.wall_ms());
-    let (old, new) = (
-        directory.calendars.get(&key),
-        directory.calendar_after(&key, &days, now_ms),
-    );
-    let (mut shown, edit) = (
-        public(&api, &name, &new),
-        Edit::PutCalendar(key.clone(), Box::new(days), now_ms),
-    );
-    if query.dry_run == Some(true) {
-        Editor::check(&directory, &edit)?;
-        shown.effect = Some(Box::pin(dry_run::effect(&api, &editor, &name, old, new)).await?);
-        shown.updated_at = None;
-        return Ok(Extended(Json(shown), None));
-    }
-    editor.edit(&api, &directory, edit).await?;
-    shown.unconfirmed_groups = spread(&api, &editor, key).await?;
-    if old.is_some_and(|old| old.days != new.days) && api.test_clock.is_none() {
-        // Until the change has taken effect in the last group.
-        tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
-    }
-    // The dates are too many for a line of the audit log.
-    let counts = serde_json::json!({
-        "weekend": shown.definition.weekend,
-        "holidays": new.days.holidays.len(),
-        "workdays": new.days.workdays.len(),
-        "valid_until": shown.definition.valid_until,
-    });
-    Ok(Extended(Json(shown), Some(Change::of("calendar", &counts))))
-}
-
 static DELETE: Operation = Operation {
     id: "deleteCalendar",
     summary: "Delete a calendar",
@@ -140,37 +57,10 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/calendars/{name}")
 };
 
-async fn delete(
-    State(api): Shared,
-    editor: Editor,
-    Path(CalendarName(name)): Path<CalendarName>,
-) -> Result<Json<Removed>, ApiError> {
-    let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
-    find(&directory, &key)?;
-    let users = within(editor.limit, api.calendars.users(CalendarId::of_key(&key))).await;
-    let users = users.ok_or_else(|| ApiError {
-        code: Code::Unavailable,
-        ..timed_out(editor.limit, "the calendar was not deleted", "retry")
-    })?;
-    if let users @ 1.. = users.map_err(|failed| read_error(failed, "id"))? {
-        let message = format!(
-            "the calendar is used by {users} pending task{}; it can be deleted once none uses it",
-            if users == 1 { "" } else { "s" }
-        );
-        return Err(ApiError::new(Code::CalendarInUse, message));
-    }
-    editor.edit(&api, &directory, Edit::RemoveCalendar(key.clone())).await?;
-    Ok(Json(Removed {
-        name,
-        deleted: true,
-        unconfirmed_groups: spread(&api, &editor, key).await?,
-    }))
-}
-
 /// Gives every group the newest version, and returns those that may lack it.
-async fn spread(api: &ApiState, editor: &Editor, key: String) -> Result<Vec<u16>, ApiError> {
+async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
-        let directory = api.directory.newest().await.ok()?;
+        let (directory, key) = (api.directory.newest().await.ok()?, call.key());
         let calendar = directory.calendars.get(&key);
         let update = CalendarUpdate {
             version: calendar.map_or(directory.calendar_version, |calendar| calendar.version),
@@ -179,26 +69,67 @@ async fn spread(api: &ApiState, editor: &Editor, key: String) -> Result<Vec<u16>
         };
         Some(api.calendars.spread(&update).await)
     };
-    editor.unconfirmed(spreading).await
+    call.unconfirmed(spreading).await
 }
 
-fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d schedule::Calendar, ApiError> {
-    directory.calendars.get(key).ok_or_else(|| {
-        let (namespace, name) = parts_of(key);
-        ApiError::new(
-            Code::CalendarNotFound,
-            format!("namespace {namespace} has no calendar named {name:?}"),
-        )
-    })
-}
+impl Served for schedule::Calendar {
+    const NAME: &'static str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
+    const EXAMPLE: &'static str = "cn";
+    const NOT_FOUND: Code = Code::CalendarNotFound;
+    type Shown = Calendar;
 
-fn public(api: &ApiState, name: &str, calendar: &schedule::Calendar) -> Calendar {
-    Calendar {
-        name: name.to_owned(),
-        definition: show(&calendar.days),
-        updated_at: Some(Timestamp::from_millis(calendar.since_ms)),
-        warning: expiry_warning(name, &calendar.days, api.clock.wall_ms(), Language::English),
-        unconfirmed_groups: Vec::new(),
-        effect: None,
+    fn shown(&self, call: &ResourceCall, name: &str) -> Calendar {
+        Calendar {
+            name: name.to_owned(),
+            definition: self.show(),
+            updated_at: Some(Timestamp::from_millis(self.since_ms)),
+            warning: expiry_warning(name, &self.days, call.api.clock.wall_ms(), Language::English),
+            unconfirmed_groups: Vec::new(),
+            effect: None,
+        }
+    }
+
+    async fn preview(&self, call: &ResourceCall, shown: &mut Calendar) -> Result<(), ApiError> {
+        let effect = dry_run::effect(&call.api, &call.editor, &call.name, call.find().ok(), self.clone());
+        (shown.effect, shown.updated_at) = (Some(Box::pin(effect).await?), None);
+        Ok(())
+    }
+
+    async fn written(&self, call: &ResourceCall, shown: &mut Calendar) -> Result<(), ApiError> {
+        shown.unconfirmed_groups = spread(call).await?;
+        if call.find::<Self>().is_ok_and(|old| old.days != self.days) && call.api.test_clock.is_none() {
+            // Until the change has taken effect in the last group.
+            tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
+        }
+        Ok(())
+    }
+
+    async fn delete(call @ ResourceCall { api, editor, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
+        let users = within(editor.limit, api.calendars.users(CalendarId::of_key(&call.key()))).await;
+        let users = users.ok_or_else(|| ApiError {
+            code: Code::Unavailable,
+            ..timed_out(editor.limit, "the calendar was not deleted", "retry")
+        })?;
+        if let users @ 1.. = users.map_err(|failed| read_error(failed, "id"))? {
+            let message = format!(
+                "the calendar is used by {users} pending task{}; it can be deleted once none uses it",
+                if users == 1 { "" } else { "s" }
+            );
+            return Err(ApiError::new(Code::CalendarInUse, message));
+        }
+        call.edit(Self::remove(call.key())).await?;
+        spread(call).await
+    }
+
+    /// The dates are too many for a line of the audit log.
+    fn audited(&self) -> Change {
+        let shown = self.show();
+        let counts = serde_json::json!({
+            "weekend": shown.weekend,
+            "holidays": shown.holidays.len(),
+            "workdays": shown.workdays.len(),
+            "valid_until": shown.valid_until,
+        });
+        Change::of(Self::WORD, &counts)
     }
 }

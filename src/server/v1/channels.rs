@@ -7,24 +7,24 @@ use axum::extract::State;
 
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::Sight;
-use crate::http::QueryFirst;
 use crate::http::call::{random_key, within};
-use crate::http::{ApiError, Context, Extended, Json, JsonBytes, Operation, Path, PathParameter, Routes};
-use crate::v1::directory::{Editor, fresh, newest};
+use crate::http::{ApiError, Extended, Json, JsonBytes, Operation, Path, Routes};
+use crate::v1::directory::{Editor, ResourceCall};
+use crate::v1::resource::{self, Name, Served};
 use crate::{ApiState, Shared};
 use xcron_core::alert::message::{AlertMessage, EventDigest};
 use xcron_core::alert::rows::Delivery;
 use xcron_core::channel::{self, NotSent};
-use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{flow_key, parts_of};
-use xcron_core::form::channel::{read, show};
+use xcron_core::directory::resource::Resource;
+use xcron_core::flow::flow_key;
+use xcron_core::form::channel::read;
 use xcron_fire::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
-use xcron_types::alerts::ChannelQuery;
-use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelList, ChannelTest, Removed};
-use xcron_types::id::{FireId, Namespace, TaskId, TaskKey};
-use xcron_types::json::Timestamp;
+use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest};
+use xcron_types::id::{FireId, Namespace, TaskKey};
+use xcron_types::json::{Invalid, Timestamp};
 use xcron_types::problem::Code;
+use xcron_types::resources::Owned;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
 
@@ -40,24 +40,7 @@ pub struct ChannelParts {
 }
 
 pub(crate) fn routes() -> Routes {
-    Routes::default()
-        .route(&LIST, list)
-        .route(&GET, get)
-        .route(&PUT, put)
-        .route(&DELETE, delete)
-        .route(&TEST, test)
-}
-
-struct ChannelName(String);
-
-impl PathParameter for ChannelName {
-    const DESCRIPTION: &str = "The channel's name: 1 to 64 letters, digits and `._:-`.";
-    const EXAMPLE: &str = "chat";
-
-    fn parse(text: String) -> Result<Self, ApiError> {
-        TaskId::parse(&text).map_err(|error| ApiError::malformed(format!("the channel's name {error}")))?;
-        Ok(Self(text))
-    }
+    resource::routes::<channel::Channel>([&LIST, &GET, &PUT, &DELETE]).route(&TEST, test)
 }
 
 static LIST: Operation = Operation {
@@ -66,45 +49,12 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/channels")
 };
 
-async fn list(
-    State(api): Shared,
-    sight: Sight,
-    context: Context,
-    namespace: Namespace,
-) -> Result<Json<ChannelList>, ApiError> {
-    let directory = fresh(&api, context.limit).await?;
-    let sending = deliveries(&api, &directory, &namespace, context.limit)
-        .await
-        .map(|all| as_seen(all, sight));
-    let channels = directory.channels_of(namespace.as_str());
-    let channels =
-        channels.map(|(name, channel)| public(&directory, &flow_key(&namespace, name), channel, sending.as_deref()));
-    Ok(Json(ChannelList {
-        channels: channels.collect(),
-    }))
-}
-
 static GET: Operation = Operation {
     id: "getChannel",
     summary: "Get a channel",
     problems: &[&[Code::ChannelNotFound]],
     ..Operation::get("/v1/channels/{name}")
 };
-
-async fn get(
-    State(api): Shared,
-    sight: Sight,
-    context: Context,
-    Path(ChannelName(name)): Path<ChannelName>,
-    namespace: Namespace,
-) -> Result<Json<Channel>, ApiError> {
-    let (directory, key) = (fresh(&api, context.limit).await?, flow_key(&namespace, &name));
-    let channel = find(&directory, &key)?;
-    let sending = deliveries(&api, &directory, &namespace, context.limit)
-        .await
-        .map(|all| as_seen(all, sight));
-    Ok(Json(public(&directory, &key, channel, sending.as_deref())))
-}
 
 static PUT: Operation = Operation {
     id: "putChannel",
@@ -122,41 +72,6 @@ static PUT: Operation = Operation {
     ..Operation::put("/v1/channels/{name}")
 };
 
-async fn put(
-    State(api): Shared,
-    editor: Editor,
-    Path(ChannelName(name)): Path<ChannelName>,
-    QueryFirst(query): QueryFirst<ChannelQuery>,
-    Json(definition): Json<ChannelDefinition>,
-) -> Result<Extended<Json<Channel>, Change>, ApiError> {
-    let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
-    let keys = &api.channels.header_keys;
-    // A secret that is kept gets the current key.
-    let old = directory
-        .channels
-        .get(&key)
-        .map(|old| keys.open_channel(&key, old.clone()));
-    let new = read(definition, old.as_ref())?;
-    let changed = Some(old.as_ref() != Some(&new));
-    let channel = keys.seal_channel(&key, new);
-    let edit = Edit::PutChannel(key.clone(), Box::new(channel.clone()));
-    if query.dry_run == Some(true) {
-        Editor::check(&directory, &edit)?;
-        return Ok(Extended(
-            Json(Channel {
-                changed,
-                ..public(&directory, &key, &channel, None)
-            }),
-            None,
-        ));
-    }
-    editor.edit(&api, &directory, edit).await?;
-    let sending = deliveries(&api, &directory, &editor.namespace, editor.limit).await;
-    let shown = public(&directory, &key, &channel, sending.as_deref());
-    let change = Change::of(&format!("channel to {}", shown.target), &shown.definition);
-    Ok(Extended(Json(shown), Some(change)))
-}
-
 static DELETE: Operation = Operation {
     id: "deleteChannel",
     summary: "Delete a channel",
@@ -170,21 +85,6 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/channels/{name}")
 };
 
-async fn delete(
-    State(api): Shared,
-    editor: Editor,
-    Path(ChannelName(name)): Path<ChannelName>,
-) -> Result<Json<Removed>, ApiError> {
-    let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
-    find(&directory, &key)?;
-    editor.edit(&api, &directory, Edit::RemoveChannel(key)).await?;
-    Ok(Json(Removed {
-        name,
-        deleted: true,
-        unconfirmed_groups: Vec::new(),
-    }))
-}
-
 static TEST: Operation = Operation {
     id: "testChannel",
     summary: "Send a test message",
@@ -197,15 +97,14 @@ static TEST: Operation = Operation {
 /// The body is read, so that its limits apply, and ignored.
 async fn test(
     State(api): Shared,
-    context: Context,
-    Path(ChannelName(name)): Path<ChannelName>,
-    namespace: Namespace,
+    Path(Name(name, _)): Path<Name<channel::Channel>>,
+    editor: Editor,
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<Extended<Json<ChannelTest>, Change>, ApiError> {
-    let (directory, key) = (fresh(&api, context.limit).await?, flow_key(&namespace, &name));
-    let message = test_message(&api, &namespace);
-    let sending = api.channels.messenger.send(&key, find(&directory, &key)?, &message);
-    let time = context.limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
+    let call = editor.reading(api.clone(), name).await?;
+    let (key, message) = (call.key(), test_message(&api, &call.editor.namespace));
+    let sending = api.channels.messenger.send(&key, call.find()?, &message);
+    let time = call.editor.limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
     let late = || Err(NotSent::transient(format!("no reply within {} ms", time.as_millis())));
     let sent = within(Some(time), sending).await.unwrap_or_else(late);
     let change = Change::of("sent", &sent.is_ok());
@@ -232,29 +131,6 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
     }
 }
 
-fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d channel::Channel, ApiError> {
-    directory.channels.get(key).ok_or_else(|| {
-        let (namespace, name) = parts_of(key);
-        ApiError::new(
-            Code::ChannelNotFound,
-            format!("namespace {namespace} has no channel named {name:?}"),
-        )
-    })
-}
-
-/// How the messages of the namespace's rules get through. `None`: that is unknown.
-async fn deliveries(
-    api: &ApiState,
-    directory: &Directory,
-    namespace: &Namespace,
-    limit: Option<Duration>,
-) -> Option<Vec<Delivery>> {
-    if directory.rules_of(namespace.as_str()).next().is_none() {
-        return Some(Vec::new());
-    }
-    within(limit, api.alerts.deliveries(namespace.as_str())).await?.ok()
-}
-
 /// What a service has replied is only for those who may see the responses to callbacks.
 pub(super) fn as_seen(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delivery> {
     for failure in deliveries
@@ -267,31 +143,64 @@ pub(super) fn as_seen(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delive
     deliveries
 }
 
-fn public(directory: &Directory, key: &str, channel: &channel::Channel, sending: Option<&[Delivery]>) -> Channel {
-    let name = parts_of(key).1;
-    let own = || {
-        sending
-            .into_iter()
-            .flatten()
-            .filter(|delivery| delivery.channel == name)
-    };
-    let failures = own().filter_map(|delivery| delivery.failure.as_ref());
-    Channel {
-        name: name.to_owned(),
-        definition: show(channel),
-        target: channel.target.clone(),
-        changed: None,
-        used_by: directory.users_of(key).map(str::to_owned).collect(),
-        failing: failures
-            .min_by_key(|failure| failure.since_ms)
-            .map(|failure| ChannelFailure {
+impl Served for channel::Channel {
+    const NAME: &'static str = "The channel's name: 1 to 64 letters, digits and `._:-`.";
+    const EXAMPLE: &'static str = "chat";
+    const NOT_FOUND: Code = Code::ChannelNotFound;
+    type Shown = Channel;
+
+    fn shown(&self, call: &ResourceCall, name: &str) -> Channel {
+        let key = flow_key(&call.editor.namespace, name);
+        Channel {
+            name: name.to_owned(),
+            definition: self.show(),
+            target: self.target.clone(),
+            changed: None,
+            used_by: call.directory.users_of(&key).map(str::to_owned).collect(),
+            failing: None,
+            waiting: None,
+            last_sent_at: None,
+        }
+    }
+
+    async fn add_status(call: &ResourceCall, shown: &mut [Owned<Channel>]) {
+        let (namespace, mut sending) = (call.editor.namespace.as_str(), Vec::new());
+        if call.directory.rules_of(namespace).next().is_some() {
+            let Some(Ok(all)) = within(call.editor.limit, call.api.alerts.deliveries(namespace)).await else {
+                return;
+            };
+            sending = as_seen(all, call.editor.sight);
+        }
+        for Owned { resource: shown, .. } in shown {
+            let own = || sending.iter().filter(|delivery| delivery.channel == shown.name);
+            let failures = own().filter_map(|delivery| delivery.failure.as_ref());
+            let first = failures.min_by_key(|failure| failure.since_ms);
+            shown.failing = first.map(|failure| ChannelFailure {
                 since: Timestamp::from_millis(failure.since_ms),
                 error: failure.cause.clone(),
-            }),
-        waiting: sending.map(|_| own().fold(0, |sum: u64, delivery| sum.saturating_add(delivery.waiting))),
-        last_sent_at: own()
-            .filter_map(|delivery| delivery.sent_ms)
-            .max()
-            .map(Timestamp::from_millis),
+            });
+            shown.waiting = Some(own().fold(0, |sum: u64, delivery| sum.saturating_add(delivery.waiting)));
+            let sent_ms = own().filter_map(|delivery| delivery.sent_ms).max();
+            shown.last_sent_at = sent_ms.map(Timestamp::from_millis);
+        }
     }
+
+    /// A secret that is kept gets the current key.
+    fn accept(call: &ResourceCall, given: ChannelDefinition) -> Result<Self, Invalid> {
+        let new = read(given, opened(call, call.find().ok()).as_ref())?;
+        Ok(call.api.channels.header_keys.seal_channel(&call.key(), new))
+    }
+
+    async fn preview(&self, call: &ResourceCall, shown: &mut Channel) -> Result<(), ApiError> {
+        shown.changed = Some(opened(call, call.find().ok()) != opened(call, Some(self)));
+        Ok(())
+    }
+
+    fn audited(&self) -> Change {
+        Change::of(&format!("channel to {}", self.target), &self.show())
+    }
+}
+
+fn opened(call: &ResourceCall, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
+    Some(call.api.channels.header_keys.open_channel(&call.key(), sealed?.clone()))
 }

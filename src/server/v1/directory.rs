@@ -5,12 +5,18 @@ use std::time::Duration;
 
 use crate::ApiState;
 use crate::auth::access::Caller;
+use crate::auth::url_visibility::Sight;
 use crate::http::call::within;
 use crate::http::{ApiError, Incoming, Input, Signature};
 use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::directory::{Conflict, Denied, Directory, Edit};
-use xcron_types::id::{GroupId, Namespace};
+use xcron_core::flow::flow_key;
+use xcron_core::release::Feature;
+use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::problem::Code;
+use xcron_types::resources::ResourceQuery;
+
+const TOO_MANY_FLOWS: &str = "too many flows have limits; remove the limits of another flow first";
 
 /// The directory as this node knows it.
 pub(crate) fn known(api: &ApiState) -> Result<Arc<Directory>, ApiError> {
@@ -30,11 +36,13 @@ pub(crate) async fn fresh(api: &ApiState, limit: Option<Duration>) -> Result<Arc
     newest(api, limit).await.or_else(|_| known(api))
 }
 
-/// The sender of a request that changes a channel, an alert rule or a calendar.
+/// The sender of a request that reads or changes a resource.
+#[derive(Clone)]
 pub(crate) struct Editor {
     pub(crate) namespace: Namespace,
     /// The namespace of the caller's token, if it is restricted to one.
-    team: Option<Namespace>,
+    pub(crate) team: Option<Namespace>,
+    pub(crate) sight: Sight,
     pub(crate) limit: Option<Duration>,
 }
 
@@ -48,13 +56,74 @@ impl Input for Editor {
             namespace: Namespace::extract(request).await?,
             team: Caller::extract(request).await?.namespace,
             limit: request.context.limit,
+            sight: Sight::extract(request).await?,
         })
     }
 }
 
 impl Editor {
-    pub(crate) fn check(newest: &Directory, edit: &Edit) -> Result<(), ApiError> {
-        newest.check_alerting(edit).map_err(|conflict| {
+    pub(crate) async fn reading(self, api: Arc<ApiState>, name: String) -> Result<ResourceCall, ApiError> {
+        Ok(self.call(fresh(&api, self.limit).await?, api, name))
+    }
+
+    pub(crate) async fn writing(self, api: Arc<ApiState>, name: String) -> Result<ResourceCall, ApiError> {
+        Ok(self.call(newest(&api, self.limit).await?, api, name))
+    }
+
+    pub(crate) fn call(&self, directory: Arc<Directory>, api: Arc<ApiState>, name: String) -> ResourceCall {
+        ResourceCall {
+            api,
+            editor: self.clone(),
+            directory,
+            name,
+        }
+    }
+}
+
+/// A request for a resource.
+pub(crate) struct ResourceCall {
+    pub(crate) api: Arc<ApiState>,
+    pub(crate) editor: Editor,
+    /// As it was before the request.
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) name: String,
+}
+
+impl ResourceCall {
+    pub(crate) fn key(&self) -> String {
+        flow_key(&self.editor.namespace, &self.name)
+    }
+
+    /// Makes the edit with its owner, unless this is a dry run. Returns the directory with it.
+    pub(crate) async fn put(&self, mut edit: Edit, query: &ResourceQuery) -> Result<Directory, ApiError> {
+        if let Some(owner) = query.owner.as_ref().filter(|owner| !owner.is_empty()) {
+            TaskId::parse(owner).map_err(|error| ApiError::malformed(format!("`owner` {error}")))?;
+        }
+        // `xcron apply` must work during an upgrade. The response shows that no owner was stored.
+        if let Some(owner) = query.owner.clone()
+            && self.api.tasks.supports(Feature::ResourceOwners)
+        {
+            edit = Edit::WithOwner(owner, Box::new(edit));
+        }
+        if query.dry_run == Some(true) {
+            self.check(&edit)?;
+        } else {
+            self.edit(edit.clone()).await?;
+        }
+        let full = || ApiError::new(Code::NameTaken, TOO_MANY_FLOWS);
+        // The copy of a flow's request may be behind, and then be full although the edit was made.
+        let known = || {
+            self.api
+                .directory
+                .known()
+                .filter(|_| query.dry_run != Some(true))?
+                .edited(&edit)
+        };
+        self.directory.edited(&edit).or_else(known).ok_or_else(full)
+    }
+
+    fn check(&self, edit: &Edit) -> Result<(), ApiError> {
+        self.directory.check_alerting(edit).map_err(|conflict| {
             let code = match conflict {
                 Conflict::UnknownChannel(_) => Code::UnknownChannel,
                 Conflict::InUse(_) => Code::ChannelInUse,
@@ -71,7 +140,7 @@ impl Editor {
         &self,
         spreading: impl Future<Output = Option<Vec<GroupId>>>,
     ) -> Result<Vec<u16>, ApiError> {
-        let lacking = within(self.limit, spreading).await.flatten().ok_or_else(|| {
+        let lacking = within(self.editor.limit, spreading).await.flatten().ok_or_else(|| {
             let message =
                 "the change is stored, but may not apply in every group yet; each group gets it once it has a leader";
             ApiError::new(Code::Unknown, message)
@@ -79,14 +148,16 @@ impl Editor {
         Ok(lacking.into_iter().map(|group| group.0).collect())
     }
 
-    /// Makes the edit, or says what in the `newest` directory prevents it.
-    pub(crate) async fn edit(&self, api: &ApiState, newest: &Directory, edit: Edit) -> Result<(), ApiError> {
+    /// Makes the edit, or says what in the directory prevents it.
+    pub(crate) async fn edit(&self, edit: Edit) -> Result<(), ApiError> {
         // With an older node the edit is refused for that reason, which says more.
-        if api.tasks.supports(edit.feature()) {
-            Self::check(newest, &edit)?;
+        if self.api.tasks.supports(edit.feature()) {
+            self.check(&edit)?;
         }
         let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";
-        edit_for(api, self.team.as_ref(), self.limit, edit, raced).await
+        // Only the number of flows is not checked above.
+        let conflict = self.directory.edited(&edit).map_or(TOO_MANY_FLOWS, |_| raced);
+        edit_for(&self.api, self.editor.team.as_ref(), self.editor.limit, edit, conflict).await
     }
 }
 

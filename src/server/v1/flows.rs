@@ -1,29 +1,31 @@
 //! `/v1/flows`: the limits and pauses of flows. `core/flow.rs` has their meaning.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::marker::PhantomData;
 
 use axum::extract::State;
-use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
-use crate::auth::access::Caller;
+use crate::Shared;
 use crate::auth::audit::Change;
-use crate::http::{
-    ApiError, Extended, Incoming, Input, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, Signature,
-};
-use crate::v1::directory::{edit_for, known};
-use crate::{ApiState, Shared};
+use crate::http::{ApiError, Extended, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes};
+use crate::v1::directory::{Editor, ResourceCall, known};
+use crate::v1::resource::List;
 use xcron_core::activity::{self, FLOW_RATE_SECS};
+use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{self, Pace, Rate, flow_key, parts_of};
+use xcron_core::flow::{self, flow_key, parts_of};
 use xcron_core::target::bare_target;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
+use xcron_types::measured::MeasuredFlow;
 use xcron_types::problem::Code;
+use xcron_types::resources::{Owned, ResourceQuery};
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
+
+type Shown = Owned<MeasuredFlow>;
 
 const EDITS: &[Code] = &[Code::NameTaken, Code::Unknown];
 
@@ -67,7 +69,7 @@ async fn list(
     State(api): Shared,
     namespace: Namespace,
     QueryFirst(query): QueryFirst<FlowListQuery>,
-) -> Result<Json<MeasuredFlows>, ApiError> {
+) -> Result<Json<List<flow::FlowLimits, MeasuredFlow>>, ApiError> {
     let (observed, measured) = match query.activity {
         Some(true) => Some(tokio::join!(biased; api.cluster.observe(), api.cluster.measure(namespace.as_str()))),
         _ => None,
@@ -78,13 +80,14 @@ async fn list(
     let keys: BTreeSet<&String> = keys.filter(|key| parts_of(key).0 == namespace.as_str()).collect();
     let flows = keys.into_iter().map(|key| {
         let mut shown = public(&directory, key);
-        shown.flow.activity = active.map(|active| public_activity(active.get(key).copied().unwrap_or_default()));
-        shown.learned = measured
+        shown.resource.flow.activity =
+            active.map(|active| public_activity(active.get(key).copied().unwrap_or_default()));
+        shown.resource.learned = measured
             .as_ref()
             .and_then(|measured| measured.learned.get(key).copied());
         shown
     });
-    Ok(Json(MeasuredFlows { flows: flows.collect() }))
+    Ok(Json(List(flows.collect(), PhantomData)))
 }
 
 static GET: Operation = Operation {
@@ -99,7 +102,7 @@ async fn get(
     State(api): Shared,
     Path(FlowName(name)): Path<FlowName>,
     namespace: Namespace,
-) -> Result<Json<MeasuredFlow>, ApiError> {
+) -> Result<Json<Shown>, ApiError> {
     Ok(Json(public(&*known(&api)?, &flow_key(&namespace, &name))))
 }
 
@@ -115,16 +118,15 @@ static PUT: Operation = Operation {
 
 async fn put(
     State(api): Shared,
-    flow: FlowInPath,
+    Path(FlowName(name)): Path<FlowName>,
+    editor: Editor,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
+    QueryFirst(write): QueryFirst<ResourceQuery>,
     Json(limits): Json<FlowLimits>,
-) -> Result<Extended<Json<MeasuredFlow>, Change>, ApiError> {
-    let rate = limits.rate.as_deref().map(str::parse::<Rate>).transpose();
-    let pace = Pace {
-        rate: rate.map_err(|error| must_be("rate", error))?,
-        concurrency: limits.concurrency.and_then(|limit| u32::try_from(limit.0).ok()),
-    };
-    let changed = flow.edit(&api, query, |key| Edit::PaceFlow(key, pace)).await?;
+) -> Result<Extended<Json<Shown>, Change>, ApiError> {
+    let new = flow::FlowLimits::read(limits.clone(), 0)?;
+    let call = editor.call(known(&api)?, api, name);
+    let changed = edit(call, (query, write), |key| new.put(key, 0)).await?;
     Ok(Extended(changed, Some(Change::of("limits", &limits))))
 }
 
@@ -140,17 +142,20 @@ static PAUSE: Operation = Operation {
 
 async fn pause(
     State(api): Shared,
-    flow: FlowInPath,
+    Path(FlowName(name)): Path<FlowName>,
+    editor: Editor,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
-) -> Result<Json<MeasuredFlow>, ApiError> {
+) -> Result<Json<Shown>, ApiError> {
     let note = body.and_then(|Json(body)| body.note).unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
     }
     let at_ms = api.clock.wall_ms();
     let pause = flow::FlowPause { at_ms, note };
-    flow.edit(&api, query, |key| Edit::PauseFlow(key, Some(pause))).await
+    let call = editor.call(known(&api)?, api, name);
+    let queries = (query, ResourceQuery::default());
+    edit(call, queries, |key| Edit::PauseFlow(key, Some(pause))).await
 }
 
 static RESUME: Operation = Operation {
@@ -164,61 +169,38 @@ static RESUME: Operation = Operation {
 /// The body is read, so that its limits apply, and ignored.
 async fn resume(
     State(api): Shared,
-    flow: FlowInPath,
+    Path(FlowName(name)): Path<FlowName>,
+    editor: Editor,
     _: Option<JsonBytes<EmptyRequest>>,
-) -> Result<Json<MeasuredFlow>, ApiError> {
-    let query = FlowWriteQuery::default();
-    flow.edit(&api, query, |key| Edit::PauseFlow(key, None)).await
+) -> Result<Json<Shown>, ApiError> {
+    let call = editor.call(known(&api)?, api, name);
+    edit(call, Default::default(), |key| Edit::PauseFlow(key, None)).await
 }
 
-/// The flow that a request changes, and who changes it.
-struct FlowInPath {
-    key: String,
-    /// The namespace of the caller's token, if it is restricted to one.
-    team: Option<Namespace>,
-    limit: Option<Duration>,
-}
-
-impl Input for FlowInPath {
-    fn describe(signature: &mut Signature) {
-        Path::<FlowName>::describe(signature);
-        Namespace::describe(signature);
+/// Makes the edit, and returns the flow as it is afterwards. A pause is urgent, so this does not read the newest directory first.
+async fn edit(
+    call: ResourceCall,
+    (query, write): (FlowWriteQuery, ResourceQuery),
+    edit: impl FnOnce(String) -> Edit,
+) -> Result<Json<Shown>, ApiError> {
+    let (key, bytes) = (call.key(), call.name.len());
+    let is_imported = query.imported == Some(true) && call.editor.team.is_none();
+    if bytes > FLOW_NAME_BYTES_MAX && !is_imported && !call.directory.flows.contains_key(&key) {
+        let message = format!("the flow's name must be at most {FLOW_NAME_BYTES_MAX} bytes, not {bytes}");
+        return Err(ApiError::malformed(message));
     }
-
-    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let Path(FlowName(name)) = Path::extract(request).await?;
-        Ok(Self {
-            key: flow_key(&Namespace::extract(request).await?, &name),
-            team: Caller::extract(request).await?.namespace,
-            limit: request.context.limit,
-        })
-    }
+    let (expected, known) = (call.put(edit(call.key()), &write).await?, known(&call.api)?);
+    let after = if write.dry_run == Some(true) {
+        &expected
+    } else {
+        &*known
+    };
+    Ok(Json(public(after, &key)))
 }
 
-impl FlowInPath {
-    /// Makes the edit, and returns the flow as it is afterwards.
-    async fn edit(
-        self,
-        api: &ApiState,
-        query: FlowWriteQuery,
-        edit: impl FnOnce(String) -> Edit,
-    ) -> Result<Json<MeasuredFlow>, ApiError> {
-        let Self { key, team, limit } = self;
-        let bytes = parts_of(&key).1.len();
-        let is_imported = query.imported == Some(true) && team.is_none();
-        if bytes > FLOW_NAME_BYTES_MAX && !is_imported && !known(api)?.flows.contains_key(&key) {
-            let message = format!("the flow's name must be at most {FLOW_NAME_BYTES_MAX} bytes, not {bytes}");
-            return Err(ApiError::malformed(message));
-        }
-        let full = "too many flows have limits; remove the limits of another flow first";
-        edit_for(api, team.as_ref(), limit, edit(key.clone()), full).await?;
-        Ok(Json(public(&*known(api)?, &key)))
-    }
-}
-
-fn public(directory: &Directory, key: &str) -> MeasuredFlow {
+fn public(directory: &Directory, key: &str) -> Shown {
     let flow::FlowLimits { pace, pause } = directory.flows.get(key).cloned().unwrap_or_default();
-    Flow {
+    let flow = Flow {
         name: parts_of(key).1.to_owned(),
         rate: pace.rate.map(|rate| rate.to_string()),
         concurrency: pace.concurrency,
@@ -227,8 +209,8 @@ fn public(directory: &Directory, key: &str) -> MeasuredFlow {
             note: pause.note,
         }),
         activity: None,
-    }
-    .into()
+    };
+    Owned::new(flow.into(), directory.owner(flow::FlowLimits::WORD, key).cloned())
 }
 
 fn public_activity(flow: activity::FlowActivity) -> FlowActivity {

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use crate::router::call::{FORWARD_DEADLINE, Router, SEARCH, SEARCH_PAUSE, Trail, last, unavailable};
 use crate::router::refusal::Refusal;
-use crate::router::wire::{GroupCall, GroupReply};
+use crate::router::wire::{self, BatchResults, Codec, WithVerdicts};
 use crate::router::{CallResult, Failed};
 use xcron_core::intent::{Request, Written};
 use xcron_core::release::reads_all;
@@ -23,7 +23,7 @@ struct Part {
 }
 
 impl Router {
-    pub(super) async fn write_all(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
+    pub(in crate::router) async fn write_all(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
         let end = self.0.clock.monotonic() + SEARCH;
         // The first round replaces each of them. An empty text needs no memory.
         let mut results = vec![Err(unavailable("")); requests.len()];
@@ -90,12 +90,12 @@ impl Router {
         let Some(node) = node.filter(|node| *node != self.0.node) else {
             return self.0.replicas.write_all(writes).await;
         };
-        let refusal = match self
-            .send(node, GroupCall::Batch(writes.to_vec()).encode(), deadline)
-            .await
-        {
-            Ok(GroupReply::Batch(results)) if results.len() == writes.len() => return results,
-            Ok(_) => Refusal::Unknown,
+        let sent = self
+            .send(Some(node), wire::tagged(wire::BATCH, &writes), deadline)
+            .await;
+        let refusal = match sent.map(|response| Codec::<BatchResults>::decode(&WithVerdicts, &response)) {
+            Ok(Some(results)) if results.len() == writes.len() => return results,
+            Ok(_) => wire::unreadable(),
             Err(refusal) => refusal,
         };
         vec![Err(refusal); writes.len()]

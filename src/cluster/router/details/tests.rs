@@ -1,10 +1,14 @@
 //! How details are matched to attempts, where a page ends, and the bytes of the call.
 
+use super::requests::{ReadHistory, ReadUnreachable};
 use super::*;
 use crate::router::EndedFire;
+use crate::router::rpc::GroupRequest;
+use crate::router::wire::Codec;
 use xcron_core::target::Target;
 use xcron_core::task::job::JobTerms;
 use xcron_core::task::{Outcome, Phase, Verdict};
+use xcron_types::id::TaskId;
 
 fn key(due_ms: u64) -> AttemptKey {
     AttemptKey {
@@ -161,14 +165,9 @@ fn a_running_job_is_on_the_first_page_with_its_heartbeat() {
 #[test]
 fn the_bytes_of_the_call_and_its_reply_are_frozen() {
     let id = TaskId::parse("a").expect("valid");
-    let call = postcard::to_stdvec(&DetailsCall::History {
-        id,
-        before: 2,
-        limit: 3,
-    });
-    assert_eq!(call, Ok(vec![0, 1, b'a', 2, 3]));
+    assert_eq!(ReadHistory(id, 2, 3).encode(), [1, 25, 0, 1, b'a', 2, 3][..]);
     let history = History::new(Fires::default(), &with_running_job(), NEWEST, Vec::new());
-    let reply = DetailsReply::History(Some(Box::new(history)));
+    let reply = Some(history);
     let bytes = [
         &[0, 1, 0, 0][..],
         // The run, its revision, its attempt, and the log indexes.
@@ -179,14 +178,15 @@ fn the_bytes_of_the_call_and_its_reply_are_frozen() {
         &[1, 1, 0, 0, 1, 10, 0, 1, 11, 0, 1, 9, 1, b'm', 0, 0],
     ]
     .concat();
-    assert_eq!(postcard::to_stdvec(&reply).as_ref(), Ok(&bytes));
-    assert_eq!(postcard::from_bytes(&bytes), Ok(reply));
+    let message = ReadHistory::codec().encode(&reply);
+    assert_eq!(message, [&[1, 15], &bytes[..]].concat());
+    assert_eq!(ReadHistory::codec().decode(&message), Some(reply));
 }
 
 #[test]
 fn the_bytes_of_the_question_about_a_target_are_frozen() {
-    let call = DetailsCall::Unreachable(TaskId::parse("a").expect("valid"), Target([7; 16]));
-    assert_eq!(postcard::to_stdvec(&call), Ok([&[1, 1, b'a'][..], &[7; 16]].concat()));
-    let reply = DetailsReply::Unreachable(Some((9, Reason::Http(202))));
-    assert_eq!(postcard::to_stdvec(&reply), Ok(vec![1, 1, 9, 0, 0xca, 1]));
+    let call = ReadUnreachable(TaskId::parse("a").expect("valid"), Target([7; 16]));
+    assert_eq!(call.encode(), [&[1, 25, 1, 1, b'a'][..], &[7; 16]].concat());
+    let reply = ReadUnreachable::codec().encode(&Some((9, Reason::Http(202))));
+    assert_eq!(reply, vec![1, 15, 1, 1, 9, 0, 0xca, 1]);
 }

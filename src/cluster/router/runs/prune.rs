@@ -1,19 +1,19 @@
 //! Keeps the list of runs and their counts within their bounds: the leader of a group finds the oldest rows, and proposes their removal.
 
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::raft::{Group, Groups};
-use crate::router::LeaderHints;
-use futures_util::future::join_all;
+use crate::raft::Group;
+use crate::router::replica::Replicas;
+use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxKey, AuxRow, Recording};
+use xcron_core::auxiliary::AuxKey;
 use xcron_core::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{Op, Reply};
 use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunUsage, namespace_of, namespace_prefix};
 use xcron_core::task::Verdict;
-use xcron_runtime::clock::Clock;
+use xcron_runtime::failure::Failure;
 use xcron_storage::store::{GroupStore, StoreError, key};
 use xcron_types::id::GroupCount;
 use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
@@ -32,6 +32,24 @@ pub(super) trait Led {
     fn store(&self) -> &GroupStore;
     /// Whether the operation was applied, and has done its work.
     fn propose(&self, op: RunsOp) -> impl Future<Output = bool> + Send;
+
+    fn turn(&self, _namespace: &str) -> impl Future<Output = impl Send> + Send {
+        async {}
+    }
+}
+
+impl Led for LedGroup {
+    fn store(&self) -> &GroupStore {
+        Group::store(self)
+    }
+
+    async fn propose(&self, op: RunsOp) -> bool {
+        Led::propose(&**self, op).await
+    }
+
+    async fn turn(&self, namespace: &str) -> impl Send {
+        Self::turn(self, namespace).await
+    }
 }
 
 impl Led for Group {
@@ -72,52 +90,37 @@ impl Bound {
     }
 }
 
-/// Ends only if the store fails.
-pub(in crate::router) async fn keep_runs(groups: &Groups, hints: &dyn LeaderHints, clock: &dyn Clock) -> StoreError {
-    let mut next_look = BTreeMap::new();
-    loop {
-        // A test does not wait a second before its first run.
-        let is_starting = clock.frozen().is_some() && next_look.is_empty();
-        tokio::time::sleep(if is_starting {
-            POLL_INTERVAL / 500
-        } else {
-            POLL_INTERVAL
-        })
-        .await;
-        let starting = groups
-            .with_tasks()
-            .filter(|group| hints.must_start_tracking(group) && group.may_act());
-        join_all(starting.map(|group| async move {
-            let start = Op::Tracking(Box::new(TrackingOp::Start));
-            // If it fails, the next round finds the group again.
-            drop(tokio::time::timeout(PROPOSAL_DEADLINE, group.propose_waiting(&start)).await);
-        }))
-        .await;
-        let now = clock.monotonic();
-        let is_due = |group: &Group| next_look.get(&group.id()).is_none_or(|at| *at <= now) && group.may_act();
-        let due = groups
-            .with_tasks()
-            .filter(|group| is_due(group) && hints.may_record(group));
-        for group in due.collect::<Vec<_>>() {
-            let bound = Bound::of_group(groups.count(), clock.wall_ms());
-            match keep(&group, bound).await {
-                Ok(true) => _ = next_look.insert(group.id(), now + PRUNE_INTERVAL),
-                Ok(false) => {}
-                Err(error) => return error,
-            }
-        }
+impl Replicas {
+    /// Makes the groups that this node leads record their runs, and removes the oldest. Runs for as long as it is polled.
+    pub async fn keep_runs(self, failure: Failure) {
+        let start = |group| -> LeaderLoop { Box::pin(keep(self.clone(), group)) };
+        supervise("pruning runs", self.groups(), &failure, &start).await;
     }
 }
 
-/// Returns whether the group is recording.
-async fn keep(group: &Group, bound: Bound) -> Result<bool, StoreError> {
-    let store = group.store();
-    // Otherwise the runs that are skipped or cancelled before the group's first attempt would be missing.
-    if store.row::<Recording>(&Recording::key([], store.home()))?.is_none() {
-        return Ok(Led::propose(group, RunsOp::Start).await);
+async fn keep(Replicas(parts, _): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
+    // A test does not wait a second before its first run.
+    let poll_interval = POLL_INTERVAL / parts.clock.frozen().map_or(1, |_| 500);
+    let mut next_look = Duration::ZERO;
+    loop {
+        tokio::time::sleep(poll_interval).await;
+        if parts.hints.must_start_tracking(&group) && group.may_act() {
+            group.commit(Op::Tracking(Box::new(TrackingOp::Start))).await;
+        }
+        // Without the start, the runs that are skipped or cancelled before the group's first attempt would be missing.
+        if next_look <= parts.clock.monotonic()
+            && group.may_act()
+            && parts.hints.may_record(&group)
+            && (group.store().is_recording() || group.commit(Op::Runs(RunsOp::Start)).await)
+        {
+            let bound = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
+            prune(&group, |_| bound).await?;
+            next_look = parts.clock.monotonic() + PRUNE_INTERVAL;
+            if group.store().has_started_tracking() {
+                tokio::time::sleep(PRUNE_INTERVAL).await;
+            }
+        }
     }
-    prune(group, |_| bound).await?;
-    Ok(true)
 }
 
 /// Removes the older half of each list of the group, for a disk that is full. Ends early if the leadership does.
@@ -167,6 +170,7 @@ async fn prune_list(
             0 => break,
             surplus => (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX),
         };
+        let _turn = group.turn(namespace).await;
         let oldest = Oldest {
             store,
             prefix: RunRow::prefix(namespace, verdict),

@@ -1,13 +1,16 @@
 //! Reads and prunes the runs of one group, on a real store.
 
+use crate::router::rpc::GroupRequest;
+use crate::router::wire::Codec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::requests::{CountRuns, ListRuns};
 use parking_lot::Mutex;
+use xcron_types::id::GroupId;
 
 use super::prune::{Bound, Led, prune};
 use super::*;
-use crate::router::wire::GroupCall;
 use xcron_core::apply::Batch;
 use xcron_core::auxiliary::AuxRow;
 use xcron_core::op::AttemptResult::{self, Delivered, Failed};
@@ -304,16 +307,16 @@ async fn the_bytes_of_calls_and_replies_are_frozen() {
         until_ms: 2,
         step_ms: 3,
     };
-    let list = RunsCall::List(
+    let list = ListRuns(
         GroupId(5),
-        Box::new(RunsOf {
+        RunsOf {
             selection,
             from,
             limit,
             rows,
-        }),
+        },
     );
-    let calls = [list, RunsCall::Count(GroupId(5), period)].map(|call| <GroupCall>::Runs(call).encode().to_vec());
+    let calls = [list.encode(), CountRuns(GroupId(5), period).encode()].map(Vec::from);
     let found = FoundRuns {
         runs: [
             group.walk(failed()).await.0,
@@ -323,8 +326,11 @@ async fn the_bytes_of_calls_and_replies_are_frozen() {
         next: Some(vec![8]),
         truncated_ms: 6,
     };
-    let replies = [RunsReply::Runs(found), RunsReply::Counts([(1, [2, 3, 4, 5])].into())];
-    let replies = replies.map(|reply| xcron_core::stored::versioned(1, &reply));
+    let replies = [
+        ListRuns::codec().encode(&found),
+        CountRuns::codec().encode(&[(1, [2, 3, 4, 5])].into()),
+    ];
+    let replies = replies.map(|reply| [&[1], reply.strip_prefix(&[1, 17]).expect("the tag of runs")].concat());
     let sums = [calls, replies]
         .concat()
         .into_iter()

@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 use super::*;
 use crate::raft::Group;
 use crate::router::selection::{PageOf, PlacesOf, Timeline};
-use crate::router::wire::GroupCall;
 use xcron_core::op::Create;
 use xcron_core::stored;
 use xcron_core::target::Target;
@@ -274,20 +273,22 @@ async fn beside_an_older_node_the_calls_of_all_namespaces_are_used() {
 
 #[test]
 fn the_calls_for_one_namespace_are_frozen() {
-    let page = GroupCall::PageOf(PageOf {
+    let page = reads::ReadPageOf(PageOf {
         from: b"r".to_vec(),
         is_linearizable: true,
         ..page_of("a", Some(Facet::Label(7)))
     });
-    let places = GroupCall::PlacesOf(PlacesOf {
+    let places = reads::ReadPlacesOf(PlacesOf {
         before_ms: 9,
         ..places_of("a", Timeline::Failures)
     });
     for (call, bytes) in [
-        (page, vec![1, 23, 0, 1, b'a', 1, 0, 7, 1, b'r', 1]),
-        (places, [&[1, 24, 0, 1, b'a', 1, 0][..], &[0; 16], &[9, 50]].concat()),
+        (page.encode(), vec![1, 23, 0, 1, b'a', 1, 0, 7, 1, b'r', 1]),
+        (
+            places.encode(),
+            [&[1, 24, 0, 1, b'a', 1, 0][..], &[0; 16], &[9, 50]].concat(),
+        ),
     ] {
-        assert_eq!(call.encode(), bytes);
-        assert_eq!(GroupCall::decode(&bytes), Ok(call));
+        assert_eq!(call, bytes);
     }
 }

@@ -1,6 +1,14 @@
 //! The bytes of calls between nodes are frozen, and decode to the same calls.
 
+use crate::router::handlers::FEATURES;
+use crate::router::pages::Rows;
+use crate::router::reads::*;
+use crate::router::rpc::GroupRequest;
 use proptest::prelude::*;
+use xcron_core::forecast::Forecast;
+use xcron_core::intent::Request;
+use xcron_core::secondary_index::Facet;
+use xcron_types::id::{GroupId, TaskId, TaskKey};
 
 use super::*;
 use xcron_core::forecast::TargetForecast;
@@ -28,8 +36,14 @@ fn request(intent: Intent) -> Request {
     }
 }
 
-fn write(intent: Intent) -> GroupCall {
-    GroupCall::Write(Box::new(request(intent)))
+fn write(intent: Intent) -> Bytes {
+    round_trip(&WRITE, &request(intent))
+}
+
+fn round_trip<T: PartialEq + std::fmt::Debug>(codec: &impl Codec<T>, value: &T) -> Bytes {
+    let message = codec.encode(value);
+    assert_eq!(codec.decode(&message).as_ref(), Some(value));
+    message
 }
 
 #[test]
@@ -57,10 +71,13 @@ fn calls_are_frozen_and_decode() {
         (write(Intent::Run), format!("{head} 06")),
         (write(Intent::Touch(When::After(9))), format!("{head} 07 0109")),
         (
-            GroupCall::Batch(vec![
-                request(Intent::Create(once())),
-                request(Intent::Delete(Condition::None)),
-            ]),
+            round_trip(
+                &BATCH,
+                &vec![
+                    request(Intent::Create(once())),
+                    request(Intent::Delete(Condition::None)),
+                ],
+            ),
             "010a 02 03612d31 05 06 00 0001 0175 027b7d 00 03612d31 05 06 03 00".to_owned(),
         ),
         (
@@ -72,27 +89,20 @@ fn calls_are_frozen_and_decode() {
             format!("{head} 09 {}", "ab".repeat(16)),
         ),
         (write(Intent::SkipNext), format!("{head} 0a")),
+        (CountDay(GroupId(3), 5).encode(), "010d 03 05".to_owned()),
+        (ReadTask(id()).encode(), "0101 03612d31".to_owned()),
+        (ReadStaleTask(id()).encode(), "0102 03612d31".to_owned()),
+        (ReadPage(GroupId(3), b"r".to_vec()).encode(), "0103 03 0172".to_owned()),
         (
-            GroupCall::Forecast {
-                group: GroupId(3),
-                from_ms: 5,
-            },
-            "010d 03 05".to_owned(),
-        ),
-        (GroupCall::Read(id()), "0101 03612d31".to_owned()),
-        (GroupCall::ReadStale(id()), "0102 03612d31".to_owned()),
-        (GroupCall::Page(GroupId(3), b"r".to_vec()), "0103 03 0172".to_owned()),
-        (
-            GroupCall::Find(GroupId(3), Facet::Label(7), b"r".to_vec()),
+            FindByFacet(GroupId(3), Facet::Label(7), b"r".to_vec()).encode(),
             "010b 03 0007 0172".to_owned(),
         ),
         (
-            GroupCall::FindIds(GroupId(3), "/a".to_owned(), b"r".to_vec()),
+            FindByIds(GroupId(3), "/a".to_owned(), b"r".to_vec()).encode(),
             "010e 03 022f61 0172".to_owned(),
         ),
     ] {
-        assert_eq!(hex(&call.encode()), bytes.replace(' ', ""), "{call:?}");
-        assert_eq!(GroupCall::decode(&call.encode()), Ok(call));
+        assert_eq!(hex(&call), bytes.replace(' ', ""), "{call:?}");
     }
 }
 
@@ -104,23 +114,20 @@ fn answers_come_back() {
         is_new: true,
         fired: None,
     };
-    for answer in [
-        Ok(GroupReply::Written(written)),
-        Ok(GroupReply::Task(None)),
-        Ok(GroupReply::Task(Some(Box::new(task())))),
-        Ok(GroupReply::Page(Rows {
-            tasks: vec![task(), task()],
-            next: Some(b"n".to_vec()),
-        })),
-        Ok(GroupReply::Batch(vec![Ok(written), Err(Refusal::Unknown)])),
-        Err(Refusal::NotLeader(Some(9))),
-        Err(Refusal::Failed("no".to_owned())),
-        Err(Refusal::Rejected(Rejection::Outdated { revision: 2 })),
-    ] {
-        assert_eq!(decode_answer(&encode_answer(&answer)), answer);
+    for found in [None, Some(SentTask(task()))] {
+        round_trip(&ReadTask::codec(), &found);
     }
-    assert_eq!(hex(&encode_answer(&Ok(GroupReply::Written(written)))), "01000301");
-    assert_eq!(hex(&encode_answer(&Err(Refusal::NotLeader(Some(9))))), "0103000109");
+    round_trip(
+        &ReadPage::codec(),
+        &Rows {
+            tasks: vec![SentTask(task()), SentTask(task())],
+            next: Some(b"n".to_vec()),
+        },
+    );
+    round_trip(&REFUSED, &Refusal::Failed("no".to_owned()));
+    round_trip(&REFUSED, &Refusal::Rejected(Rejection::Outdated { revision: 2 }));
+    assert_eq!(hex(&round_trip(&WithVerdicts, &written)), "01000301");
+    assert_eq!(hex(&round_trip(&REFUSED, &Refusal::NotLeader(Some(9)))), "0103000109");
     let target = TargetForecast {
         task: TaskKey([1; 16]),
         minutes: [(4, 5)].into(),
@@ -131,13 +138,13 @@ fn answers_come_back() {
         is_estimate: true,
     };
     let (task, target) = ("01".repeat(16), "02".repeat(16));
-    let bytes = encode_answer(&Ok(GroupReply::Forecast(forecast)));
+    let bytes = CountDay::codec().encode(&forecast);
     assert_eq!(
         hex(&bytes),
         format!("010a010203 01{target}{task}010405 01").replace(' ', "")
     );
-    let batch = GroupReply::Batch(vec![Ok(written), Err(Refusal::Unknown)]);
-    assert_eq!(hex(&encode_answer(&Ok(batch))), "0109020003010103");
+    let batch = round_trip(&WithVerdicts, &vec![Ok(written), Err(Refusal::Unknown)]);
+    assert_eq!(hex(&batch), "0109020003010103");
 }
 
 #[test]
@@ -152,15 +159,13 @@ fn verdicts_are_sent_beside_the_frozen_bytes_of_a_write() {
         is_create: true,
     });
     for (answer, bytes) in [
-        (GroupReply::Written(deleted), "01 13 0300 02"),
+        (round_trip(&WithVerdicts, &deleted), "01 13 0300 02"),
         (
-            GroupReply::Batch(vec![Ok(deleted), Err(reserved)]),
+            round_trip(&WithVerdicts, &vec![Ok(deleted), Err(reserved)]),
             "01 14 02 000300 01050c0701 02 0102 00",
         ),
     ] {
-        let answer = Ok(answer);
-        assert_eq!(hex(&encode_answer(&answer)), bytes.replace(' ', ""));
-        assert_eq!(decode_answer(&encode_answer(&answer)), answer);
+        assert_eq!(hex(&answer), bytes.replace(' ', ""));
     }
 }
 
@@ -173,7 +178,7 @@ fn a_put_that_revives_or_restarts_keeps_its_bytes() {
             received_ms: 2,
             intent,
         };
-        hex(&GroupCall::Write(Box::new(request)).encode())
+        hex(&WRITE.encode(&request))
     };
     let arming = xcron_core::intent::Arming {
         revives: true,
@@ -186,9 +191,18 @@ fn a_put_that_revives_or_restarts_keeps_its_bytes() {
     assert_eq!(encoded(Intent::Arm(definition, Condition::None, arming)), expected);
 }
 
+#[test]
+fn no_tag_begins_with_another() {
+    let mut tags: Vec<&[u8]> = vec![&WRITE, &BATCH, &USAGE, &BACKUP_NEXT];
+    tags.extend(FEATURES.iter().copied().flatten().map(|(tag, _)| *tag));
+    tags.sort_unstable();
+    assert!(tags.windows(2).all(|pair| !pair[1].starts_with(pair[0])), "{tags:?}");
+}
+
 proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = (GroupCall::decode(&bytes), decode_answer(&bytes));
+        let _: Option<Request> = WRITE.decode(&[&[1, 0], &bytes[..]].concat());
+        let _ = ReadPage::codec().decode(&[&[1, 2], &bytes[..]].concat());
     }
 }

@@ -3,9 +3,8 @@
 //! A response counts until the last of its bytes is written to the connection. A call that collects many tasks reserves the most that it
 //! may need before it begins, so such calls take turns. They have a share of their own: a namespace's lists hold up none of its other requests.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -17,7 +16,9 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::http::error::ApiError;
-use crate::http::shares::{Shares, Tenant};
+use crate::http::shares::Tenant;
+use xcron_core::share::FairShare;
+use xcron_runtime::fair_queue::InUse;
 use xcron_types::limits::{
     ANSWER_UNCOUNTED_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT, LIST_COLLECTING_BYTES,
 };
@@ -25,23 +26,19 @@ use xcron_types::problem::Code;
 
 /// How long a list waits for clients to read their responses.
 const PATIENCE: Duration = Duration::from_millis(900);
+const LIMIT: (usize, usize) = (ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT);
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// A cheap handle to the shared limit.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ResponseMemory(Arc<Shared>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
-    inner: Mutex<Inner>,
-    released: Notify,
-}
-
-#[derive(Debug)]
-struct Inner {
-    shares: Shares<Account>,
+    shares: Mutex<FairShare<Account>>,
     /// The calls of a tenant wait at its gate, in the order of their arrival.
-    gates: BTreeMap<Tenant, Weak<Gate>>,
+    gates: InUse<Tenant, Gate>,
+    released: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -71,19 +68,6 @@ enum Account {
     Others(Tenant),
 }
 
-impl Default for ResponseMemory {
-    fn default() -> Self {
-        let inner = Inner {
-            shares: Shares::new(ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT),
-            gates: BTreeMap::new(),
-        };
-        Self(Arc::new(Shared {
-            inner: Mutex::new(inner),
-            released: Notify::new(),
-        }))
-    }
-}
-
 impl ResponseMemory {
     /// Runs the handler of a list when it is its turn. `limit` is the longest wait for that.
     pub(crate) async fn collect(
@@ -92,7 +76,7 @@ impl ResponseMemory {
         limit: Option<Duration>,
         handler: impl Future<Output = Response>,
     ) -> Result<Response, ApiError> {
-        let gate = self.gate(tenant);
+        let gate = self.0.gates.get(tenant, Gate::default);
         let _reserved = self.turn(&gate, Account::Lists(tenant), limit).await?;
         let _collecting = gate.collecting.clone();
         Ok(self.count(Account::Lists(tenant), handler.await).await)
@@ -124,7 +108,7 @@ impl ResponseMemory {
         let Some(bytes) = counted_bytes(&response) else {
             return response;
         };
-        let held = self.hold(&mut self.0.inner.lock(), account, bytes);
+        let held = self.hold(&mut self.0.shares.lock(), account, bytes);
         holding(response, held).await
     }
 
@@ -154,28 +138,18 @@ impl ResponseMemory {
         }
     }
 
-    fn gate(&self, tenant: Tenant) -> Arc<Gate> {
-        let gates = &mut self.0.inner.lock().gates;
-        gates.get(&tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
-            gates.retain(|_, gate| gate.strong_count() > 0);
-            let gate = Arc::default();
-            gates.insert(tenant, Arc::downgrade(&gate));
-            gate
-        })
-    }
-
     fn fits(&self, account: Account, bytes: usize) -> bool {
-        self.0.inner.lock().shares.fits(account, 0, bytes)
+        self.0.shares.lock().fits(&account, 0, bytes, LIMIT)
     }
 
     fn reserve(&self, account: Account, bytes: usize) -> Option<Held> {
-        let mut inner = self.0.inner.lock();
-        let fits = inner.shares.fits(account, 0, bytes);
-        fits.then(|| self.hold(&mut inner, account, bytes))
+        let mut shares = self.0.shares.lock();
+        let fits = shares.fits(&account, 0, bytes, LIMIT);
+        fits.then(|| self.hold(&mut shares, account, bytes))
     }
 
-    fn hold(&self, inner: &mut Inner, account: Account, bytes: usize) -> Held {
-        inner.shares.add(account, bytes);
+    fn hold(&self, shares: &mut FairShare<Account>, account: Account, bytes: usize) -> Held {
+        shares.add(account, bytes);
         Held {
             shared: self.0.clone(),
             account,
@@ -216,7 +190,7 @@ impl AsRef<[u8]> for Counted {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.shared.inner.lock().shares.remove(self.account, self.bytes);
+        self.shared.shares.lock().remove(&self.account, self.bytes);
         self.shared.released.notify_waiters();
     }
 }

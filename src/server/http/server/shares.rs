@@ -3,7 +3,6 @@
 //! A party gets another place only while it holds fewer than are free. So one alone takes half, the next one half of the rest, and
 //! nobody needs to know how many there are. Idle connections need no share: they are closed for new ones (`slots.rs`).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hyper::{Method, Request};
@@ -13,6 +12,7 @@ use crate::auth::access::party::Party;
 use crate::auth::access::{ANYBODY, Identified};
 use crate::http::operation::{ALIVE_PATH, READY_PATH};
 use xcron_core::access::Scope;
+use xcron_core::share::FairShare;
 use xcron_types::limits::{
     CLUSTER_SHARE_FACTOR, CONNECTIONS_PER_RESERVED, STREAMS_MAX, STREAMS_PER_NAMESPACE_MAX, STREAMS_PER_TOKEN_MAX,
 };
@@ -103,13 +103,7 @@ impl Shares {
 
 /// A number of places, and who holds them.
 #[derive(Debug)]
-struct Pool<K>(Mutex<Counts<K>>);
-
-#[derive(Debug)]
-struct Counts<K> {
-    free: usize,
-    held: BTreeMap<K, usize>,
-}
+struct Pool<K>(usize, Mutex<FairShare<K>>);
 
 /// Dropping it frees the place.
 #[derive(Debug)]
@@ -120,21 +114,17 @@ struct Place<K: Ord> {
 
 impl<K: Ord + Clone> Pool<K> {
     fn new(places: usize) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Counts {
-            free: places,
-            held: BTreeMap::new(),
-        })))
+        Arc::new(Self(places, Mutex::default()))
     }
 
     /// `fits` is told how many places the holder has, and how many are free.
     fn take(pool: &Arc<Self>, holder: &K, fits: impl FnOnce(usize, usize) -> bool) -> Option<Place<K>> {
-        let Counts { free, held } = &mut *pool.0.lock();
-        match held.get_mut(holder) {
-            _ if *free == 0 => return None,
-            Some(count) => *count += fits(*count, *free).then_some(1)?,
-            None => drop(held.insert(holder.clone(), 1)),
+        let mut shares = pool.1.lock();
+        let (held, free) = (shares.held_by(holder), pool.0 - shares.used());
+        if free == 0 || (held > 0 && !fits(held, free)) {
+            return None;
         }
-        *free -= 1;
+        shares.add(holder.clone(), 1);
         Some(Place {
             pool: pool.clone(),
             holder: holder.clone(),
@@ -144,12 +134,7 @@ impl<K: Ord + Clone> Pool<K> {
 
 impl<K: Ord> Drop for Place<K> {
     fn drop(&mut self) {
-        let Counts { free, held } = &mut *self.pool.0.lock();
-        *free += 1;
-        match held.get_mut(&self.holder) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(held.remove(&self.holder)),
-        }
+        self.pool.1.lock().remove(&self.holder, 1);
     }
 }
 
@@ -196,8 +181,8 @@ mod tests {
         let (unknown, _) = ask(&shares, &Identified(Err(Unidentified::NoToken)), "POST /login", 750);
         assert_eq!((second.len(), unknown.len()), (38, 19));
         drop((first, second, unknown));
-        let counts = shares.0.requests.0.lock();
-        assert_eq!((counts.free, counts.held.len()), (150, 0));
+        let counts = shares.0.requests.1.lock();
+        assert_eq!((shares.0.requests.0 - counts.used(), counts.holders()), (150, 0));
     }
 
     #[test]

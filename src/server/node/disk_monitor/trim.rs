@@ -4,6 +4,7 @@
 //! by operations in the log, whichever replica is short of space. Started by `assemble.rs`.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tokio::sync::watch;
 use xcron_cluster::gossip::{ClusterView, Health};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::runs::halve_runs;
+use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::op::{Op, Reply};
 use xcron_core::release::Feature;
@@ -23,27 +25,12 @@ use xcron_types::id::NodeId;
 use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
 
 /// A disk counts as short if it is in its reserve at two polls in a row: a file that fills it for a moment costs no history.
-const POLL_INTERVAL: Duration = Duration::from_secs(30);
+pub(in crate::node) const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Most tasks, and about the most pages, of the operations that are proposed at once.
 const TASKS_AT_ONCE: usize = 64;
 const PAGES_AT_ONCE: u32 = 4_096;
 
 /// Runs for as long as it is polled.
-pub(in crate::node) fn trim_history(
-    groups: &Groups,
-    space: &Space,
-    view: &watch::Receiver<Arc<ClusterView>>,
-    failure: &Failure,
-) -> impl Future<Output = ()> + use<> {
-    run(
-        groups.clone(),
-        space.clone(),
-        view.clone(),
-        failure.clone(),
-        POLL_INTERVAL,
-    )
-}
-
 pub(in crate::node) async fn run(
     groups: Groups,
     space: Space,
@@ -51,6 +38,16 @@ pub(in crate::node) async fn run(
     failure: Failure,
     interval: Duration,
 ) {
+    let start = |group| -> LeaderLoop { Box::pin(keep(group, space.clone(), view.clone(), interval)) };
+    supervise("trimming histories", &groups, &failure, &start).await;
+}
+
+async fn keep(
+    group: LedGroup,
+    space: Space,
+    view: watch::Receiver<Arc<ClusterView>>,
+    interval: Duration,
+) -> Result<Infallible, StoreError> {
     let mut before = BTreeSet::new();
     loop {
         tokio::time::sleep(interval).await;
@@ -58,31 +55,21 @@ pub(in crate::node) async fn run(
         let now = in_reserve(&view, &space);
         let short = &now & &before;
         before = now;
-        let mut pages = 0;
-        for group in groups
-            .with_tasks()
-            .filter(|group| group.leads().is_some())
-            .collect::<Vec<_>>()
-        {
-            let replicas = group.members().members.into_keys().collect();
-            if must_trim(&replicas, &short, |node| Some(view.members.get(&node)?.facts.commands)) {
-                match halve(&group).await {
-                    Ok(removed) => pages += removed,
-                    Err(error) => return failure.report(error.to_string()),
-                }
-                if let Err(error) = halve_runs(&group).await {
-                    return failure.report(error.to_string());
-                }
-            }
+        let replicas = group.members().members.into_keys().collect();
+        if !must_trim(&replicas, &short, |node| Some(view.members.get(&node)?.facts.commands)) {
+            continue;
         }
-        if pages > 0 {
+        let _turn = group.turn("").await;
+        if let pages @ 1.. = halve(&group).await? {
             tracing::warn!(
+                group = group.id().0,
                 fires = pages * HISTORY_PAGE_OUTCOMES as u64,
                 nodes = ?short.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
-                "a disk is full except for its reserve: removed the older half of each task's history in the groups \
-                 that this node leads. This repeats until there is space"
+                "a disk is full except for its reserve: removed the older half of each task's history in the group. \
+                 This repeats until there is space"
             );
         }
+        halve_runs(&group).await?;
     }
 }
 

@@ -1,13 +1,12 @@
 //! Bounds how many parts of batches a node reads and writes at a time, so that outcomes of fires wait behind few.
 
-use std::collections::BTreeMap;
 use std::num::NonZero;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
+use xcron_core::share::FairShare;
+use xcron_runtime::fair_queue::FairQueue;
 use xcron_types::id::Namespace;
 
 /// Parts of batches that are written at the same time. One thread applies them, and other writes wait for it: some 7 ms for each.
@@ -22,54 +21,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub struct BatchPlaces {
     /// Only half of the processors read items. If all did, batches would move in step: the runtime and the apply thread would wait for
     /// each other in turns.
-    reading: Turns,
-    writing: Turns,
+    reading: FairQueue,
+    writing: FairQueue,
     /// Number of parts of each namespace that pause at the moment.
-    pausing: Mutex<BTreeMap<Namespace, u32>>,
+    pausing: Mutex<FairShare<Namespace>>,
 }
 
 impl Default for BatchPlaces {
     fn default() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
-            reading: Turns::new(processors.div_ceil(2)),
-            writing: Turns::new(WRITTEN_AT_ONCE),
+            reading: FairQueue::new(processors.div_ceil(2)),
+            writing: FairQueue::new(WRITTEN_AT_ONCE),
             pausing: Mutex::default(),
         }
-    }
-}
-
-/// Places that are given in turn. A namespace waits for and holds no more than there are, and its further parts queue apart. So one
-/// alone can use all places, and another still gets the next that is freed.
-#[derive(Debug)]
-struct Turns {
-    places: usize,
-    all: Semaphore,
-    of_each: Mutex<BTreeMap<Namespace, Weak<Semaphore>>>,
-}
-
-impl Turns {
-    fn new(places: usize) -> Self {
-        Self {
-            places,
-            all: Semaphore::new(places),
-            of_each: Mutex::default(),
-        }
-    }
-
-    async fn take<'a>(&'a self, namespace: &Namespace, places: u32) -> impl Sized + use<'a> {
-        let own = self.of(namespace).acquire_many_owned(places).await;
-        (self.all.acquire_many(places).await, own)
-    }
-
-    fn of(&self, namespace: &Namespace) -> Arc<Semaphore> {
-        let mut of_each = self.of_each.lock();
-        of_each.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
-            of_each.retain(|_, own| own.strong_count() > 0);
-            let own = Arc::new(Semaphore::new(self.places));
-            of_each.insert(namespace.clone(), Arc::downgrade(&own));
-            own
-        })
     }
 }
 
@@ -78,11 +43,7 @@ struct Pausing<'a>(&'a BatchPlaces, &'a Namespace);
 
 impl Drop for Pausing<'_> {
     fn drop(&mut self) {
-        let mut pausing = self.0.pausing.lock();
-        match pausing.get_mut(self.1) {
-            Some(parts @ 2..) => *parts -= 1,
-            _ => drop(pausing.remove(self.1)),
-        }
+        self.0.pausing.lock().remove(self.1, 1);
     }
 }
 
@@ -92,23 +53,20 @@ impl BatchPlaces {
     /// never behind large ones.
     pub(super) fn pause<'a>(&'a self, namespace: &'a Namespace, own: Duration) -> (Duration, impl Sized) {
         let mut pausing = self.pausing.lock();
-        let parts = *pausing
-            .entry(namespace.clone())
-            .and_modify(|parts| *parts += 1)
-            .or_insert(1);
-        let namespaces = u32::try_from(pausing.len()).unwrap_or(u32::MAX);
-        (own * parts * namespaces, Pausing(self, namespace))
+        pausing.add(namespace.clone(), 1);
+        let factor = u32::try_from(pausing.held_by(namespace) * pausing.holders()).unwrap_or(u32::MAX);
+        (own * factor, Pausing(self, namespace))
     }
 
     /// Reads items. `read` cannot wait, so a place is free again within milliseconds.
     pub(super) async fn read<T>(&self, namespace: &Namespace, read: impl FnOnce() -> T) -> T {
-        let _place = self.reading.take(namespace, 1).await;
+        let _place = self.reading.acquire(namespace.as_str(), 1).await;
         read()
     }
 
     pub(super) async fn to_write<'a>(&'a self, namespace: &Namespace, is_firing: bool) -> impl Sized + use<'a> {
         let places = if is_firing { BESIDE_FIRES } else { 1 };
-        self.writing.take(namespace, places).await
+        self.writing.acquire(namespace.as_str(), places).await
     }
 }
 
@@ -132,6 +90,8 @@ mod tests {
     use std::cell::Cell;
 
     use futures_util::future::join_all;
+
+    use tokio::sync::Semaphore;
 
     use super::*;
 

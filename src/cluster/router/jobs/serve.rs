@@ -4,7 +4,7 @@
 //! decided again.
 
 use crate::raft::Group;
-use crate::router::jobs::{CancelRuns, JobsCall, JobsReply};
+use crate::router::jobs::{CancelRuns, JobsReply};
 use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
 use crate::router::replica::{OLDER_RELEASE, Replicas};
@@ -16,7 +16,6 @@ use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
 use xcron_core::op::{Op, Reply, Stamp};
 use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskView};
-use xcron_types::id::GroupId;
 use xcron_types::jobs::ClaimResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
@@ -27,22 +26,12 @@ const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
 impl Replicas {
-    pub(super) async fn jobs(&self, call: &JobsCall) -> Result<JobsReply, Refusal> {
-        match call {
-            JobsCall::Report(reported) => self.report(ReportSender::default(), &reported.0, &reported.1).await,
-            JobsCall::ReportBy(sender, reported) => self.report(*sender, &reported.0, &reported.1).await,
-            JobsCall::RaiseGeneration(group, least) => self.raise_generation(*group, *least).await,
-            JobsCall::Cancel(request) => self.cancel_runs(request).await.map(JobsReply::Cancelled),
-        }
-    }
-
-    async fn raise_generation(&self, id: GroupId, least: u64) -> Result<JobsReply, Refusal> {
-        let group = self.led(id)?;
+    pub(super) async fn raise_generation(&self, group: &Group, least: u64) -> Result<JobsReply, Refusal> {
         if group.generation() < least {
-            if !group.store().has_started_tracking() && !self.0.hints.must_start_tracking(&group) {
+            if !group.store().has_started_tracking() && !self.0.hints.must_start_tracking(group) {
                 return Err(Refusal::Failed(OLDER_RELEASE.into()));
             }
-            self.propose(&group, &Op::Tracking(Box::new(TrackingOp::RaiseGeneration(least))))
+            self.propose(group, &Op::Tracking(Box::new(TrackingOp::RaiseGeneration(least))))
                 .await?;
             group
                 .lead_anew(DRAIN_TIMEOUT)
@@ -55,34 +44,34 @@ impl Replicas {
         Ok(JobsReply::Raised)
     }
 
-    async fn report(
+    pub(super) async fn report(
         &self,
+        group: &Group,
         sender: ReportSender,
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<JobsReply, Refusal> {
-        let group = self.led(self.0.groups.group_of(ticket.key))?;
-        let is_tracked = group.store().has_started_tracking() || self.0.hints.must_start_tracking(&group);
+        let is_tracked = group.store().has_started_tracking() || self.0.hints.must_start_tracking(group);
         if !is_tracked && sender != ReportSender::default() {
             return Ok(JobsReply::Untracked);
         }
         let mut is_settled = false;
         // An adoption and a claim take a round each.
         for _ in 0..READS_MAX + 2 {
-            let (op, response) = self.report_op(&group, (*ticket, sender), report)?;
+            let (op, response) = self.report_op(group, (*ticket, sender), report)?;
             let holds = match op {
                 Some(op) if is_tracked => {
                     let job = op.job.clone();
                     let tracked = Op::Tracking(Box::new(TrackingOp::Report(Box::new(op))));
-                    let is_done = self.propose(&group, &tracked).await? == Reply::Done;
+                    let is_done = self.propose(group, &tracked).await? == Reply::Done;
                     if let Some(job) = job.filter(|_| is_done) {
-                        self.0.jobs.recorded(&group, &job);
+                        self.0.jobs.recorded(group, &job);
                     }
                     is_done
                 }
-                Some(RuledReport { job: Some(job), .. }) => self.propose_job(&group, job).await?,
+                Some(RuledReport { job: Some(job), .. }) => self.propose_job(group, job).await?,
                 _ if is_settled => true,
-                _ => self.barrier(&group).await.map(|()| false)?,
+                _ => self.barrier(group).await.map(|()| false)?,
             };
             if let Some(ClaimResponse {
                 cancel, late, fence, ..
@@ -146,11 +135,10 @@ impl Replicas {
         .map(|decided| (decided.op, decided.response))
     }
 
-    async fn cancel_runs(&self, request: &CancelRuns) -> Result<Option<u32>, Refusal> {
-        let group = self.led(self.0.groups.group_of(request.id.key()))?;
-        self.barrier(&group).await?;
+    pub(super) async fn cancel_runs(&self, group: &Group, request: &CancelRuns) -> Result<Option<u32>, Refusal> {
+        self.barrier(group).await?;
         for _ in 0..READS_MAX {
-            let view = look_up(&group, &request.id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
+            let view = look_up(group, &request.id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
             if let Some(answered) = view.state.answer_to(request.key) {
                 return Ok(Some(answered.revision));
             }
@@ -158,10 +146,10 @@ impl Replicas {
                 request: request.key,
                 at_ms: self.0.clock.wall_ms(),
             };
-            let Some(op) = decide_cancel(&view, request.fire, stamp, self.0.jobs.defaults(&group)) else {
+            let Some(op) = decide_cancel(&view, request.fire, stamp, self.0.jobs.defaults(group)) else {
                 return Ok(None);
             };
-            if self.propose_job(&group, op).await? {
+            if self.propose_job(group, op).await? {
                 return Ok(Some(view.state.revision));
             }
         }

@@ -5,18 +5,31 @@ use std::time::Duration;
 
 use crate::peer::BoxFuture;
 use crate::router::CallResult;
-use crate::router::call::Router;
+use crate::router::call::{GROUPS_AT_ONCE, Router};
+use crate::router::rpc::{Route, requests};
 use crate::router::runs::{
-    FoundRuns, Period, RunCalls, RunCounts, RunList, RunSelection, RunsCall, RunsOf, RunsReply, add_counts,
+    Buckets, FoundRuns, Period, RunCalls, RunCounts, RunList, RunSelection, RunsOf, add_counts, read,
 };
-use crate::router::scatter::{GROUPS_AT_ONCE, PLACES_SPARE};
-use crate::router::wire::{GroupCall, GroupReply};
+use crate::router::timeline::PLACES_SPARE;
 use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
 
 /// After this time no further round begins, and the page has the runs that were found.
 const PAGE_TIME: Duration = Duration::from_millis(300);
+
+requests! { |replicas, group|
+    ListRuns(id: GroupId, asked: RunsOf) -> FoundRuns {
+        wire: ([27, 0], [17, 0], Feature::Runs),
+        to: (Route::Newest, id),
+        serve: read::runs(group.store(), asked).await?,
+    }
+    CountRuns(id: GroupId, period: Period) -> Buckets {
+        wire: ([27, 1], [17, 1], Feature::Runs),
+        to: (Route::Newest, id),
+        serve: read::counts(group.store(), period).await?,
+    }
+}
 
 impl Router {
     /// Each round asks only the groups that may still have a run for this page, and each from where it has stopped.
@@ -36,23 +49,16 @@ impl Router {
                     limit: limit.min(2 * limit / asked + PLACES_SPARE),
                     rows: RUN_LIST_ROWS_MAX / asked,
                 };
-                (group, GroupCall::Runs(RunsCall::List(group, Box::new(of_group))))
+                ListRuns(group, of_group)
             };
-            let gathered = self.scatter(std::mem::take(&mut open).into_iter().map(call).collect());
-            let gathered = gathered.await;
-            list.missing.extend(gathered.missing);
-            for (group, reply) in gathered.replies {
-                if let GroupReply::Runs(RunsReply::Runs(FoundRuns {
-                    runs,
-                    next,
-                    truncated_ms,
-                })) = reply
-                {
-                    list.found.runs.extend(runs);
-                    list.found.truncated_ms = list.found.truncated_ms.max(truncated_ms);
-                    open.extend(next.map(|next| (group, next)));
-                }
-            }
+            let requests = std::mem::take(&mut open).into_iter().map(call);
+            let gather = |group, found: FoundRuns| {
+                list.found.runs.extend(found.runs);
+                list.found.truncated_ms = list.found.truncated_ms.max(found.truncated_ms);
+                open.extend(found.next.map(|next| (group, next)));
+            };
+            let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
+            list.missing.extend(missing);
             list.found.cut(limit);
             open.retain(|_, from| list.found.next.as_ref().is_none_or(|end| *from < *end));
             if open.is_empty() || self.0.clock.monotonic().saturating_sub(began) >= PAGE_TIME {
@@ -66,22 +72,15 @@ impl Router {
 
     async fn count_runs(&self, period: &Period) -> CallResult<RunCounts> {
         self.require(Feature::Runs)?;
-        let (mut all, groups) = (RunCounts::default(), self.groups().count().iter().collect::<Vec<_>>());
-        // A response may have 10,080 buckets, so only a few are kept at a time.
-        for groups in groups.chunks(GROUPS_AT_ONCE) {
-            let call = |group: &GroupId| (*group, GroupCall::Runs(RunsCall::Count(*group, period.clone())));
-            let gathered = self.scatter(groups.iter().map(call).collect()).await;
-            all.missing.extend(gathered.missing);
-            for (_, reply) in gathered.replies {
-                if let GroupReply::Runs(RunsReply::Counts(buckets)) = reply {
-                    for (at_ms, counts) in buckets {
-                        add_counts(&mut all.buckets, at_ms, counts);
-                    }
-                }
-                tokio::task::yield_now().await;
+        let (mut buckets, groups) = (Buckets::new(), self.groups().count().iter());
+        let requests = groups.map(|group| CountRuns(group, period.clone()));
+        let gather = |_, found: Buckets| {
+            for (at_ms, counts) in found {
+                add_counts(&mut buckets, at_ms, counts);
             }
-        }
-        Ok(all)
+        };
+        let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
+        Ok(RunCounts { buckets, missing })
     }
 }
 

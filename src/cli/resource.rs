@@ -1,0 +1,67 @@
+//! Reads and writes calendars, flows, channels and alert rules, whatever their kind.
+
+use http::Method;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use xcron_client::{Client, Error, Request};
+use xcron_core::directory::resource::ResourceKind;
+use xcron_types::calendars::CalendarEffect;
+use xcron_types::json::{JsonMembers, RawJson};
+use xcron_types::problem::Problem;
+
+/// A flow is never missing, and is not deleted: it has this definition then.
+pub(crate) const NO_LIMITS: &str = r#"{"rate":null,"concurrency":null}"#;
+
+/// What the responses of any kind may have.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stored {
+    pub(crate) name: String,
+    pub(crate) owner: Option<String>,
+    pub(crate) target: Option<String>,
+    pub(crate) used_by: Vec<String>,
+    pub(crate) warning: Option<String>,
+    pub(crate) unconfirmed_groups: Vec<u16>,
+    pub(crate) effect: Option<CalendarEffect>,
+    pub(crate) changed: Option<bool>,
+}
+
+/// A response, and the definition in it.
+pub(crate) fn split(kind: &ResourceKind, json: &str) -> serde_json::Result<(Stored, RawJson)> {
+    Ok((serde_json::from_str(json)?, (kind.extract)(json)?))
+}
+
+pub(crate) async fn list(client: &Client, kind: &ResourceKind) -> anyhow::Result<Vec<(Stored, RawJson)>> {
+    let body = client.resource::<()>(Method::GET, kind.word, None).raw().await?.body;
+    let all = JsonMembers::parse(&body)?.get(&format!("{}s", kind.word));
+    let all: Vec<&RawValue> = serde_json::from_str(all.map_or("", RawValue::get))?;
+    all.into_iter().map(|one| Ok(split(kind, one.get())?)).collect()
+}
+
+pub(crate) fn get(client: &Client, word: &str, name: &str) -> Request<RawJson> {
+    client.resource(Method::GET, word, Some(name))
+}
+
+pub(crate) fn put(client: &Client, word: &str, name: &str, definition: &str) -> Request<RawJson> {
+    let request = client.resource(Method::PUT, word, Some(name));
+    request.json(definition.to_owned())
+}
+
+/// A node of release 0.2.0 refuses the owner, and then gets the write without it.
+pub(crate) async fn with_owner(put: Request<RawJson>, owner: Option<&str>) -> Result<RawJson, Error> {
+    let Some(owner) = owner else { return put.await };
+    let is_unknown = |problem: &Problem| problem.detail.starts_with("unknown parameter");
+    match put.clone().param("owner", owner).await {
+        Err(error) if error.problem().is_some_and(is_unknown) => put.await,
+        result => result,
+    }
+}
+
+/// `None` for what does not exist.
+pub(crate) fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => Ok(None),
+        result => result.map(Some),
+    }
+}

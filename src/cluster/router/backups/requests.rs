@@ -1,0 +1,38 @@
+//! Fetches the parts of a backup from the nodes that have them.
+
+use std::time::Duration;
+
+use crate::router::call::Router;
+use crate::router::rpc::{Route, requests};
+use crate::router::{BackupCursor, BackupPage, CallResult, wire};
+use xcron_core::release::Feature;
+use xcron_types::id::GroupId;
+
+/// How long a later part may take. Without it the whole group is read again.
+const PART_DEADLINE: Duration = Duration::from_secs(5);
+
+requests! { |replicas, group|
+    /// Takes a view of the group, and reads its first part.
+    StartBackup(id: GroupId) -> BackupPage {
+        wire: ([18], wire::BACKUP_PAGE, Feature::Base),
+        to: (Route::Linearizable, id),
+        serve: replicas.0.backups.first(replicas.groups(), group).await?,
+    }
+}
+
+impl Router {
+    pub(in crate::router) async fn backup(
+        &self,
+        group: GroupId,
+        cursor: Option<BackupCursor>,
+    ) -> CallResult<Option<BackupPage>> {
+        Ok(match cursor {
+            Some(cursor) => {
+                let sent = self.send(Some(cursor.node), wire::BACKUP_NEXT.encode(&cursor), PART_DEADLINE);
+                sent.await.ok().and_then(|page| wire::BACKUP_PAGE.decode(&page))
+            }
+            None if self.groups().count().position(group).is_none() => None,
+            None => Some(self.call(StartBackup(group)).await?),
+        })
+    }
+}

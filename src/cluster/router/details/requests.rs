@@ -1,0 +1,75 @@
+//! Asks the leader of a task's group for its history in full.
+
+use crate::raft::Group;
+use crate::router::call::{NOT_FOUND, Router};
+use crate::router::details::{DeletedAt, History};
+use crate::router::fires::fires_of;
+use crate::router::read::look_up;
+use crate::router::refusal::Refusal;
+use crate::router::rpc::{Route, requests};
+use crate::router::{CallResult, Consistency, Tasks};
+use xcron_core::apply::View;
+use xcron_core::reason::Reason;
+use xcron_core::release::Feature;
+use xcron_core::target::Target;
+use xcron_core::task::{Life, TaskState, TaskView};
+use xcron_types::id::TaskId;
+
+requests! { |replicas, group|
+    ReadHistory(id: TaskId, before: u64, limit: usize) -> Option<History> {
+        wire: ([25, 0], [15, 0], Feature::Responses),
+        to: (Route::Linearizable, id.key()),
+        serve: history(group, id, *before, *limit)?,
+    }
+    /// When and why the task's leader has failed to connect to this flow's target in advance.
+    ReadUnreachable(id: TaskId, flow: Target) -> Option<(u64, Reason)> {
+        wire: ([25, 1], [15, 1], Feature::Responses),
+        to: (Route::Leader, id.key()),
+        serve: replicas.0.jobs.unreachable(*flow),
+    }
+    ReadDeletion(id: TaskId) -> Option<DeletedAt> {
+        wire: ([25, 2], [15, 2], Feature::Tracking),
+        to: (Route::Linearizable, id.key()),
+        serve: group.store().state(id.key())?.and_then(|state| deletion(&state, replicas.0.retention_ms)),
+    }
+}
+
+fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
+    // The delete of a finished task leaves no outcome.
+    let reserved_ms = state.expire_ms.unwrap_or(0).saturating_sub(retention_ms);
+    let cancelled = state.outcomes.last().filter(|last| last.reason == Reason::Deleted);
+    let at_ms = cancelled.map_or(reserved_ms, |last| last.at_ms);
+    (state.life == Life::Deleted).then(|| (at_ms, state.lifecycle.fired(state.revision)))
+}
+
+fn history(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<History>, Refusal> {
+    let Some(TaskView { state, .. }) = look_up(group, id)? else {
+        return Ok(None);
+    };
+    let mut stored = Vec::new();
+    for attempt in &state.details {
+        // It may have been removed since the state was read.
+        let detail = group.store().row(&attempt.row(id.key()))?;
+        stored.extend(detail.map(|detail| (*attempt, detail)));
+    }
+    let ended = fires_of(group, id, state.clone(), before, limit)?;
+    Ok(Some(History::new(ended, &state, before, stored)))
+}
+
+impl Router {
+    pub(in crate::router) async fn history(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
+        if self.supports(Feature::Responses) {
+            return self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND);
+        }
+        let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
+        let ended = self.fires(id, before, limit).await?;
+        // A run may have ended between the two calls.
+        let new = ended
+            .fires
+            .iter()
+            .filter(|fire| !state.outcomes.contains(&fire.outcome));
+        let new: Vec<_> = new.map(|fire| fire.outcome.fire).collect();
+        state.live.retain(|live| !new.contains(&live.fire));
+        Ok(History::new(ended, &state, before, Vec::new()))
+    }
+}

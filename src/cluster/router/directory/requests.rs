@@ -1,0 +1,73 @@
+//! The requests that read and edit the directory.
+
+use crate::router::call::Router;
+use crate::router::refusal::Refusal;
+use crate::router::replica::Replicas;
+use crate::router::rpc::{Route, requests};
+use crate::router::wire::DirectoryOr;
+use xcron_core::apply::View;
+use xcron_core::directory::{Directory, Edit};
+use xcron_core::intent::Rejection;
+use xcron_core::op::{Op, Reply};
+use xcron_core::release::Feature;
+use xcron_types::id::GroupId;
+
+requests! { |replicas, group|
+    ReadDirectory() -> Option<Directory> {
+        wire: ([7], DirectoryOr(14), Feature::Base),
+        to: (Route::Nearest, GroupId::DIRECTORY),
+        serve: Some(group.store().directory()?),
+    }
+    ReadNewestDirectory() -> Option<Directory> {
+        wire: ([15], DirectoryOr(14), Feature::Base),
+        to: (Route::Linearizable, GroupId::DIRECTORY),
+        serve: Some(group.store().directory()?),
+    }
+    /// `None` unless it has a later revision.
+    ReadDirectoryAfter(revision: u64, from_leader: bool) -> Option<Directory> {
+        wire: ([21], DirectoryOr(14), Feature::DirectoryRevisions),
+        to: (if *from_leader { Route::Linearizable } else { Route::Nearest }, GroupId::DIRECTORY),
+        serve: (group.store().directory_revision()? > *revision).then(|| group.store().directory()).transpose()?,
+    }
+    /// As the first release sends it.
+    EditDirectory(edit: Edit) -> Option<Directory> {
+        wire: ([6], DirectoryOr(6), edit.feature()),
+        to: (Route::Write, GroupId::DIRECTORY),
+        serve: replicas.edit(edit, None).await?,
+    }
+    /// If the same thing was edited after the revision that the sender has `seen`, nothing is done, and the reply is the directory.
+    EditDirectoryAt(edit: Edit, seen: u64) -> Option<Directory> {
+        wire: ([20], DirectoryOr(6), edit.feature().max(Feature::DirectoryRevisions)),
+        to: (Route::Write, GroupId::DIRECTORY),
+        serve: replicas.edit(edit, Some(*seen)).await?,
+    }
+}
+
+impl Router {
+    /// `None`: its leader has not responded.
+    pub(in crate::router) async fn newest_directory(&self) -> Option<Directory> {
+        self.call(ReadNewestDirectory()).await.ok()?
+    }
+}
+
+impl Replicas {
+    async fn edit(&self, edit: &Edit, seen: Option<u64>) -> Result<Option<Directory>, Refusal> {
+        let turn = async { (self.1.turns.take(edit.namespace(), edit).await, self.1.log.lock().await) };
+        let turn = tokio::time::timeout(self.0.deadline, turn).await;
+        let (_turn, mut log) = turn.map_err(|_| Refusal::Failed("too many pending changes".to_owned()))?;
+        let group = self.led(GroupId::DIRECTORY)?;
+        let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
+        self.barrier(&group).await?;
+        let revision = group.store().directory_revision()?;
+        if group.leads().is_none_or(|now| now.generation != lead.generation) {
+            return Err(Refusal::NotLeader(None));
+        }
+        if !log.admit(edit, seen.unwrap_or(revision), lead.generation, revision) {
+            return Ok(Some(group.store().directory()?));
+        }
+        match self.propose(&group, &Op::Edit(edit.clone())).await? {
+            Reply::Done => Ok(None),
+            _ => Err(Refusal::Rejected(Rejection::Taken)),
+        }
+    }
+}

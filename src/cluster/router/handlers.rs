@@ -1,0 +1,57 @@
+//! Finds what serves an encoded request.
+
+use bytes::Bytes;
+
+use crate::peer::BoxFuture;
+use crate::router::refusal::Refusal;
+use crate::router::replica::Replicas;
+use crate::router::rpc::{Handler, undecodable};
+use crate::router::wire::{self, Codec, WithVerdicts};
+use crate::router::{alerts, backups, calendars, details, directory, flows, jobs, reads, runs};
+use xcron_core::intent::Request;
+
+pub(super) const FEATURES: &[&[Handler]] = &[
+    alerts::HANDLERS,
+    backups::requests::HANDLERS,
+    calendars::HANDLERS,
+    details::requests::HANDLERS,
+    directory::requests::HANDLERS,
+    flows::requests::HANDLERS,
+    jobs::requests::HANDLERS,
+    reads::HANDLERS,
+    runs::requests::HANDLERS,
+];
+
+impl Replicas {
+    /// Responds to another node's request.
+    pub async fn answer(&self, call: &[u8]) -> Bytes {
+        let served = self.serve(call).await;
+        served.unwrap_or_else(|refusal| wire::REFUSED.encode(&refusal))
+    }
+
+    /// Boxed, so that callers in other crates do not compile it again.
+    pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
+        Box::pin(async move {
+            if let Some(request) = wire::WRITE.decode(message) {
+                Ok(WithVerdicts.encode(&self.write(&request).await?))
+            } else if let Some(all) = Codec::<Vec<Request>>::decode(&wire::BATCH, message) {
+                Ok(WithVerdicts.encode(&self.write_all(&Vec::from_iter(&all)).await))
+            } else if let Some(names) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
+                Ok(wire::USAGES.encode(&self.quotas().own(self.groups(), &names)))
+            } else if let Some(cursor) = wire::BACKUP_NEXT.decode(message) {
+                Ok(wire::BACKUP_PAGE.encode(&self.0.backups.next(self.groups(), &cursor).await?))
+            } else {
+                handler(message).ok_or_else(undecodable)?.1(self, message).await
+            }
+        })
+    }
+}
+
+fn handler(message: &[u8]) -> Option<&'static Handler> {
+    let body = message.get(1..)?;
+    FEATURES
+        .iter()
+        .copied()
+        .flatten()
+        .find(|(tag, _)| body.starts_with(tag))
+}

@@ -1,0 +1,192 @@
+//! [`Tasks`] on top of the router.
+
+use std::time::Duration;
+
+use crate::peer::BoxFuture;
+use crate::router::call::{NOT_FOUND, Router, unavailable};
+use crate::router::details::requests::{ReadDeletion, ReadUnreachable};
+use crate::router::details::{DeletedAt, History};
+use crate::router::fires::Fires;
+use crate::router::pages::Rows;
+use crate::router::reads::{self, ReadPageOf};
+use crate::router::rpc::GroupRequest;
+use crate::router::selection::{PageOf, shared_index};
+use crate::router::{
+    BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
+    Tasks, Upcoming, calendars,
+};
+use xcron_core::intent::{Request, Written};
+use xcron_core::reason::Reason;
+use xcron_core::release::{FIRST, Feature};
+use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::target::Target;
+use xcron_core::task::TaskView;
+use xcron_types::id::{GroupId, Namespace, TaskId};
+
+impl Tasks for Router {
+    fn is_firing(&self) -> bool {
+        self.0.replicas.groups().with_tasks().any(|group| group.has_fires())
+    }
+
+    fn lacks_leader(&self) -> bool {
+        !(0..self.0.replicas.groups().count().get()).all(|group| self.is_led(GroupId(group)))
+    }
+
+    fn pause_per_write(&self) -> Duration {
+        // It doubles with each step, so the rate settles where the store keeps up, on any disk.
+        Duration::from_micros((1 << self.0.replicas.groups().kv().backlog()) / 2)
+    }
+
+    fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
+        Box::pin(async move {
+            let mut result = self.write(&request).await;
+            if calendars::lacks_calendar(&result) {
+                Box::pin(self.check_unknown_calendars(&[request], std::slice::from_mut(&mut result))).await;
+            }
+            result
+        })
+    }
+
+    fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
+        Box::pin(async move {
+            let mut results = self.write_all(requests).await;
+            if results.iter().any(calendars::lacks_calendar) {
+                Box::pin(self.check_unknown_calendars(requests, &mut results)).await;
+            }
+            results
+        })
+    }
+
+    fn read(&self, id: TaskId, consistency: Consistency) -> BoxFuture<'_, CallResult<TaskView>> {
+        Box::pin(async move {
+            let found = match consistency {
+                Consistency::Linearizable => self.call(reads::ReadTask(id)).await?,
+                Consistency::Stale => self.call(reads::ReadStaleTask(id)).await?,
+            };
+            Ok(found.ok_or(NOT_FOUND)?.0)
+        })
+    }
+
+    fn page(&self, Cursor { group, row }: Cursor, consistency: Consistency) -> BoxFuture<'_, CallResult<Page>> {
+        match consistency {
+            Consistency::Linearizable => Box::pin(self.rows(group, reads::ReadPage(group, row))),
+            Consistency::Stale => Box::pin(self.rows(group, reads::ReadStalePage(group, row))),
+        }
+    }
+
+    fn find(&self, index: FoundBy, Cursor { group, row }: Cursor) -> BoxFuture<'_, CallResult<Page>> {
+        match index {
+            FoundBy::Facet(facet) => Box::pin(self.rows(group, reads::FindByFacet(group, facet, row))),
+            FoundBy::Ids(start) => Box::pin(self.rows(group, reads::FindByIds(group, start, row))),
+        }
+    }
+
+    fn fires(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<Fires>> {
+        Box::pin(async move { self.call(reads::ReadFires(id, before, limit)).await?.ok_or(NOT_FOUND) })
+    }
+
+    fn history(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<History>> {
+        Box::pin(self.history(id, before, limit))
+    }
+
+    fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Failures> {
+        Box::pin(self.failures(None, from, before_ms, limit))
+    }
+
+    fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming> {
+        Box::pin(self.next_dues(None, from, before_ms, limit))
+    }
+
+    fn page_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        facet: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'r, CallResult<Page>> {
+        if !self.supports(Feature::NamespaceLists) {
+            return match shared_index(namespace.as_str(), facet, consistency) {
+                Some(facet) => self.find(FoundBy::Facet(facet), from),
+                None => self.page(from, consistency),
+            };
+        }
+        let asked = PageOf {
+            group: from.group,
+            namespace: namespace.to_string(),
+            facet,
+            from: from.row,
+            is_linearizable: consistency == Consistency::Linearizable,
+        };
+        Box::pin(self.rows(from.group, ReadPageOf(asked)))
+    }
+
+    fn failures_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Failures> {
+        Box::pin(self.failures(Some(namespace), from, before_ms, limit))
+    }
+
+    fn next_dues_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Upcoming> {
+        Box::pin(self.next_dues(Some(namespace), from, before_ms, limit))
+    }
+
+    fn unreachable(&self, id: TaskId, flow: Target) -> BoxFuture<'_, Option<(u64, Reason)>> {
+        Box::pin(async move { self.call(ReadUnreachable(id, flow)).await.ok()? })
+    }
+
+    fn deletion(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
+        Box::pin(self.call(ReadDeletion(id)))
+    }
+
+    fn group_count(&self) -> u16 {
+        self.groups().count().get()
+    }
+
+    fn has_older_node(&self) -> bool {
+        self.0.hints.release() <= FIRST
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.supports(feature)
+    }
+
+    fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>> {
+        Box::pin(self.backup(group, cursor))
+    }
+
+    fn pending_of(&self, namespace: &str) -> Option<u64> {
+        self.0.replicas.quotas().pending(namespace)
+    }
+
+    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook> {
+        Box::pin(self.forecast(move |group| reads::CountDay(group, from_ms)))
+    }
+
+    fn forecast_of(&self, namespace: Namespace, from_ms: u64) -> BoxFuture<'_, Outlook> {
+        Box::pin(self.forecast(move |group| reads::CountDayOf(group, namespace.to_string(), from_ms)))
+    }
+}
+
+impl Router {
+    /// The tasks of one group, and where to go on: in the same group, or in the next one.
+    async fn rows(&self, group: GroupId, request: impl GroupRequest<Reply = Rows>) -> CallResult<Page> {
+        let groups = self.groups().count();
+        if group.0 >= groups.get() {
+            return Ok(Page::default());
+        }
+        match self.call(request).await {
+            Err(Failed::NotDone(NotDone::Unavailable(why))) => Err(unavailable(&format!("group {}: {why}", group.0))),
+            rows => Ok(rows?.page(group, groups)),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Runs a feature's background work in each group that this node leads, for as long as it leads it.
+//!
+//! A loop keeps what it must not lose in the group's rows, so that the next leader goes on where it has stopped.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::task::JoinSet;
+
+use crate::peer::BoxFuture;
+use crate::raft::{Group, Groups, Leadership};
+use xcron_core::op::{Op, Reply};
+use xcron_runtime::failure::Failure;
+use xcron_runtime::fair_queue::{FairPermit, FairQueue};
+use xcron_storage::store::StoreError;
+use xcron_types::id::GroupId;
+
+/// It ends only by a fault of the store, which stops the node.
+pub type LeaderLoop = BoxFuture<'static, Result<Infallible, StoreError>>;
+
+/// A group as its loop sees it.
+#[derive(Clone)]
+pub struct LedGroup {
+    group: Group,
+    turns: Arc<FairQueue>,
+    count: Arc<AtomicUsize>,
+}
+
+impl std::ops::Deref for LedGroup {
+    type Target = Group;
+
+    fn deref(&self) -> &Group {
+        &self.group
+    }
+}
+
+impl LedGroup {
+    /// Charges one bounded step to a namespace. A feature makes one step at a time on a node, and namespaces take turns.
+    pub async fn turn(&self, namespace: &str) -> FairPermit {
+        self.turns.acquire(namespace, 1).await
+    }
+
+    /// This group's part of a budget of the node.
+    pub fn part_of(&self, budget: usize) -> usize {
+        budget.div_ceil(self.count.load(Ordering::Relaxed).max(1))
+    }
+
+    /// Returns whether the operation has taken effect. If not, a later round finds the same work.
+    pub async fn commit(&self, op: Op<'_>) -> bool {
+        matches!(self.propose_waiting(&op).await, Ok(Reply::Done))
+    }
+}
+
+/// Runs until it is dropped.
+pub async fn supervise(
+    name: &'static str,
+    groups: &Groups,
+    failure: &Failure,
+    start: &(dyn Fn(LedGroup) -> LeaderLoop + Sync),
+) {
+    let (turns, count) = (Arc::new(FairQueue::new(1)), Arc::<AtomicUsize>::default());
+    let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
+    loop {
+        let begun = groups.led_begun();
+        for group in groups.with_tasks() {
+            if !running.contains(&group.id())
+                && let Some(own) = group.leads()
+            {
+                running.insert(group.id());
+                let work = start(LedGroup {
+                    group: group.clone(),
+                    turns: turns.clone(),
+                    count: count.clone(),
+                });
+                tasks.spawn(lead(name, group, own, work, failure.clone()));
+            }
+        }
+        count.store(running.len(), Ordering::Relaxed);
+        tokio::select! {
+            biased;
+            Some(Ok(ended)) = tasks.join_next() => drop(running.remove(&ended)),
+            () = begun => {}
+        }
+    }
+}
+
+async fn lead(name: &'static str, group: Group, own: Leadership, work: LeaderLoop, failure: Failure) -> GroupId {
+    let (_guard, mut leadership) = (failure.on_panic(name), group.leadership());
+    tokio::select! {
+        biased;
+        true = async { leadership.wait_for(|now| *now != Some(own)).await.is_ok() } => return group.id(),
+        Err(error) = work => failure.report(error.to_string()),
+    }
+    // The node is stopping, so the loop must not start again.
+    std::future::pending().await
+}

@@ -1,0 +1,254 @@
+//! Resources: what a namespace has by name besides its tasks. Owners, `apply`, `export` and `import` work for all of [`RESOURCES`].
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::channel::Channel;
+use crate::directory::{Directory, Edit};
+use crate::flow::{FlowLimits, Pace, Rate, parts_of};
+use crate::form;
+use crate::rule::Rule;
+use crate::schedule::Calendar;
+use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
+use xcron_types::calendars::CalendarDefinition;
+use xcron_types::json::{self, Invalid, RawJson, must_be};
+
+/// A resource as the directory stores it, under its namespace and name (`flow.rs::flow_key`).
+pub trait Resource: Serialize + Sized + 'static {
+    /// With an `s`, it names its routes and its list in a file.
+    const WORD: &'static str;
+    /// For messages.
+    const NOUN: &'static str = Self::WORD;
+
+    /// The body of its `PUT`.
+    type Definition: Serialize + DeserializeOwned;
+
+    fn table(directory: &Directory) -> &BTreeMap<String, Self>;
+
+    /// Validates a definition.
+    fn read(given: Self::Definition, now_ms: u64) -> Result<Self, Invalid>;
+
+    /// With its defaults, and without its secrets.
+    fn show(&self) -> Self::Definition;
+
+    /// With its secrets.
+    fn reveal(&self) -> Self::Definition {
+        self.show()
+    }
+
+    fn put(self, key: String, now_ms: u64) -> Edit;
+
+    fn remove(key: String) -> Edit;
+}
+
+/// In the order of their writes: each may name those before it.
+pub const RESOURCES: &[ResourceKind] = &[
+    ResourceKind::of::<Calendar>(),
+    ResourceKind::of::<FlowLimits>(),
+    ResourceKind::of::<Channel>(),
+    ResourceKind::of::<Rule>(),
+];
+
+/// A [`Resource`] for code that handles all kinds alike. Definitions are JSON.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ResourceKind {
+    pub word: &'static str,
+    pub noun: &'static str,
+    /// Parses a definition as strictly as a node does.
+    pub parse: fn(&[u8]) -> Result<RawJson, Invalid>,
+    /// The definition within a response.
+    pub extract: fn(&str) -> serde_json::Result<RawJson>,
+    /// A definition as a node would show it.
+    pub normalize: fn(&str) -> Result<RawJson, Invalid>,
+    /// The edit that stores a definition under a key.
+    pub put: fn(String, &str) -> Result<Edit, Invalid>,
+    /// All keys and definitions, with their secrets.
+    pub(crate) export: fn(&Directory) -> Vec<(&String, RawJson)>,
+}
+
+impl ResourceKind {
+    const fn of<R: Resource>() -> Self {
+        Self {
+            word: R::WORD,
+            noun: R::NOUN,
+            parse: |given| Ok(raw(&json::parse::<R::Definition>(given)?)),
+            extract: |response| Ok(raw(&serde_json::from_str::<R::Definition>(response)?)),
+            normalize: |given| Ok(raw(&R::read(json::parse(given.as_bytes())?, 0)?.show())),
+            put: |key, given| Ok(R::read(json::parse(given.as_bytes())?, 0)?.put(key, 0)),
+            export: |all| {
+                R::table(all)
+                    .iter()
+                    .map(|(key, one)| (key, raw(&one.reveal())))
+                    .collect()
+            },
+        }
+    }
+}
+
+fn raw(definition: &impl Serialize) -> RawJson {
+    RawJson::of(definition).expect("plain structs always encode")
+}
+
+impl Edit {
+    /// The [`Resource::WORD`] and the key of the resource that it changes.
+    pub(super) fn resource(&self) -> Option<(&'static str, &str)> {
+        Some(match self.bare() {
+            Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => (FlowLimits::WORD, key),
+            Self::PutChannel(key, _) | Self::RemoveChannel(key) => (Channel::WORD, key),
+            Self::PutRule(key, _) | Self::RemoveRule(key) => (Rule::WORD, key),
+            Self::PutCalendar(key, ..) | Self::RemoveCalendar(key) => (Calendar::WORD, key),
+            _ => return None,
+        })
+    }
+
+    pub(super) fn is_removal(&self) -> bool {
+        match self.bare() {
+            Self::PaceFlow(_, pace) => *pace == Pace::default(),
+            edit => matches!(
+                edit,
+                Self::RemoveChannel(_) | Self::RemoveRule(_) | Self::RemoveCalendar(_)
+            ),
+        }
+    }
+
+    /// Without its owner.
+    pub(super) fn bare(&self) -> &Self {
+        if let Self::WithOwner(_, edit) = self {
+            edit
+        } else {
+            self
+        }
+    }
+}
+
+impl Directory {
+    /// The resources of one kind in a namespace, by name.
+    pub fn resources_of<'d, R: Resource>(
+        &'d self,
+        namespace: &str,
+    ) -> impl Iterator<Item = (&'d str, &'d R)> + use<'d, R> {
+        // '0' follows '/'.
+        let own = R::table(self).range(format!("{namespace}/")..format!("{namespace}0"));
+        own.map(|(key, value)| (parts_of(key).1, value))
+    }
+
+    pub fn owner(&self, word: &str, key: &str) -> Option<&String> {
+        self.owners.get(&(word.to_owned(), key.to_owned()))
+    }
+}
+
+impl Resource for Calendar {
+    const WORD: &'static str = "calendar";
+    type Definition = CalendarDefinition;
+
+    fn table(directory: &Directory) -> &BTreeMap<String, Self> {
+        &directory.calendars
+    }
+
+    fn read(given: Self::Definition, now_ms: u64) -> Result<Self, Invalid> {
+        Ok(Self::new(0, now_ms, form::calendar::read(&given)?))
+    }
+
+    fn show(&self) -> Self::Definition {
+        form::calendar::show(&self.days)
+    }
+
+    fn put(self, key: String, now_ms: u64) -> Edit {
+        Edit::PutCalendar(key, Box::new(self.days), now_ms)
+    }
+
+    fn remove(key: String) -> Edit {
+        Edit::RemoveCalendar(key)
+    }
+}
+
+impl Resource for FlowLimits {
+    const WORD: &'static str = "flow";
+    type Definition = xcron_types::flows::FlowLimits;
+
+    fn table(directory: &Directory) -> &BTreeMap<String, Self> {
+        &directory.flows
+    }
+
+    fn read(given: Self::Definition, _: u64) -> Result<Self, Invalid> {
+        let rate = given.rate.as_deref().map(str::parse::<Rate>).transpose();
+        let pace = Pace {
+            rate: rate.map_err(|error| must_be("rate", error))?,
+            concurrency: given.concurrency.and_then(|limit| u32::try_from(limit.0).ok()),
+        };
+        Ok(Self { pace, pause: None })
+    }
+
+    fn show(&self) -> Self::Definition {
+        Self::Definition {
+            rate: self.pace.rate.map(|rate| rate.to_string()),
+            concurrency: self.pace.concurrency.map(|most| u64::from(most).into()),
+        }
+    }
+
+    fn put(self, key: String, _: u64) -> Edit {
+        Edit::PaceFlow(key, self.pace)
+    }
+
+    fn remove(key: String) -> Edit {
+        Edit::PaceFlow(key, Pace::default())
+    }
+}
+
+impl Resource for Channel {
+    const WORD: &'static str = "channel";
+    type Definition = ChannelDefinition;
+
+    fn table(directory: &Directory) -> &BTreeMap<String, Self> {
+        &directory.channels
+    }
+
+    fn read(given: Self::Definition, _: u64) -> Result<Self, Invalid> {
+        form::channel::read(given, None)
+    }
+
+    fn show(&self) -> Self::Definition {
+        form::channel::show(self)
+    }
+
+    fn reveal(&self) -> Self::Definition {
+        form::channel::reveal(self)
+    }
+
+    fn put(self, key: String, _: u64) -> Edit {
+        Edit::PutChannel(key, Box::new(self))
+    }
+
+    fn remove(key: String) -> Edit {
+        Edit::RemoveChannel(key)
+    }
+}
+
+impl Resource for Rule {
+    const WORD: &'static str = "alert";
+    const NOUN: &'static str = "alert rule";
+    type Definition = AlertRuleDefinition;
+
+    fn table(directory: &Directory) -> &BTreeMap<String, Self> {
+        &directory.rules
+    }
+
+    fn read(given: Self::Definition, now_ms: u64) -> Result<Self, Invalid> {
+        form::rule::read_rule(given, now_ms)
+    }
+
+    fn show(&self) -> Self::Definition {
+        form::rule::show_rule(self)
+    }
+
+    fn put(self, key: String, _: u64) -> Edit {
+        Edit::PutRule(key, Box::new(self))
+    }
+
+    fn remove(key: String) -> Edit {
+        Edit::RemoveRule(key)
+    }
+}
