@@ -51,7 +51,7 @@ if [ -n "$renew" ]; then
     exit
 fi
 diff -ru --exclude __pycache__ "$generated" "$work/generated" ||
-    { echo 'The generated types are stale. Run: scripts/sdk-python.sh --renew PROGRAM' >&2 && exit 1; }
+    { echo 'The generated types are stale. Run: scripts/renew.sh' >&2 && exit 1; }
 
 ruff check --quiet
 ruff format --quiet --diff

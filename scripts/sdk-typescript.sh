@@ -44,7 +44,7 @@ fi
 node scripts/generate.js "$program" "$work/generated"
 if ! diff -ru src/generated "$work/generated" >"$work/diff"; then
     head -40 "$work/diff"
-    echo "The generated types are stale. Run: scripts/sdk-typescript.sh --renew $program" >&2 && exit 1
+    echo "The generated types are stale. Run: scripts/renew.sh" >&2 && exit 1
 fi
 
 node scripts/examples.js README.md tests/readme

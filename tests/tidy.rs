@@ -190,6 +190,18 @@ fn references_in_pages_exist() {
 }
 
 #[test]
+fn the_index_of_decisions_is_current() {
+    let pages = texts(&["doc/decisions"], "md");
+    xcron_testkit::generated::assert_current("doc/decisions/README.md", &pages::index_of_decisions(pages));
+}
+
+#[test]
+fn links_between_pages_have_targets() {
+    let dead = pages::dead_links(&texts(&["doc", "README.md", "src"], "md"), Path::new(ROOT));
+    assert!(dead.is_empty(), "{dead:#?}");
+}
+
+#[test]
 fn a_dead_reference_is_found() {
     let code = [("src/raft/group.rs".to_owned(), "pub struct Group;".to_owned())];
     let dead = |text: &str| dead_references("a.md", text, &code).len();
@@ -237,6 +249,8 @@ fn no_two_public_types_have_one_name() {
         "src/core",
         "src/fire",
         "src/runtime",
+        "src/outbound",
+        "src/schedule",
         "src/server",
         "src/storage",
         "src/bench",
@@ -398,14 +412,14 @@ fn each_limited_crate_is_found_outside_its_place() {
         ("chitchat", "src/cluster/gossip/driver.rs"),
         ("axum", "src/server/a.rs"),
         ("schemars", "src/types/task.rs"),
-        ("reqwest", "src/fire/deliver.rs"),
-        ("hickory_proto", "src/fire/deliver/names/system.rs"),
-        ("rustls", "src/fire/deliver/tls.rs"),
+        ("reqwest", "src/outbound/deliver.rs"),
+        ("hickory_proto", "src/outbound/deliver/names/system.rs"),
+        ("rustls", "src/outbound/deliver/tls.rs"),
         ("ring", "src/runtime/secret.rs"),
         ("snow", "src/cluster/net/session.rs"),
         ("hashring", "src/core/plan/ring.rs"),
-        ("saffron", "src/core/schedule.rs"),
-        ("jiff", "src/core/schedule/zone.rs"),
+        ("saffron", "src/schedule/lib.rs"),
+        ("jiff", "src/schedule/zone.rs"),
         ("prometheus_client", "src/runtime/metrics.rs"),
         ("clap", "src/server/config.rs"),
         ("toml", "src/server/config/load.rs"),
@@ -450,7 +464,7 @@ fn each_limited_crate_is_found_outside_its_place() {
     breaks(
         "src/core/task.rs",
         "use jiff::Zoned;",
-        "jiff may be named only in src/cli/, src/core/schedule, src/dashboard/, src/types/",
+        "jiff may be named only in src/cli/, src/schedule/, src/dashboard/, src/types/",
     );
     passes(
         "src/cluster/raft/a.rs",

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use xcron_core::alert::message::AlertMessage;
-use xcron_core::channel::{Channel, NotSent, Sent};
-use xcron_fire::channels::Messenger;
 
 use crate::dice::Dice;
 use crate::history::Recorder;
 use crate::history::runs::Posted;
+use xcron_core::features::alerts::channel::{Channel, NotSent, Sent};
+use xcron_core::features::alerts::message::AlertMessage;
+use xcron_outbound::channels::Messenger;
 
 /// Attempts that fail, in thousandths.
 const FAILS_PERMILLE: u64 = 250;

@@ -321,7 +321,7 @@ fn own_us(true_us: u64, rate_ppm: u64) -> u64 {
 
 /// What one run of a process needs.
 struct Parts {
-    deliver: Arc<dyn xcron_fire::deliver::Deliver>,
+    deliver: Arc<dyn xcron_outbound::deliver::Deliver>,
     channels: Arc<Channels>,
     kv: SimKv,
     net: Net,

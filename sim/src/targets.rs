@@ -13,20 +13,21 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jobs::Jobs;
 use parking_lot::Mutex;
+use plan::{Plan, TIMEOUT, none, status};
 use tokio::time::sleep;
-use xcron_core::reason::NoAnswer;
-use xcron_core::retry::{TargetAnswer, Wish};
-use xcron_fire::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend};
-use xcron_runtime::clock::Clock;
-use xcron_types::id::GroupCount;
 
 use crate::clock::NodeClock;
 use crate::dice::Dice;
 use crate::history::{self, Answered, Recorder};
+use xcron_core::reason::NoAnswer;
+use xcron_core::retry::{TargetAnswer, Wish};
+use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend};
+use xcron_runtime::clock::Clock;
+use xcron_types::id::GroupCount;
+
 pub use jobs::JobKey;
-use jobs::Jobs;
-use plan::{Plan, TIMEOUT, none, status};
 
 /// Longest time to connect: `fire.connect_timeout_ms` of the product.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::{EXIT_USAGE, unless_closed};
-use xcron_core::schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_runtime::clock::Clock;
+use xcron_schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::instant::{Written, read_instant, rfc3339_ms};
 use xcron_types::language::Language;

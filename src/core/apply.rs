@@ -14,33 +14,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
 use crate::directory::Directory;
+use crate::features::runs::apply::OpenCounts;
 use crate::flow::FlowTurns;
 use crate::op::{Op, Reply};
 use crate::stored::{RecordError, decode_state, decode_task};
 use crate::task::{HistoryPage, Life, Task, TaskState};
 use xcron_types::id::{NodeId, TaskKey};
 
-mod alert;
-mod archive;
+pub(crate) mod archive;
 mod auxiliary;
-mod calendar;
 mod changes;
-mod details;
 mod digest;
-mod failures;
-mod fire;
-mod job;
+pub(crate) mod failures;
+pub(crate) mod fire;
 mod lifecycle;
-mod outcomes;
-mod replay;
-mod report;
-mod runs;
+pub(crate) mod outcomes;
+pub(crate) mod replay;
 mod schedule;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod timers;
-mod tracking;
-mod write;
+pub(crate) mod timers;
+pub(crate) mod tracking;
+pub(crate) mod write;
 
 pub use changes::{Changes, DueChange, FacetChange, IdChange, Tally};
 pub use digest::digest_of_row;
@@ -99,27 +94,27 @@ enum TaskChange {
 }
 
 /// A task that this batch has read, with its changes.
-struct Touched {
-    before: Option<TaskState>,
-    after: Option<TaskState>,
+pub(crate) struct Touched {
+    pub(crate) before: Option<TaskState>,
+    pub(crate) after: Option<TaskState>,
     task: TaskChange,
     /// Pages of the history that are added, or removed (`None`), by number.
     pages: BTreeMap<u32, Option<HistoryPage>>,
     /// The queued fires of the task must not start any more.
-    is_cancelled: bool,
+    pub(crate) is_cancelled: bool,
     /// How many of the state's outcomes are older than the operation that is being applied.
-    outcomes_seen: usize,
+    pub(crate) outcomes_seen: usize,
 }
 
 impl Touched {
     /// The state, if the task exists and has the revision for which the leader has decided.
-    fn live(&mut self, revision: u32) -> Option<&mut TaskState> {
+    pub(crate) fn live(&mut self, revision: u32) -> Option<&mut TaskState> {
         let state = self.after.as_mut()?;
         (state.life != Life::Deleted && state.revision == revision).then_some(state)
     }
 
     /// The state for the report of a fire that this revision has begun: the present one, or an earlier one with the same schedule.
-    fn firing(&mut self, revision: u32) -> Option<&mut TaskState> {
+    pub(crate) fn firing(&mut self, revision: u32) -> Option<&mut TaskState> {
         let state = self.after.as_mut().filter(|state| state.life == Life::Pending)?;
         let first = state.revision.saturating_sub(state.carried);
         (first..=state.revision).contains(&revision).then_some(state)
@@ -128,21 +123,21 @@ impl Touched {
 
 /// A batch of operations that is being applied. Each operation sees the changes of the earlier ones.
 pub struct Batch<'v, V> {
-    view: &'v V,
-    group: GroupState,
+    pub(crate) view: &'v V,
+    pub(crate) group: GroupState,
     /// Hashed, because an outcome looks its task up ten times. Boxed, because the map moves its values when it grows.
-    touched: HashMap<TaskKey, Box<Touched>, foldhash::fast::FixedState>,
+    pub(crate) touched: HashMap<TaskKey, Box<Touched>, foldhash::fast::FixedState>,
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
     rows: BTreeMap<AuxKey, auxiliary::TouchedRow>,
-    counts: runs::OpenCounts,
+    pub(crate) counts: OpenCounts,
     /// `None` until it is read.
     is_recording: Option<bool>,
     /// Likewise.
     is_tracking: Option<bool>,
     /// Likewise.
-    alert_rules: Option<std::sync::Arc<crate::alert::rules::RuleSet>>,
-    tally: Tally,
+    pub(crate) alert_rules: Option<std::sync::Arc<crate::features::alerts::rules::RuleSet>>,
+    pub(crate) tally: Tally,
     /// The log entry whose operations are applied next.
     pub log_index: u64,
 }
@@ -155,7 +150,7 @@ impl<'v, V: View> Batch<'v, V> {
             touched: HashMap::default(),
             directory: None,
             rows: BTreeMap::new(),
-            counts: runs::OpenCounts::default(),
+            counts: OpenCounts::default(),
             is_recording: None,
             is_tracking: None,
             alert_rules: None,
@@ -184,7 +179,7 @@ impl<'v, V: View> Batch<'v, V> {
         Ok(reply)
     }
 
-    fn execute(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
+    pub(crate) fn execute(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
         match op {
             Op::Lead { node } => {
                 self.group.generation = self.group_tracking()?.1.generation_min.max(self.group.generation + 1);
@@ -315,7 +310,7 @@ impl<'v, V: View> Batch<'v, V> {
     }
 
     /// The definition of a task that this batch has read, with the batch's changes.
-    fn definition(&self, key: TaskKey) -> Result<Option<Task>, V::Error> {
+    pub(crate) fn definition(&self, key: TaskKey) -> Result<Option<Task>, V::Error> {
         Ok(match self.touched.get(&key).map(|touched| &touched.task) {
             Some(TaskChange::Keep) => self.view.task(key)?,
             Some(TaskChange::Put(bytes)) => decode_task(bytes).ok(),
@@ -324,7 +319,7 @@ impl<'v, V: View> Batch<'v, V> {
     }
 
     /// The task with the changes of this batch, and the counters. The first call for a task reads it from the view.
-    fn touch(&mut self, key: TaskKey) -> Result<(&mut Touched, &mut Tally), V::Error> {
+    pub(crate) fn touch(&mut self, key: TaskKey) -> Result<(&mut Touched, &mut Tally), V::Error> {
         let touched = match self.touched.entry(key) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
@@ -348,4 +343,4 @@ fn is_pending(state: Option<&TaskState>) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Token;
-use crate::channel::Channel;
+use crate::features::alerts::channel::Channel;
+use crate::features::alerts::rule::Rule;
 use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
 use crate::release::Feature;
-use crate::rule::Rule;
-use crate::schedule::{BusinessDays, Calendar};
+use xcron_schedule::{BusinessDays, Calendar};
 use xcron_types::id::NodeId;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};

@@ -5,9 +5,9 @@
 
 use std::iter::successors;
 
-use crate::schedule::{CronError, Timetable};
 use crate::spent::is_spent;
 use crate::task::{Delivery, FireKey, Life, Task, TaskState};
+use xcron_schedule::{CronError, Timetable};
 
 /// A due time that is nearer than this, in milliseconds, is never moved: it may be firing already, and the clocks of two leaders
 /// differ by less.
@@ -43,7 +43,7 @@ pub fn corrected(task: &Task, state: &TaskState, now_ms: u64) -> Result<Option<u
         Delivery::AtLeastOnce => None,
     };
     let from_ms = near_ms.max(tried_ms.unwrap_or(0));
-    // One that is behind its calendar is moved by `core/calendar.rs`.
+    // One that is behind its calendar is moved by `core/features/calendars.rs`.
     let is_current =
         |timetable: &Timetable| (timetable.business()).is_none_or(|by| by.calendar.since_ms == state.calendar_ms);
     let timetable = task.timetable()?.filter(is_current);

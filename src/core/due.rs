@@ -8,12 +8,12 @@
 
 use crate::op::Skipped;
 use crate::reason::Reason;
-use crate::schedule::{CronError, Timetable};
 use crate::spent::{is_spent, unspent};
 use crate::task::tracking::Execution;
 use crate::task::{
     Admission, FireKey, Life, LiveFire, Misfire, MisfirePolicy, Outcome, Overlap, Task, TaskState, Trigger,
 };
+use xcron_schedule::{CronError, Timetable};
 use xcron_types::limits::{LIVE_FIRES_MAX, MISFIRE_MS_MIN, MISFIRES_FIRED_MAX};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -275,9 +275,9 @@ fn split_skipped(table: &Timetable, expected_ms: u64, count: u64, firing_since_m
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schedule::{Cron, Rhythm, Series};
     use crate::target::Target;
     use crate::task::{PauseState, Phase, Trigger};
+    use xcron_schedule::{Cron, Rhythm, Series};
 
     const MINUTE: u64 = 60_000;
 

@@ -7,11 +7,11 @@ mod notes;
 pub use notes::{notes, unlimited_flow, without_effect};
 
 use crate::reason::{NoAnswer, Reason};
-use crate::schedule::{Cron, CronError, DayChoice, Seed, Series, Timetable};
 use crate::task::{
     Bounds, CalendarUse, Dialect, Exclusion, FireKey, Life, LiveFire, LongJob, Outcome, Phase, Schedule, TaskState,
     TaskView, Trigger, Verdict,
 };
+use xcron_schedule::{Cron, CronError, DayChoice, Seed, Series, Timetable};
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::language::{Language, Phrase};
 

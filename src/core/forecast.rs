@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::{DueEntry, TimerKind};
-use crate::schedule::{Timetable, steps};
 use crate::target::Target;
+use xcron_schedule::{Timetable, steps};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{FORECAST_STEPS_MAX, QUICK_STEPS_MAX};
 

@@ -6,37 +6,30 @@
 pub mod access;
 pub mod activity;
 pub mod address;
-pub mod alert;
 pub mod apply;
 pub mod auxiliary;
 pub mod backup;
 pub mod batch;
 pub mod burst;
-pub mod calendar;
-pub mod channel;
 mod compat;
 pub mod directory;
 pub mod drift;
 pub mod due;
 pub mod explain;
 pub mod export;
+pub mod features;
 pub mod flow;
 pub mod forecast;
 pub mod form;
 pub mod intent;
-pub mod job;
 pub mod op;
 pub mod origin;
-pub mod output;
 pub mod plan;
 pub mod quota;
 pub mod reason;
 pub mod reconcile;
 pub mod release;
 pub mod retry;
-pub mod rule;
-pub mod runs;
-pub mod schedule;
 pub mod secondary_index;
 pub mod share;
 mod spent;
@@ -46,3 +39,11 @@ pub mod task;
 pub mod template;
 pub mod verify;
 mod widened;
+
+// The paths of release 0.2.0.
+#[doc(hidden)]
+pub use {
+    features::alerts::{self as alert, channel, rule},
+    features::{calendars as calendar, jobs as job, runs},
+    xcron_schedule as schedule,
+};

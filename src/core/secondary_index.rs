@@ -33,7 +33,7 @@ pub enum Facet {
     Retrying,
     /// It has a running job with this flow and place ([`Facet::job`]). Only counted.
     Jobs(u64),
-    /// It is pending, and follows a calendar ([`crate::calendar::CalendarId::users`]). Only counted.
+    /// It is pending, and follows a calendar ([`crate::features::calendars::CalendarId::users`]). Only counted.
     Calendar(u64),
 }
 

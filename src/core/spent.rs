@@ -3,8 +3,8 @@
 use std::iter::successors;
 
 use crate::reason::Reason;
-use crate::schedule::Timetable;
 use crate::task::TaskState;
+use xcron_schedule::Timetable;
 
 /// Whether this due time of `timetable` is spent.
 pub(crate) fn is_spent(timetable: &Timetable, state: &TaskState, due_ms: u64) -> bool {

@@ -46,7 +46,7 @@ pub use xcron_types::task::{Delivery, Dialect, Method, MisfirePolicy, Overlap, V
 
 use std::iter;
 
-use crate::schedule::{CronError, Seed, Timetable};
+use xcron_schedule::{CronError, Seed, Timetable};
 use xcron_types::id::TaskId;
 
 /// A task as it is stored, with the revision of its definition.

@@ -8,9 +8,10 @@ mod tests;
 
 use std::fmt::Write;
 
-use crate::schedule::{LocalClock, Shift, steps};
-use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
 use placeholder::{Name, Piece, Values, pieces};
+
+use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
+use xcron_schedule::{LocalClock, Shift, steps};
 use xcron_types::json::{Fault, Invalid};
 use xcron_types::limits::{PLACEHOLDERS_MAX, SCHEDULE_STEPS_MAX};
 

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use xcron_core::flow::parts_of;
-use xcron_types::measured::LearnedLimits;
 
-use crate::deliver::{Deliver, LocalLimit};
-use crate::jobs::{JobCounts, ReportUrls};
+use self::batch::{BatchBytes, Waiting};
+use self::outcomes::Pending;
+use self::throttle::Throttle;
+use crate::features::jobs::{JobCounts, ReportUrls};
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
@@ -28,10 +28,11 @@ use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::LeaderHints;
 use xcron_core::activity::{FlowActivity, NodeActivity};
-use xcron_core::flow::target_of_flow;
+use xcron_core::flow::{parts_of, target_of_flow};
 use xcron_core::reason::Reason;
 use xcron_core::retry::RetryPolicy;
 use xcron_core::target::Target;
+use xcron_outbound::deliver::{Deliver, LocalLimit};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
 use xcron_runtime::entropy::Entropy;
@@ -41,11 +42,8 @@ use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::BATCHED_RUNS_MAX;
+use xcron_types::measured::LearnedLimits;
 use xcron_types::task::Capture;
-
-use self::batch::{BatchBytes, Waiting};
-use self::outcomes::Pending;
-use self::throttle::Throttle;
 
 /// Fires of one target that one group may have queued and in flight, at least.
 const PER_GROUP_MIN: usize = 64;

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 
 use crate::Metrics;
 use crate::dispatch::Dispatcher;
+use crate::features::jobs::JobCounts;
 use crate::flows::expected::ExpectedFires;
-use crate::jobs::JobCounts;
 use crate::queues::{FireQuotas, TargetLoad};
 use xcron_core::directory::Directory;
 use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};

@@ -11,7 +11,7 @@ use crate::metrics::Metrics;
 use crate::window::{Next, Refill, Ticket, Window};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
-use xcron_core::job::JobWatch;
+use xcron_core::features::jobs::JobWatch;
 use xcron_core::op::Op;
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::{Mutex, mpsc};
 
-use crate::calendars::has_pending_moves;
 use crate::dispatch::Dispatcher;
+use crate::features::calendars::has_pending_moves;
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::apply::TimerKind;

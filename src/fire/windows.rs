@@ -124,7 +124,7 @@ impl GroupWindow {
 #[derive(Clone, Debug)]
 pub struct Windows {
     groups: Arc<[GroupWindow]>,
-    pub(crate) changed_jobs: Arc<crate::jobs::ChangedJobs>,
+    pub(crate) changed_jobs: Arc<crate::features::jobs::ChangedJobs>,
     metrics: Arc<Metrics>,
 }
 

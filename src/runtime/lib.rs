@@ -10,6 +10,7 @@ pub mod fair_queue;
 pub mod fast_map;
 pub mod log_limit;
 pub mod metrics;
+pub mod names;
 pub mod networks;
 pub mod open_files;
 pub mod readiness;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::blocking::Blocking;
 use crate::fair_queue::{FairPermit, FairQueue};
-use xcron_core::schedule::steps;
+use xcron_schedule::steps;
 use xcron_types::limits::SEARCH_WAIT_MS_MAX;
 
 /// The name of the limit, for a request that has not got its turn.
@@ -106,7 +106,7 @@ mod tests {
     use futures_util::future::{join, join_all};
 
     use super::*;
-    use xcron_core::schedule::Cron;
+    use xcron_schedule::Cron;
     use xcron_types::limits::QUICK_STEPS_MAX;
 
     #[tokio::test]

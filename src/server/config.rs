@@ -18,13 +18,13 @@ mod watchdog;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use check::Number;
 use clap::builder::BoolishValueParser;
+use macros::settings;
 use serde::{Deserialize, Serialize};
 
-use check::Number;
-use macros::settings;
 use xcron_core::retry::{ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
-use xcron_fire::target_rules::{ProxyUrl, Targets};
+use xcron_outbound::target_rules::{ProxyUrl, Targets};
 use xcron_runtime::networks::Networks;
 use xcron_runtime::open_files::Shares;
 use xcron_types::id::GroupCount;

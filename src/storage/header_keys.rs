@@ -11,8 +11,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
 
-use xcron_core::channel::Channel;
 use xcron_core::directory::Directory;
+use xcron_core::features::alerts::channel::Channel;
 use xcron_core::op::Op;
 use xcron_core::stored;
 use xcron_core::task::{SEALED, Task};

@@ -1,7 +1,7 @@
 //! Signatures of callbacks by the rules of Standard Webhooks (<https://www.standardwebhooks.com>): HMAC-SHA256 over id, time and
 //! body.
 //!
-//! `secret.rs` derives the secrets, `fire/deliver/` signs, and `xcron listen` checks.
+//! `secret.rs` derives the secrets, `outbound/deliver/` signs, and `xcron listen` checks.
 
 use std::fmt;
 

@@ -1,7 +1,5 @@
 //! The help of every command is a golden file, so that a review sees each change. `calls/releases.rs` has the golden responses.
 
-use std::fs;
-
 use crate::harness::command::xcron;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/golden/help.txt");
@@ -24,14 +22,5 @@ fn help(command: &str) -> String {
 
 #[test]
 fn the_help_is_as_in_its_golden_file() {
-    let help = help("");
-    if std::env::var_os("XCRON_RENEW_HELP").is_some() {
-        fs::write(FILE, &help).expect("the file is writable");
-    }
-    let golden = fs::read_to_string(FILE).expect("the golden file");
-    let changed = help.lines().zip(golden.lines()).find(|(now, golden)| now != golden);
-    assert!(
-        help == golden,
-        "{changed:?}\nto renew: XCRON_RENEW_HELP=1 cargo test --test it golden"
-    );
+    xcron_testkit::generated::assert_current(FILE, &help(""));
 }

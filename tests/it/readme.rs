@@ -36,6 +36,24 @@ async fn the_readme_shows_the_real_output() {
 async fn the_troubleshooting_page_shows_the_real_output() {
     let steps = transcript(include_str!("../../doc/troubleshooting.md"));
     assert!(steps.len() >= 10, "the page has a transcript: {steps:?}");
+    follow(steps).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guides_show_the_real_output() {
+    let of = |folder: &str| {
+        let read = |name| std::fs::read_to_string(format!("{}/doc/{folder}/{name}.md", env!("CARGO_MANIFEST_DIR")));
+        transcript(
+            &["clearing", "prices", "orders"]
+                .map(|name| read(name).expect("a guide"))
+                .concat(),
+        )
+    };
+    assert_eq!(of("guides"), of("zh"));
+    follow(of("guides")).await;
+}
+
+async fn follow(steps: Vec<(String, String)>) {
     let (place, cluster) = (Place::new(), Cluster::start(3).await);
     let program = Path::new(env!("CARGO_BIN_EXE_xcron")).parent().expect("a directory");
     let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap_or_default());

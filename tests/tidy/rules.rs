@@ -10,36 +10,19 @@ use crate::code::{self, PathAt};
 /// Longest file in lines, with its tests.
 const LINES_MAX: usize = 600;
 
-/// Each crate below `src/`, and the crates that it may depend on. The compiler holds the code to the manifests.
-const LAYERS: &[(&str, &[&str])] = &[
-    ("types", &[]),
-    ("client", &["types"]),
-    ("dashboard", &["client", "types"]),
-    ("core", &["types"]),
-    ("runtime", &["core", "types"]),
-    ("storage", &["core", "runtime", "types"]),
-    ("cluster", &["core", "runtime", "storage", "types"]),
-    ("fire", &["cluster", "core", "runtime", "storage", "types"]),
-    ("bench", &["client", "runtime", "types"]),
-    (
-        "cli",
-        &[
-            "bench", "client", "cluster", "core", "fire", "runtime", "server", "storage", "types",
-        ],
-    ),
-    (
-        "server",
-        &[
-            "client",
-            "cluster",
-            "core",
-            "dashboard",
-            "fire",
-            "runtime",
-            "storage",
-            "types",
-        ],
-    ),
+/// The engine's crates, each of which may depend on those before it. The compiler holds the code to the manifests.
+const ENGINE: &str = "types schedule core runtime storage";
+
+/// Each other crate below `src/`, whether it may depend on all of [`ENGINE`], and on which further crates.
+const LAYERS: &[(&str, bool, &str)] = &[
+    ("client", false, "types"),
+    ("dashboard", false, "client types"),
+    ("bench", false, "client runtime types"),
+    ("cluster", true, ""),
+    ("outbound", true, ""),
+    ("fire", true, "cluster outbound"),
+    ("server", true, "client cluster dashboard fire outbound"),
+    ("cli", true, "bench client cluster fire outbound server"),
 ];
 
 /// A path that only some files of the product may use.
@@ -94,11 +77,11 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "reqwest",
-        within: &["src/fire/deliver"],
+        within: &["src/outbound/deliver"],
     },
     Only {
         path: "hickory_proto",
-        within: &["src/fire/deliver/names/"],
+        within: &["src/outbound/deliver/names/"],
     },
     Only {
         path: "rustls",
@@ -106,7 +89,7 @@ pub const ONLY: &[Only] = &[
             "src/server/http/tls",
             "src/cli/",
             "src/client/",
-            "src/fire/deliver",
+            "src/outbound/deliver",
             "src/server/node/certificate",
             "src/runtime/trust",
         ],
@@ -132,11 +115,11 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "saffron",
-        within: &["src/core/schedule"],
+        within: &["src/schedule/"],
     },
     Only {
         path: "jiff",
-        within: &["src/cli/", "src/core/schedule", "src/dashboard/", "src/types/"],
+        within: &["src/cli/", "src/schedule/", "src/dashboard/", "src/types/"],
     },
     Only {
         path: "prometheus_client",
@@ -153,7 +136,7 @@ pub const ONLY: &[Only] = &[
             "src/cli/import/worker",
             "src/cli/worker/config",
             "src/server/config",
-            "src/fire/deliver/credentials",
+            "src/outbound/deliver/credentials",
         ],
     },
     Only {
@@ -175,7 +158,7 @@ pub const ONLY: &[Only] = &[
             "src/bench/",
             "src/cli/",
             "src/client/test_node.rs",
-            "src/fire/deliver/names/system.rs",
+            "src/outbound/deliver/names/system.rs",
             "src/main.rs",
             "src/runtime/build.rs",
         ],
@@ -186,8 +169,8 @@ pub const ONLY: &[Only] = &[
             "src/bench/",
             "src/cli/",
             "src/server/config",
-            "src/fire/deliver/credentials",
-            "src/fire/deliver/names/",
+            "src/outbound/deliver/credentials",
+            "src/outbound/deliver/names/",
             "src/cluster/format1/files",
             "src/storage/identity",
             "src/runtime/metrics/process",
@@ -339,7 +322,9 @@ fn module(path: &str) -> Option<&str> {
 /// The dependencies in the manifest of a crate below `src/` that its layer does not allow.
 pub fn check_manifest(path: &str, text: &str) -> Vec<String> {
     let own = module(path).unwrap_or_default();
-    let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == own) else {
+    let row = LAYERS.iter().find(|(name, ..)| *name == own);
+    let listed = row.map(|(_, has_engine, further)| format!("{} {further}", if *has_engine { ENGINE } else { "" }));
+    let Some(allowed) = listed.or(ENGINE.split_once(own).map(|(before, _)| before.to_owned())) else {
         return vec![format!("{path}: the crate has no row in LAYERS (tests/tidy/rules.rs)")];
     };
     let product = text.split("[dev-dependencies]").next().unwrap_or_default();
@@ -366,7 +351,7 @@ fn only(file: &str, paths: &[PathAt], found: &mut Vec<(usize, String)>) {
 }
 
 fn core(file: &str, product: &str, paths: &[PathAt], found: &mut Vec<(usize, String)>) {
-    if module(file) != Some("core") {
+    if !matches!(module(file), Some("core" | "schedule")) {
         return;
     }
     for banned in NOT_IN_CORE {

@@ -1,9 +1,8 @@
 //! Which of the states worth testing the reports, deletes and messages of a run show.
 
-use xcron_core::alert::message::EventKind;
-
 use crate::history::runs::{Fired, Posted, Receipt, Report, Status};
 use crate::history::{Answered, Attempt, Call, CallResult, History, When, true_us};
+use xcron_core::features::alerts::message::EventKind;
 
 /// A delete is close to a due time within this time.
 const NEAR_US: u64 = 100_000;

@@ -1,6 +1,6 @@
 //! What clients, receivers and channels have seen of runs: reports of jobs, outcomes, the winners of deletes, and alert messages.
 
-use xcron_core::alert::message::AlertMessage;
+use xcron_core::features::alerts::message::AlertMessage;
 
 /// The label that the alert rules match.
 pub const WATCHED: (&str, &str) = ("alerts", "on");

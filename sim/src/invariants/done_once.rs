@@ -4,11 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron_core::alert::message::EventKind;
-
 use crate::history::ledger::{Execution, LedgerEntry, PERIOD_MS, PRICES, RERUN, RULE, TASKS};
 use crate::history::{Answered, Attempt, History, Violation};
 use crate::invariants::facts::{Run, broken, describe_attempt, due};
+use xcron_core::features::alerts::message::EventKind;
 
 /// The invariant.
 pub const NAME: &str = "I44 done once, or told";

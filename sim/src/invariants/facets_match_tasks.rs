@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron_core::calendar::CalendarId;
-use xcron_core::secondary_index::{Facet, flow, id_text, label, owner, periodic};
-use xcron_core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
-
 use crate::history::Violation;
 use crate::invariants::facts::Run;
 use crate::invariants::view::GroupView;
+use xcron_core::features::calendars::CalendarId;
+use xcron_core::secondary_index::{Facet, flow, id_text, label, owner, periodic};
+use xcron_core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
 
 /// The invariant.
 pub const NAME: &str = "I29 facets match tasks";

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use xcron_core::alert::message::{AlertEvent, AlertMessage, EventKind};
-use xcron_core::task::Verdict;
-
 use crate::history::runs::ShownRun;
 use crate::history::{Violation, true_us};
 use crate::invariants::facts::{Facts, Run};
+use xcron_core::features::alerts::message::{AlertEvent, AlertMessage, EventKind};
+use xcron_core::task::Verdict;
 
 /// The invariant.
 pub const NAME: &str = "I37 failures are alerted";

@@ -1,13 +1,13 @@
 //! A request with several runs: each is recorded as an attempt of its own, and the response may list some as failed.
 
 use serde_json::json;
-use xcron_fire::deliver::{Attempt, Reading};
-use xcron_types::id::{FireId, Namespace, TaskId};
-use xcron_types::webhook::BatchedRun;
 
 use crate::dice::Dice;
 use crate::history::Answered;
 use crate::targets::plan::{Plan, status};
+use xcron_outbound::deliver::{Attempt, Reading};
+use xcron_types::id::{FireId, Namespace, TaskId};
+use xcron_types::webhook::BatchedRun;
 
 /// The runs in a request, as its body has them.
 pub(super) fn runs(request: &Attempt, reading: &Reading) -> Vec<Attempt> {

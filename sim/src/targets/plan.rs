@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+
+use crate::history::Answered;
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_core::task::Captured;
-use xcron_fire::deliver::Reading;
-
-use crate::history::Answered;
+use xcron_outbound::deliver::Reading;
 
 /// Longest time of an attempt: `fire.timeout_ms` of the product.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);

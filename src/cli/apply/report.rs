@@ -2,7 +2,7 @@
 
 use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::{RunChange, Runs};
-use xcron_core::schedule::local_time;
+use xcron_schedule::local_time;
 use xcron_types::json::RawJson;
 use xcron_types::json::diff::FieldChange;
 use xcron_types::text::escaped;

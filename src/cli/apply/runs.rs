@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::task::schedule::zone;
 use xcron_client::{Client, Error};
-use xcron_core::schedule::LocalClock;
+use xcron_schedule::LocalClock;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
 use xcron_types::explain::PreviewRequest;
 use xcron_types::json::Timestamp;

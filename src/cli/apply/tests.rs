@@ -133,5 +133,5 @@ fn the_schema_in_the_manual_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../doc/xcron.schema.json");
     let stored: serde_json::Value =
         serde_json::from_str(&std::fs::read_to_string(path).expect("it is there")).expect("JSON");
-    assert!(stored == schema(), "run: xcron plan --schema > doc/xcron.schema.json");
+    assert!(stored == schema(), "run scripts/renew.sh");
 }

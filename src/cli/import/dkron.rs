@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::import::found::{Found, Job, Setting};
-use xcron_core::schedule::split_timezone;
 use xcron_core::task::secret::masked;
+use xcron_schedule::split_timezone;
 use xcron_types::json::Timestamp;
 
 /// dkron's timeout of a request, in seconds.

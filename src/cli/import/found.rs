@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use xcron_core::schedule::Cron;
+use xcron_schedule::Cron;
 
 /// Due times that are shown of each job.
 pub(super) const SHOWN_DUES: usize = 2;

@@ -9,6 +9,10 @@ const TARGETS: &[(&str, &str)] = &[
     ("cluster", "cluster::admin"),
     ("config", "server::config"),
     ("fire", "fire"),
+    ("fire::alerts", "fire::features::alerts"),
+    ("fire::channels", "outbound::channels"),
+    ("fire::deliver", "outbound::deliver"),
+    ("fire::target_rules", "outbound::target_rules"),
     ("format1", "cluster::format1"),
     ("identity", "storage::identity"),
     ("membership", "cluster::gossip"),
@@ -21,6 +25,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("raft", "cluster::raft"),
     ("raft::promise", "cluster::raft::tombstone"),
     ("router", "cluster::router"),
+    ("router::replica::jobs", "cluster::router::jobs::serve"),
     ("space", "runtime::disk"),
     ("store", "storage::store"),
     ("trust", "runtime::trust"),
@@ -85,7 +90,7 @@ mod tests {
         ));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
             assert!(tracing::enabled!(target: "xcron_cluster::raft::engine", Level::DEBUG));
-            assert!(tracing::enabled!(target: "xcron_fire::deliver::race", Level::DEBUG));
+            assert!(tracing::enabled!(target: "xcron_outbound::deliver::race", Level::DEBUG));
             assert!(!tracing::enabled!(target: "xcron_cluster::raft::tombstone", Level::WARN));
             assert!(!tracing::enabled!(target: "xcron_fire::group", Level::INFO));
         });

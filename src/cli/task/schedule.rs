@@ -4,7 +4,7 @@ use crate::exit::usage;
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::times::Times;
-use xcron_core::schedule::{LocalClock, split_timezone};
+use xcron_schedule::{LocalClock, split_timezone};
 use xcron_types::instant::Written;
 use xcron_types::json::{Duration, ScheduleTime, Timestamp};
 use xcron_types::task::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};

@@ -13,6 +13,7 @@ use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use futures_util::future::BoxFuture;
 use tokio::net::UdpSocket;
 use tokio::time::sleep;
+pub use xcron_runtime::names::Names;
 
 use crate::gossip::observe::{Dropped, Reporter};
 use crate::gossip::seal::{DATAGRAM_BYTES_MAX, Sealer};
@@ -38,12 +39,6 @@ pub trait Datagrams: Debug + Send + Sync + 'static {
     fn send<'a>(&'a self, datagram: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>>;
     /// Waits for one datagram. Bytes that do not fit into `buffer` are lost. Dropping the future loses no datagram.
     fn receive<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>>;
-}
-
-/// Resolves names, without blocking a thread of the runtime.
-pub trait Names: Debug + Send + Sync + 'static {
-    /// The addresses of `host:port`.
-    fn addresses<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 }
 
 /// Real UDP, with a resolver for names.

@@ -4,7 +4,7 @@
 
 use crate::raft::error::ProposeError;
 use crate::raft::group::{Group, ProposedChange};
-use xcron_core::calendar::CalendarId;
+use xcron_core::features::calendars::CalendarId;
 use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, CalendarUpdate};
 use xcron_runtime::clock::Clock;

@@ -22,7 +22,7 @@ use crate::raft::members::Members;
 use crate::raft::parts::RaftParts;
 use crate::raft::replica::Replica;
 use crate::raft::wake::Wake;
-use xcron_core::calendar::CalendarId;
+use xcron_core::features::calendars::CalendarId;
 use xcron_storage::store::{BackupView, GroupStore};
 use xcron_types::id::{GroupId, NodeId};
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;

@@ -9,7 +9,7 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, replied, while_leading};
 use crate::router::rpc::{Route, requests};
 use crate::router::{CallResult, Failed};
-use xcron_core::calendar::{CalendarCopy, CalendarId};
+use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::op::calendar::CalendarUpdate;
 use xcron_core::release::Feature;

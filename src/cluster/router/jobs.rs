@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::peer::BoxFuture;
 use crate::raft::Group;
 use crate::router::{CallResult, Failed};
-use xcron_core::job::JobDefaults;
+use xcron_core::features::jobs::JobDefaults;
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::tracking::ReportSender;
 use xcron_core::reason::Reason;

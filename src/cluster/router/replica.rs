@@ -18,11 +18,11 @@ use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_u
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::release::reads_all;
-use xcron_core::schedule::steps;
 use xcron_core::task::Life;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
 use xcron_runtime::searches::Searches;
+use xcron_schedule::steps;
 use xcron_types::id::GroupId;
 
 mod batch;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::router::{CallResult, Missing};
-use xcron_core::runs::{ByVerdict, RunSummary};
+use xcron_core::features::runs::{ByVerdict, RunSummary};
 use xcron_core::target::Target;
 use xcron_core::task::{LiveFire, Outcome, Verdict};
 use xcron_types::id::TaskId;

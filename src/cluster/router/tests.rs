@@ -80,7 +80,7 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: BackupViews::default(),
-        jobs: Arc::new(xcron_core::job::JobDefaults::default()),
+        jobs: Arc::new(xcron_core::features::jobs::JobDefaults::default()),
         searches: xcron_runtime::searches::Searches::new(groups.blocking().clone()),
         groups: groups.clone(),
         deadline: Duration::from_secs(2),

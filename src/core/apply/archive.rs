@@ -9,7 +9,7 @@ use xcron_types::limits::{HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
 
 impl<V: View> Batch<'_, V> {
     /// Called after every operation, and not once for each batch: replicas may apply the same operations in different batches.
-    pub(super) fn archive(&mut self, key: TaskKey) -> Result<(), V::Error> {
+    pub(crate) fn archive(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let (view, is_tracking) = (self.view, self.is_tracking()?);
         let Some(touched) = self.touched.get_mut(&key) else {
             return Ok(());
@@ -50,7 +50,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Removes the pages below `first`.
-    pub(super) fn trim(&mut self, key: TaskKey, first: u32) -> Result<Reply, V::Error> {
+    pub(crate) fn trim(&mut self, key: TaskKey, first: u32) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let pages = touched.after.as_mut().map(|state| &mut state.pages);
         let Some(pages) = pages.filter(|pages| pages.first < first && first <= pages.end) else {

@@ -8,26 +8,26 @@ use crate::apply::{Batch, Changes, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 
 /// A row that this batch has read, with its change.
-pub(super) struct TouchedRow {
+pub(crate) struct TouchedRow {
     before: Option<Bytes>,
     after: Option<Bytes>,
 }
 
 impl<V: View> Batch<'_, V> {
     /// The row with the changes of this batch.
-    pub(super) fn row<R: AuxRow>(&mut self, key: &AuxKey) -> Result<Option<R>, V::Error> {
+    pub(crate) fn row<R: AuxRow>(&mut self, key: &AuxKey) -> Result<Option<R>, V::Error> {
         let decoded = self.touch_row(key.clone())?.after.as_deref().map(R::decode);
         decoded
             .transpose()
             .or_else(|error| self.view.unreadable(error).map_or(Ok(None), Err))
     }
 
-    pub(super) fn put_row<R: AuxRow>(&mut self, key: AuxKey, row: &R) -> Result<(), V::Error> {
+    pub(crate) fn put_row<R: AuxRow>(&mut self, key: AuxKey, row: &R) -> Result<(), V::Error> {
         self.restore_row(key, row.encode().into())
     }
 
     /// Returns whether there was such a row.
-    pub(super) fn remove_row(&mut self, key: AuxKey) -> Result<bool, V::Error> {
+    pub(crate) fn remove_row(&mut self, key: AuxKey) -> Result<bool, V::Error> {
         Ok(self.touch_row(key)?.after.take().is_some())
     }
 
@@ -50,7 +50,7 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Adds the change of one row to `changes`. Takes the digest of all rows and returns the new one.
-pub(super) fn collect(key: AuxKey, row: TouchedRow, changes: &mut Changes, digest: u64) -> u64 {
+pub(crate) fn collect(key: AuxKey, row: TouchedRow, changes: &mut Changes, digest: u64) -> u64 {
     if row.before == row.after {
         return digest;
     }

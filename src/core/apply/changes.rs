@@ -69,7 +69,7 @@ pub struct Tally {
 
 impl Tally {
     /// Counts a final outcome.
-    pub(super) fn count(&mut self, outcome: &Outcome) {
+    pub(crate) fn count(&mut self, outcome: &Outcome) {
         let counter = match outcome.verdict {
             Verdict::Delivered => &mut self.delivered,
             Verdict::Failed => &mut self.failed,
@@ -113,7 +113,7 @@ pub struct Changes {
 const DIRECTORY: TaskKey = TaskKey([0; 16]);
 
 /// Adds the new directory to `changes`. Takes the digest of all rows and returns the new one.
-pub(super) fn collect_directory(before: &Directory, after: &Directory, changes: &mut Changes, digest: u64) -> u64 {
+pub(crate) fn collect_directory(before: &Directory, after: &Directory, changes: &mut Changes, digest: u64) -> u64 {
     let row = stored::encode_directory(after);
     let hash = |row: &[u8]| digest_of_row(DIRECTORY, row);
     // Before the first edit there is no row.
@@ -128,7 +128,7 @@ pub(super) fn collect_directory(before: &Directory, after: &Directory, changes: 
 }
 
 /// Adds the changes of one task to `changes`. Takes the digest of all rows and returns the new one.
-pub(super) fn collect(key: TaskKey, touched: Touched, changes: &mut Changes, digest: u64) -> u64 {
+pub(crate) fn collect(key: TaskKey, touched: Touched, changes: &mut Changes, digest: u64) -> u64 {
     match touched.task {
         TaskChange::Keep => {}
         TaskChange::Put(bytes) => changes.tasks.push((key, Some(bytes))),

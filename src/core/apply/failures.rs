@@ -11,7 +11,7 @@ use xcron_types::limits::FAILED_MS_MAX;
 
 impl<V: View> Batch<'_, V> {
     /// After an operation that found `before` open, and has added the outcomes from `first` on.
-    pub(super) fn track_failures(&mut self, key: TaskKey, before: &[Outcome], first: usize) -> Result<(), V::Error> {
+    pub(crate) fn track_failures(&mut self, key: TaskKey, before: &[Outcome], first: usize) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -35,7 +35,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// The work of a run is done although the run has failed or was cancelled.
-    pub(super) fn late_success(
+    pub(crate) fn late_success(
         &mut self,
         key: TaskKey,
         run: RunRef,
@@ -189,7 +189,7 @@ fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
 }
 
 /// The outcome of a job that fails now.
-pub(super) fn failure(state: &TaskState, fire: FireKey, attempts: u16, (at_ms, reason): (u64, Reason)) -> Outcome {
+pub(crate) fn failure(state: &TaskState, fire: FireKey, attempts: u16, (at_ms, reason): (u64, Reason)) -> Outcome {
     Outcome {
         fire,
         revision: state.revision,
@@ -205,7 +205,7 @@ pub(super) fn failure(state: &TaskState, fire: FireKey, attempts: u16, (at_ms, r
 }
 
 /// Gives a live fire this outcome instead of its rerun.
-pub(super) fn end_early(state: &mut TaskState, outcome: Outcome, expire_ms: u64, tally: &mut Tally) {
+pub(crate) fn end_early(state: &mut TaskState, outcome: Outcome, expire_ms: u64, tally: &mut Tally) {
     debug_assert_eq!(state.life, Life::Pending);
     state.live.retain(|live| live.fire != outcome.fire);
     state.end_job(outcome.fire, outcome.attempts, outcome.reason);

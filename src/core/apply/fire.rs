@@ -1,7 +1,7 @@
 //! Operations on the fires of a task: a claim, a report of an attempt, and a corrected due time.
 
 use crate::apply::{Batch, Tally, View};
-use crate::job::job_of_attempt;
+use crate::features::jobs::job_of_attempt;
 use crate::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skipped};
 use crate::reason::Reason;
 use crate::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
@@ -9,7 +9,7 @@ use xcron_types::id::NodeId;
 use xcron_types::limits::{ATTEMPTS_KEPT, FAILED_KEPT, FAILED_MS_MAX, LIVE_FIRES_MAX, RESULTS_MAX};
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn settle(&mut self, settle: &Settle) -> Result<Reply, V::Error> {
+    pub(crate) fn settle(&mut self, settle: &Settle) -> Result<Reply, V::Error> {
         let of = &settle.of;
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
@@ -68,7 +68,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn claim(&mut self, claim: &Claim) -> Result<Reply, V::Error> {
+    pub(crate) fn claim(&mut self, claim: &Claim) -> Result<Reply, V::Error> {
         let of = &claim.of;
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
@@ -100,7 +100,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn reschedule(&mut self, moved: &Reschedule) -> Result<Reply, V::Error> {
+    pub(crate) fn reschedule(&mut self, moved: &Reschedule) -> Result<Reply, V::Error> {
         if moved.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
@@ -153,7 +153,7 @@ fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId, log_
 }
 
 /// Adds the attempt to the history, unless it is there. Returns whether it has added one.
-pub(super) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, log_index): (NodeId, u64)) -> bool {
+pub(crate) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, log_index): (NodeId, u64)) -> bool {
     let is_known = |known: &AttemptRecord| known.fire == settle.of.fire && known.number == settle.attempt;
     let is_new = settle.took_ms.is_some() && !state.attempts.iter().any(is_known);
     if is_new {
@@ -180,7 +180,7 @@ fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, 
 
 /// Removes the reported fire from the state: a live fire, or the next due time, after which the schedule advances. `None` if the
 /// fire has its final outcome already, or if this attempt or a later one was reported before.
-pub(super) fn take(
+pub(crate) fn take(
     state: &mut TaskState,
     of: &FireRef,
     attempt: u16,
@@ -225,13 +225,13 @@ pub(super) fn take(
 }
 
 /// Inserts a live fire. The list stays sorted.
-pub(super) fn put_back(state: &mut TaskState, live: LiveFire) {
+pub(crate) fn put_back(state: &mut TaskState, live: LiveFire) {
     let at = state.live.partition_point(|other| other.fire < live.fire);
     state.live.insert(at, live);
 }
 
 /// Records `count` due times of the schedule, from `from_ms` on, as skipped.
-pub(super) fn skip(state: &mut TaskState, from_ms: u64, count: u64, reason: Reason, at_ms: u64, tally: &mut Tally) {
+pub(crate) fn skip(state: &mut TaskState, from_ms: u64, count: u64, reason: Reason, at_ms: u64, tally: &mut Tally) {
     if count == 0 {
         return;
     }
@@ -267,7 +267,7 @@ fn outcome(fire: FireKey, settle: &Settle, verdict: Verdict) -> Outcome {
 }
 
 /// Counts a final outcome and adds it to the state. `archive.rs` moves old ones into the history.
-pub(super) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut Tally) {
+pub(crate) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut Tally) {
     outcome.edits = outcome.revision - state.tracking.id_revision(outcome.revision);
     let FireKey { trigger, number, .. } = outcome.fire;
     if trigger == Trigger::Schedule {
@@ -310,7 +310,7 @@ fn queue_result(state: &mut TaskState, outcome: Outcome) {
 }
 
 /// Adds a failed fire to those that a client can send again. The oldest make room for it.
-pub(super) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
+pub(crate) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
     state
         .failed
         .retain(|old| old.at_ms.saturating_add(FAILED_MS_MAX) >= outcome.at_ms);
@@ -320,7 +320,7 @@ pub(super) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
 }
 
 /// Cancels every live fire and the next due time.
-pub(super) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
+pub(crate) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
     let next = state.next_due_ms.take().map(FireKey::scheduled);
     state.dues_past += u64::from(next.is_some());
     state.extract.stays_pending &= reason != Reason::Gone;
@@ -330,7 +330,7 @@ pub(super) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tall
 }
 
 /// The same because the target has asked for it, except for the fire whose job it has accepted.
-pub(super) fn end_task(state: &mut TaskState, accepted: FireKey, at_ms: u64, tally: &mut Tally) {
+pub(crate) fn end_task(state: &mut TaskState, accepted: FireKey, at_ms: u64, tally: &mut Tally) {
     let place = state
         .live
         .iter()
@@ -343,13 +343,13 @@ pub(super) fn end_task(state: &mut TaskState, accepted: FireKey, at_ms: u64, tal
 }
 
 /// Cancels the calls to `on_result`.
-pub(super) fn cancel_results(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
+pub(crate) fn cancel_results(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
     let is_kept = |live: &LiveFire| live.fire.trigger != Trigger::Result;
     cancel(state, is_kept, None, (at_ms, reason), tally);
 }
 
 /// Cancels the live fires that are not kept, and `next`.
-pub(super) fn cancel(
+pub(crate) fn cancel(
     state: &mut TaskState,
     is_kept: impl FnMut(&LiveFire) -> bool,
     next: Option<FireKey>,
@@ -382,7 +382,7 @@ pub(super) fn cancel(
 }
 
 /// Marks the task as finished if nothing is due any more.
-pub(super) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
+pub(crate) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
     if state.next_due_ms.is_none() && state.live.is_empty() && !state.extract.stays_pending {
         state.life = Life::Finished;
         state.expire_ms = Some(expire_ms);

@@ -8,7 +8,7 @@ use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn lifecycle(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
+    pub(crate) fn lifecycle(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
         match *op {
             LifecycleOp::Delete {
                 ref delete,

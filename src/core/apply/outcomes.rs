@@ -9,7 +9,7 @@ use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn start_recording(&mut self) -> Result<(), V::Error> {
+    pub(crate) fn start_recording(&mut self) -> Result<(), V::Error> {
         if self.is_recording != Some(true) {
             self.put_row(Recording::key([], self.view.home()), &Recording)?;
             self.is_recording = Some(true);
@@ -17,7 +17,7 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    pub(super) fn is_recording(&mut self) -> Result<bool, V::Error> {
+    pub(crate) fn is_recording(&mut self) -> Result<bool, V::Error> {
         if self.is_recording.is_none() {
             let row = self.row::<Recording>(&Recording::key([], self.view.home()))?;
             self.is_recording = Some(row.is_some());
@@ -26,12 +26,12 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// The state of a task that this batch has read.
-    pub(super) fn state_mut(&mut self, key: TaskKey) -> Option<&mut TaskState> {
+    pub(crate) fn state_mut(&mut self, key: TaskKey) -> Option<&mut TaskState> {
         self.touched.get_mut(&key)?.after.as_mut()
     }
 
     /// Processes the outcomes that the latest operation has added to the task, oldest first.
-    pub(super) fn after_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
+    pub(crate) fn after_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
         if !self.is_recording()? {
             return Ok(());
         }

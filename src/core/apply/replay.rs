@@ -11,7 +11,7 @@ use crate::task::{FireKey, Life, TaskState, Trigger};
 use xcron_types::limits::REPLAYS_MAX;
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn backfill(&mut self, backfill: &Backfill) -> Result<Reply, V::Error> {
+    pub(crate) fn backfill(&mut self, backfill: &Backfill) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(backfill.key)?;
         let has_room = |state: &&mut TaskState| state.replays() + backfill.dues_ms.len() <= REPLAYS_MAX;
         let Some(state) = touched.live(backfill.revision).filter(has_room) else {
@@ -33,7 +33,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// The failed fire can be sent again only once. If it fails once more, it is listed again.
-    pub(super) fn redrive(&mut self, redrive: &Redrive) -> Result<Reply, V::Error> {
+    pub(crate) fn redrive(&mut self, redrive: &Redrive) -> Result<Reply, V::Error> {
         let is_tracking = self.is_tracking()?;
         let (touched, _) = self.touch(redrive.key)?;
         let has_room = |state: &&mut TaskState| state.replays() < REPLAYS_MAX;
@@ -59,7 +59,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Open fires go on with the new content, as after any update that keeps the schedule.
-    pub(super) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
+    pub(crate) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
         let mut extract = extract_as(&amend.task, self.is_tracking()?);
         let (touched, tally) = self.touch(amend.key)?;
         let found = touched.live(amend.revision.saturating_sub(1));
@@ -84,7 +84,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn skip_next(&mut self, asked: &SkipNext) -> Result<Reply, V::Error> {
+    pub(crate) fn skip_next(&mut self, asked: &SkipNext) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(asked.key)?;
         let Some(state) = touched.live(asked.revision) else {
             return Ok(Reply::Changed);

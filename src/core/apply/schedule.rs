@@ -10,7 +10,7 @@ use crate::task::FireKey;
 use crate::task::tracking::SharedDue;
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn touch_beyond(&mut self, touch: &Touch, from_ms: u64, count: u64) -> Result<Reply, V::Error> {
+    pub(crate) fn touch_beyond(&mut self, touch: &Touch, from_ms: u64, count: u64) -> Result<Reply, V::Error> {
         let reply = self.touch_due(touch)?;
         let (touched, tally) = self.touch(touch.key)?;
         if let Some(state) = touched.after.as_mut().filter(|_| reply == Reply::Done) {
@@ -19,7 +19,7 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    pub(super) fn change_schedule(
+    pub(crate) fn change_schedule(
         &mut self,
         replace: &Replace<'_>,
         change: &ScheduleChange,

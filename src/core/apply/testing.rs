@@ -77,7 +77,7 @@ impl View for MemoryGroup {
         let task = self.tasks.get(&key);
         let mut task = task.map(|bytes| stored::decode_task(bytes).expect("a stored task decodes"));
         task.iter_mut()
-            .try_for_each(|task| crate::calendar::attach(self, task))?;
+            .try_for_each(|task| crate::features::calendars::attach(self, task))?;
         Ok(task)
     }
 

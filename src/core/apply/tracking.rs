@@ -22,7 +22,7 @@ use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
 const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
 
 /// What an operation may change of a task. For a plain one it allocates nothing.
-pub(super) struct Before {
+pub(crate) struct Before {
     key: TaskKey,
     revision: u32,
     next_due_ms: Option<u64>,
@@ -33,7 +33,7 @@ pub(super) struct Before {
 }
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn start_tracking(&mut self) -> Result<(), V::Error> {
+    pub(crate) fn start_tracking(&mut self) -> Result<(), V::Error> {
         if !self.is_tracking()? {
             self.put_row(GroupTracking::key([], self.view.home()), &GroupTracking::default())?;
             self.is_tracking = Some(true);
@@ -41,20 +41,20 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    pub(super) fn is_tracking(&mut self) -> Result<bool, V::Error> {
+    pub(crate) fn is_tracking(&mut self) -> Result<bool, V::Error> {
         if self.is_tracking.is_none() {
             self.is_tracking = Some(self.view.is_tracking()?);
         }
         Ok(self.is_tracking == Some(true))
     }
 
-    pub(super) fn group_tracking(&mut self) -> Result<(AuxKey, GroupTracking), V::Error> {
+    pub(crate) fn group_tracking(&mut self) -> Result<(AuxKey, GroupTracking), V::Error> {
         let key = GroupTracking::key([], self.view.home());
         let row = self.row(&key)?;
         Ok((key, row.unwrap_or_default()))
     }
 
-    pub(super) fn tracking(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
+    pub(crate) fn tracking(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
             TrackingOp::Start => {}
             TrackingOp::RaiseGeneration(generation_min) => {
@@ -120,7 +120,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// `None` if nothing is tracked after this operation.
-    pub(super) fn before(&mut self, op: &Op<'_>) -> Result<Option<Before>, V::Error> {
+    pub(crate) fn before(&mut self, op: &Op<'_>) -> Result<Option<Before>, V::Error> {
         let key = match (op, op.bare()) {
             (Op::Pause(pause), _) => Some(pause.key),
             (_, Op::Touch(touch)) => Some(touch.key),
@@ -146,7 +146,7 @@ impl<V: View> Batch<'_, V> {
         }))
     }
 
-    pub(super) fn track(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
+    pub(crate) fn track(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
@@ -180,7 +180,7 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// The execution of a running job, before any claim.
-pub(super) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
+pub(crate) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
     Execution {
         run: state.run(job.fire),
         fire: job.fire,

@@ -11,7 +11,7 @@ use crate::task::{Answered, FireKey, Life, LiveFire, Phase, TaskState, Trigger};
 use xcron_types::limits::{ANSWERED_KEPT, LIVE_FIRES_MAX};
 
 impl<V: View> Batch<'_, V> {
-    pub(super) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
+    pub(crate) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
         let extract = extract_as(&create.task, self.is_tracking()?);
         let (touched, tally) = self.touch(create.key)?;
         if touched.after.is_some() {
@@ -30,7 +30,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Starts a new revision. If the schedule stays, the fires of the old one go on with the new content; else they end.
-    pub(super) fn replace(&mut self, replace: &Replace<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
+    pub(crate) fn replace(&mut self, replace: &Replace<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
         let extract = extract_as(&replace.task, self.is_tracking()?);
         let (touched, tally) = self.touch(replace.key)?;
         let Some(state) = touched.live(replace.revision.saturating_sub(1)) else {
@@ -82,7 +82,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn delete(&mut self, delete: &Delete) -> Result<Reply, V::Error> {
+    pub(crate) fn delete(&mut self, delete: &Delete) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(delete.key)?;
         let Some(state) = touched.live(delete.revision) else {
             return Ok(Reply::Changed);
@@ -102,7 +102,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Queued fires do not start any more. A claimed fire continues, because no other leadership may make its attempt.
-    pub(super) fn pause(&mut self, pause: &Pause) -> Result<Reply, V::Error> {
+    pub(crate) fn pause(&mut self, pause: &Pause) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(pause.key)?;
         let found = touched.live(pause.revision).filter(|state| state.life == Life::Pending);
         let Some(state) = found else {
@@ -122,7 +122,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn resume(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
+    pub(crate) fn resume(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(resume.key)?;
         let found = touched.live(resume.revision).filter(|state| state.pause.is_some());
         let Some(state) = found else {
@@ -141,7 +141,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Adds a manual fire beside the schedule. The task may be paused or finished.
-    pub(super) fn run(&mut self, run: &Run) -> Result<Reply, V::Error> {
+    pub(crate) fn run(&mut self, run: &Run) -> Result<Reply, V::Error> {
         let is_tracking = self.is_tracking()?;
         let (touched, _) = self.touch(run.key)?;
         let found = touched
@@ -172,7 +172,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Moves the next due time. A queued fire for the old one does not start any more.
-    pub(super) fn touch_due(&mut self, touch: &Touch) -> Result<Reply, V::Error> {
+    pub(crate) fn touch_due(&mut self, touch: &Touch) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(touch.key)?;
         let found = touched
             .live(touch.revision)
@@ -190,7 +190,7 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Skips the due times that passed during a pause. `false` if they are not those for which the leader has decided.
-pub(super) fn pass(state: &mut TaskState, passed: Option<Passed>, at_ms: u64, tally: &mut Tally) -> bool {
+pub(crate) fn pass(state: &mut TaskState, passed: Option<Passed>, at_ms: u64, tally: &mut Tally) -> bool {
     let Some(passed) = passed else { return true };
     let (Some(pause), Some(next_ms)) = (&state.pause, state.next_due_ms) else {
         return false;
@@ -208,7 +208,7 @@ pub(super) fn pass(state: &mut TaskState, passed: Option<Passed>, at_ms: u64, ta
 
 /// Turns a due time from before the pause into a live fire: its attempt may be on its way. If it is not, the fire starts when the
 /// task is resumed.
-pub(super) fn hold(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut Tally) {
+pub(crate) fn hold(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut Tally) {
     if state.waiting() >= LIVE_FIRES_MAX {
         skip(state, due_ms, 1, Reason::Overlap, at_ms, tally);
         return;
@@ -227,7 +227,7 @@ pub(super) fn hold(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut T
 }
 
 /// Queues a fire that a client has started. A finished task is pending again.
-pub(super) fn queue(state: &mut TaskState, fire: FireKey, at_ms: u64) {
+pub(crate) fn queue(state: &mut TaskState, fire: FireKey, at_ms: u64) {
     let live = LiveFire {
         fire,
         run: 0,
@@ -240,12 +240,12 @@ pub(super) fn queue(state: &mut TaskState, fire: FireKey, at_ms: u64) {
 }
 
 /// Whether this request was done already: the leader may decide it twice before the first decision is applied.
-pub(super) fn is_done(state: &TaskState, stamp: Stamp) -> bool {
+pub(crate) fn is_done(state: &TaskState, stamp: Stamp) -> bool {
     state.answer_to(stamp.request).is_some()
 }
 
 /// Remembers the request, so that a repetition gets the same answer and is not done again.
-pub(super) fn answered(state: &mut TaskState, stamp: Stamp) {
+pub(crate) fn answered(state: &mut TaskState, stamp: Stamp) {
     // A leader's own operation: no client can repeat it.
     if stamp.request == 0 {
         return;

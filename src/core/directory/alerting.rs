@@ -1,12 +1,12 @@
 //! The channels, alert rules and calendars of the directory: what refers to what, and how much room they have.
 
-use crate::channel::Channel;
 use crate::directory::resource::Resource;
 use crate::directory::{Directory, Edit};
+use crate::features::alerts::channel::Channel;
+use crate::features::alerts::rule::Rule;
 use crate::flow::parts_of;
-use crate::rule::Rule;
-use crate::schedule::{BusinessDays, Calendar, TooManyVersions};
 use crate::share::has_room;
+use xcron_schedule::{BusinessDays, Calendar, TooManyVersions};
 use xcron_types::limits::{
     ALERTING_BYTES_MAX, ALERTING_BYTES_PER_NAMESPACE_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX,
 };

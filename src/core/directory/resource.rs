@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::channel::Channel;
 use crate::directory::{Directory, Edit};
+use crate::features::alerts::channel::Channel;
+use crate::features::alerts::rule::Rule;
 use crate::flow::{FlowLimits, Pace, Rate, parts_of};
 use crate::form;
-use crate::rule::Rule;
-use crate::schedule::Calendar;
+use xcron_schedule::Calendar;
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::{self, Invalid, RawJson, must_be};

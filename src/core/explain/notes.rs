@@ -1,9 +1,8 @@
 //! Points out what an accepted schedule does that people often mean otherwise.
 
-use crate::schedule::other_meanings;
-use crate::task::Definition;
-use crate::task::{Bounds, Schedule};
+use crate::task::{Bounds, Definition, Schedule};
 use crate::template::has_placeholder;
+use xcron_schedule::other_meanings;
 use xcron_types::language::Language;
 
 /// Every create asks for them, so the usual schedule costs next to nothing.

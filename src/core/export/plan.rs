@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use crate::export::{ReadLine, ReadState};
 use crate::form::merge::merge;
 use crate::form::{json, read, sizes};
-use crate::schedule::{Seed, Timetable};
+use xcron_schedule::{Seed, Timetable};
 use xcron_types::id::Namespace;
 use xcron_types::imports::TaskPosition;
 use xcron_types::instant::{duration_ms, instant_ms, rfc3339_ms};

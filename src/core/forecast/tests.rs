@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use proptest::prelude::*;
 
 use super::*;
-use crate::schedule::{Cron, Excluded, Mixed, Rhythm, Seed, Series};
+use xcron_schedule::{Cron, Excluded, Mixed, Rhythm, Seed, Series};
 use xcron_types::id::TaskId;
 
 /// 2026-03-01T00:00:30Z: in the middle of a minute.

@@ -1,6 +1,6 @@
 //! Checks and shows a calendar.
 
-use crate::schedule::{BusinessDays, Day};
+use xcron_schedule::{BusinessDays, Day};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::{Date, Invalid, malformed, must_be};
 use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};

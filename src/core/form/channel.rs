@@ -2,7 +2,7 @@
 
 use url::{Host, Url};
 
-use crate::channel::{Channel, ChannelKind, Mail, Secret, Security};
+use crate::features::alerts::channel::{Channel, ChannelKind, Mail, Secret, Security};
 use crate::form::callback::check_name;
 use crate::form::url::{UrlError, check};
 use crate::task::HIDDEN;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::features::alerts::rule::{Conditions, Rule};
 use crate::form::callback::check_name;
 use crate::form::range::duration_within;
 use crate::form::read::labels;
-use crate::rule::{Conditions, Rule};
 use xcron_types::alerts::{AlertConditions, AlertDefinition, AlertMatch, AlertRuleDefinition, AlertWhen, WhenFailed};
 use xcron_types::json::{Bounded, Duration, Invalid, malformed, must_be};
 use xcron_types::limits::{

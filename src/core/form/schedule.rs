@@ -2,8 +2,8 @@
 
 use crate::form::callback::check_name;
 use crate::form::range::{duration_within, integer_within};
-use crate::schedule::{Cron, CronError, DayChoice, LocalClock, Seed, Series, Timetable, is_classic, split_timezone};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
+use xcron_schedule::{Cron, CronError, DayChoice, LocalClock, Seed, Series, Timetable, is_classic, split_timezone};
 use xcron_types::instant::{Written, duration};
 use xcron_types::json::{Fault, Invalid, ScheduleTime, malformed, must_be};
 use xcron_types::limits::{

@@ -7,12 +7,11 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::form::handling::{show_completion, show_success_if};
 use crate::retry::RetryPolicy;
-use crate::schedule::DayChoice;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
-    OnResult, Outcome, Overlap, Schedule, Verdicts,
+    OnResult, Outcome, Overlap, Schedule, TaskState, Verdicts, secret,
 };
-use crate::task::{TaskState, secret};
+use xcron_schedule::DayChoice;
 use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::json::diff::{self, FieldChange};

@@ -1,8 +1,8 @@
 //! Refuses schedules and requests whose searches take too many steps.
 
 use crate::form::schedule::first_due;
-use crate::schedule::{Rhythm, Timetable, steps};
 use crate::task::{Bounds, Task};
+use xcron_schedule::{Rhythm, Timetable, steps};
 use xcron_types::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
 
 /// [`first_due`] of a schedule that is not stored yet. Its checks and the search for its second due time have one budget.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::apply::{Batch, GroupState, View};
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
-use crate::calendar::{CalendarCopy, CalendarId};
 use crate::directory::Directory;
+use crate::features::calendars::{CalendarCopy, CalendarId};
 use crate::intent::decide::{Decision, Moment, Undecided, decide};
 use crate::intent::{Rejection, Request};
 use crate::stored;

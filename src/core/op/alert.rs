@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::alert::conditions::Look;
-use crate::alert::rows::{BatchNumber, EventBatch, MailboxId, OutboxId, SendFailure};
-use crate::alert::rules::RuleSet;
-use crate::alert::sending::MessageEnd;
-use crate::alert::shared::SharedOp;
 use crate::auxiliary::AuxKey;
+use crate::features::alerts::conditions::Look;
+use crate::features::alerts::rows::{BatchNumber, EventBatch, MailboxId, OutboxId, SendFailure};
+use crate::features::alerts::rules::RuleSet;
+use crate::features::alerts::sending::MessageEnd;
+use crate::features::alerts::shared::SharedOp;
 use crate::task::RuleId;
 use xcron_types::id::{FireId, TaskKey};
 

@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::CalendarId;
-use crate::schedule::BusinessDays;
+use crate::features::calendars::CalendarId;
 use crate::task::Outset;
+use xcron_schedule::BusinessDays;
 use xcron_types::id::TaskKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The operations on long jobs. `core/job.rs` decides them, and `core/apply/job.rs` has their effect.
+//! The operations on long jobs. `core/features/jobs.rs` decides them, and `core/features/jobs/apply.rs` has their effect.
 //!
 //! Logs contain all types in here: append-only. Instants are in milliseconds since the Unix epoch.
 

@@ -23,7 +23,7 @@ pub enum RunsOp {
 pub struct RemoveRuns {
     pub namespace: String,
     pub verdict: Verdict,
-    /// [`crate::runs::ListUsage::removals`] before the leader's scan. Nothing is done if there was another removal since.
+    /// [`crate::features::runs::ListUsage::removals`] before the leader's scan. Nothing is done if there was another removal since.
     pub removals: u64,
     pub keys: Vec<AuxKey>,
     /// The scan has found no other run that ended before this instant, in milliseconds since the Unix epoch.

@@ -5,10 +5,9 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::CalendarId;
+use crate::features::calendars::CalendarId;
 use crate::release::Feature;
 use crate::retry::RetryPolicy;
-use crate::schedule::DayChoice;
 use crate::secondary_index;
 use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
 use crate::stored::sections::{Sections, sections};
@@ -18,6 +17,7 @@ use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, Handling, HistoryLimit, Method,
     Misfire, MisfirePolicy, OnResult, Overlap, ResultCall, Success, Task, Verdicts,
 };
+use xcron_schedule::DayChoice;
 use xcron_types::id::TaskId;
 use xcron_types::task::Capture;
 

@@ -7,13 +7,13 @@ mod feature;
 use std::sync::Arc;
 
 use crate::retry::RetryPolicy;
-use crate::schedule::{
-    Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, split_timezone,
-};
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
 use crate::task::outset::Outset;
 use crate::task::policy::Misfire;
+use xcron_schedule::{
+    Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, split_timezone,
+};
 use xcron_types::json::merge::canonical;
 use xcron_types::task::{Delivery, Dialect, Overlap};
 
@@ -281,7 +281,7 @@ pub struct Bounds {
 pub struct CalendarUse {
     pub name: String,
     pub choice: DayChoice,
-    /// Not part of the definition: whoever reads the task attaches it (`core/calendar.rs`).
+    /// Not part of the definition: whoever reads the task attaches it (`core/features/calendars.rs`).
     pub attached: Option<Arc<Calendar>>,
 }
 

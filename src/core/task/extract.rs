@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::CalendarId;
+use crate::features::calendars::CalendarId;
 use crate::target::Target;
 use crate::task::{HistoryLimit, Verdicts};
 use xcron_types::id::TaskId;

@@ -1,6 +1,6 @@
 //! The syntax and the value of one placeholder: `{{name}}`, or for an instant `{{name-1d+2h:format}}`.
 
-use crate::schedule::{CalendarVersion, LocalClock, Shift};
+use xcron_schedule::{CalendarVersion, LocalClock, Shift};
 use xcron_types::limits::{BUSINESS_DAYS_MAX, PLACEHOLDER_BYTES_MAX};
 
 const UNKNOWN: &str =

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::form::read::whole;
-use crate::schedule::{BusinessDays, Calendar};
 use crate::task::testing::{task, view};
+use xcron_schedule::{BusinessDays, Calendar};
 use xcron_types::instant::instant_ms;
 
 /// Monday, 01:00 in Berlin. The clocks went forward the day before.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::deliver::Expected;
 use crate::dispatch::{Dispatcher, until_next_second};
 use crate::window::UpcomingFires;
 use xcron_core::apply::View;
 use xcron_core::target::{Target, target_in};
 use xcron_core::task::Delivery;
+use xcron_outbound::deliver::Expected;
 use xcron_storage::store::StoreError;
 use xcron_types::id::{DEFAULT, GroupId, TaskId, TaskKey};
 use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, WATCHED_FLOWS_MAX};

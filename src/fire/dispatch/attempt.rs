@@ -4,8 +4,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::deliver::Learned;
-use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend};
 use crate::dispatch::fired::{Fired, Settled};
 use crate::dispatch::made::{Blocked, Made, Requeue, Then};
 use crate::dispatch::read::Step;
@@ -16,6 +14,7 @@ use xcron_cluster::raft::Group;
 use xcron_core::due::DueAttempt;
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
+use xcron_outbound::deliver::{Attempt, Delivered, Exchanged, Extras, Learned, LocalLimit, MaySend};
 use xcron_types::limits::LIVE_FIRES_MAX;
 
 /// How often a leader that has claimed a fire checks whether it may make the attempt.

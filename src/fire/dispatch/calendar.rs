@@ -5,11 +5,11 @@ use crate::dispatch::made::{Made, Then};
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
-use xcron_core::calendar::{CalendarCopy, catch_up};
+use xcron_core::features::calendars::{CalendarCopy, catch_up};
 use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, SeenCalendar};
-use xcron_core::schedule::Timetable;
 use xcron_core::task::TaskState;
+use xcron_schedule::Timetable;
 
 impl Fired {
     /// The version of the calendar with which it was read.

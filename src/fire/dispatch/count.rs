@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::deliver::Learned;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Ended, Fired};
 use crate::metrics::AnswerClass;
@@ -12,6 +11,7 @@ use xcron_core::due::DueAttempt;
 use xcron_core::reason::{NoAnswer, Reason};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::Target;
+use xcron_outbound::deliver::Learned;
 
 impl Dispatcher {
     /// Counts a request with so many `runs`, of which this is one. It began at this time of the monotonic clock and of the wall clock.

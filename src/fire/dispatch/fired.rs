@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::deliver::{Attempt, Reading};
 use crate::dispatch::Queued;
 use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
@@ -15,6 +14,7 @@ use xcron_core::task::{
     Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Overlap, Success, Task, TaskState, Trigger,
 };
 use xcron_core::template;
+use xcron_outbound::deliver::{Attempt, Reading};
 use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
@@ -135,7 +135,7 @@ pub(super) struct Ended {
     pub(super) answer: TargetAnswer,
     /// Whether a byte of the request may have been sent.
     pub(super) is_sent: bool,
-    /// See [`crate::deliver::Learned::was_stale`].
+    /// See [`xcron_outbound::deliver::Learned::was_stale`].
     pub(super) was_stale: bool,
     /// When it ended, in milliseconds since the Unix epoch.
     pub(super) at_ms: u64,

@@ -1,6 +1,5 @@
 //! The dispatcher's part in long jobs: the report URL of an attempt, the end of overdue jobs, and what is told of a job that ends.
 
-use crate::deliver::{ReportTo, redact_report};
 use crate::dispatch::fired::Fired;
 use crate::dispatch::record::keeps_failed;
 use crate::dispatch::{Dispatcher, Queued};
@@ -8,13 +7,14 @@ use xcron_cluster::raft::Group;
 use xcron_cluster::router::jobs::JobHost;
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::due::DueAttempt;
-use xcron_core::job::ruling::decide_release;
-use xcron_core::job::{JobDefaults, JobWatch, decide_overdue, reason_of};
+use xcron_core::features::jobs::ruling::decide_release;
+use xcron_core::features::jobs::{JobDefaults, JobWatch, decide_overdue, reason_of};
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::{Op, Reply};
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_core::task::{FireKey, Task, TaskView};
+use xcron_outbound::deliver::{ReportTo, redact_report};
 use xcron_storage::store::StoreError;
 use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use crate::deliver::{LocalLimit, Reading};
 use crate::dispatch::fired::Fired;
 use crate::dispatch::made::{Made, Requeue, Then, put_back};
 use crate::dispatch::{Dispatcher, Queued};
@@ -10,6 +9,7 @@ use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, Rules, due_attempts, due_results};
 use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState};
+use xcron_outbound::deliver::{LocalLimit, Reading};
 
 /// What a task has to do now.
 pub(super) enum Step {

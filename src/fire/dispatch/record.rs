@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::deliver::{LocalLimit, traceparent};
 use crate::dispatch::fired::{Ended, Fired, Settled};
 use crate::dispatch::responses::attempted;
 use crate::dispatch::{Dispatcher, Queued};
@@ -13,16 +12,17 @@ use xcron_cluster::raft::{Group, ProposeError};
 use xcron_core::apply::View;
 use xcron_core::batch;
 use xcron_core::due::DueAttempt;
+use xcron_core::features::jobs::ACCEPTED;
 use xcron_core::intent::passed;
-use xcron_core::job::ACCEPTED;
 use xcron_core::op::calendar::Terms;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
 use xcron_core::retry::{TargetAnswer, Tried};
-use xcron_core::schedule::Timetable;
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{FireKey, GONE, LiveFire, Outcome, TaskState, Trigger};
+use xcron_outbound::deliver::{LocalLimit, traceparent};
 use xcron_runtime::events::Event;
+use xcron_schedule::Timetable;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::FAILED_TASKS_MAX;

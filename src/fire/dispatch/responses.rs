@@ -1,11 +1,11 @@
 //! Decides whether responses are kept, and by which operation an attempt enters the log.
 
-use crate::deliver::{Extras, Reading};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Fired, Settled};
 use xcron_core::op::job::JobOp;
 use xcron_core::op::{Op, Settle};
 use xcron_core::reason::Reason;
+use xcron_outbound::deliver::{Extras, Reading};
 use xcron_types::task::Capture;
 
 impl Dispatcher {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::deliver::Attempting;
-use crate::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Ready};
 use xcron_core::retry::TargetAnswer;
+use xcron_outbound::deliver::{
+    Attempt, Attempting, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Ready,
+};
 use xcron_runtime::clock::Clock;
 use xcron_types::clock::ClockAttempt;
 use xcron_types::id::TaskId;

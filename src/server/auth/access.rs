@@ -17,8 +17,6 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
-use xcron_fire::jobs::ReportUrls;
-use xcron_types::jobs::REPORTS_PATH;
 
 use crate::http::error::ApiError;
 use crate::http::operation::is_monitoring;
@@ -27,10 +25,12 @@ use crate::http::signature::Endpoint;
 use xcron_cluster::router::DirectoryCalls;
 use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
 use xcron_dashboard::{TOKEN_COOKIE, cookie};
+use xcron_fire::features::jobs::ReportUrls;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::networks::Networks;
 use xcron_types::id::Namespace;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::problem::Code;
 
 pub(crate) mod party;

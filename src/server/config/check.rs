@@ -10,7 +10,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::config::Config;
-use xcron_fire::target_rules::NotAProxy;
+use xcron_outbound::target_rules::NotAProxy;
 use xcron_types::cluster::is_node_name;
 use xcron_types::limits::{NODE_NAME_BYTES_MAX, REPLICAS_MAX, ZONE_BYTES_MAX};
 

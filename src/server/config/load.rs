@@ -14,7 +14,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use crate::config::values::values;
 use crate::config::watchdog::without_urls;
 use crate::config::{Config, InvalidSetting};
-use xcron_fire::target_rules::without_passwords;
+use xcron_outbound::target_rules::without_passwords;
 use xcron_types::limits::CONFIG_BYTES_MAX;
 use xcron_types::text_file::{self, Comments};
 

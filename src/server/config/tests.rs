@@ -60,7 +60,7 @@ fn every_key_is_a_flag_and_a_variable_of_the_same_name() {
 }
 
 #[test]
-fn the_page_about_settings_has_them_all() {
+fn the_page_of_settings_is_current() {
     let config = Config::default();
     let defaults: BTreeMap<String, String> = values::values(&config).into_iter().collect();
     let numbers = config.numbers();
@@ -76,13 +76,10 @@ fn the_page_about_settings_has_them_all() {
     };
     let command = Config::augment_args(Command::new("xcron"));
     let rows: String = command.get_arguments().map(row).collect();
-    let (_, page) = include_str!("../../../doc/settings.md")
+    let (head, _) = include_str!("../../../doc/settings.md")
         .split_once("|---|---|---|---|\n")
         .expect("the page has a table");
-    assert!(
-        page == rows,
-        "doc/settings.md: below the head of the table write\n{rows}"
-    );
+    xcron_testkit::generated::assert_current("doc/settings.md", &format!("{head}|---|---|---|---|\n{rows}"));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use crate::ApiState;
 use crate::http::error::ApiError;
 use xcron_core::intent::too_many_steps;
-use xcron_core::schedule::steps;
 use xcron_runtime::searches::{LIMIT, WAIT_MAX};
+use xcron_schedule::steps;
 use xcron_types::limits::{REQUEST_STEPS_MAX, SEARCH_WAIT_MS_MAX};
 use xcron_types::problem::Code;
 

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use xcron_core::activity::Measurements;
-use xcron_core::apply::View;
-use xcron_core::output::OutputUsage;
-use xcron_types::id::GroupId;
 
 use crate::node::metrics::AllMetrics;
 use xcron_cluster::admin::OwnActivity;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
-use xcron_core::activity::{AHEAD_SECS, DueCount, NodeActivity};
-use xcron_core::apply::TimerKind;
+use xcron_core::activity::{AHEAD_SECS, DueCount, Measurements, NodeActivity};
+use xcron_core::apply::{TimerKind, View};
+use xcron_core::features::runs::output::OutputUsage;
 use xcron_fire::dispatch::Dispatcher;
 use xcron_runtime::metrics::Gauge;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{GroupId, TaskKey};
 
 /// Most entries of the due index that are read for one answer, in all groups together. That takes some milliseconds.
 pub(super) const AHEAD_ROWS_MAX: usize = 8_192;

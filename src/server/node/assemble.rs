@@ -217,7 +217,7 @@ fn keep_alerts<P>(
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> impl Future<Output = ()> + use<P> {
-    xcron_fire::alerts::keep_alerts(xcron_fire::alerts::AlertParts {
+    xcron_fire::features::alerts::keep_alerts(xcron_fire::features::alerts::AlertParts {
         groups: groups.clone(),
         router,
         directory: directory.watch(),
@@ -238,7 +238,7 @@ fn keep_calendars(
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> impl Future<Output = ()> + use<> {
-    xcron_fire::calendars::keep_calendars(xcron_fire::calendars::CalendarParts {
+    xcron_fire::features::calendars::keep_calendars(xcron_fire::features::calendars::CalendarParts {
         groups: groups.clone(),
         directory: directory.watch(),
         searches: dispatcher.searches().clone(),

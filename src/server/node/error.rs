@@ -8,7 +8,7 @@ use crate::node::certificate::BadCertificate;
 use xcron_cluster::format1::MigrationError;
 use xcron_cluster::gossip::{DuplicateNode, MembershipError};
 use xcron_cluster::raft;
-use xcron_fire::deliver::DeliverBuildError;
+use xcron_outbound::deliver::DeliverBuildError;
 use xcron_runtime::disk::DISK_BYTES_MIN;
 use xcron_runtime::secret::SecretError;
 use xcron_storage::identity::IdentityError;

@@ -143,7 +143,7 @@ impl ApiServer {
         &self,
         app: crate::App,
         directory: Arc<dyn DirectoryCalls>,
-        reports: &xcron_fire::jobs::ReportUrls,
+        reports: &xcron_fire::features::jobs::ReportUrls,
     ) {
         self.access.recognise_reports(reports.clone());
         self.access.follow(directory);

@@ -13,7 +13,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_core::activity::{AHEAD_SECS, DueCount};
 use xcron_core::secondary_index::Facet;
 use xcron_fire::dispatch::Dispatcher;
-use xcron_fire::jobs::count_jobs;
+use xcron_fire::features::jobs::count_jobs;
 use xcron_fire::windows::Windows;
 use xcron_runtime::trusted_clock::TrustedClock;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::config::Config;
 use crate::node::world::World;
 use xcron_cluster::gossip::ClusterView;
-use xcron_fire::jobs::{Origins, ReportUrls};
+use xcron_fire::features::jobs::{Origins, ReportUrls};
 use xcron_runtime::log_limit::LogLimit;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::REPORT_ORIGINS_MAX;

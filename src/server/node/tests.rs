@@ -25,7 +25,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_core::retry::{RetryPolicy, TargetAnswer, Wish};
 use xcron_core::task::testing::once;
 use xcron_core::task::{Definition, Life, Schedule, TaskView};
-use xcron_fire::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend, Ready};
+use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend, Ready};
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_types::id::{GroupCount, TaskId};

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::node::Node;
 use crate::node::readiness::Verdicts;
-use xcron_fire::deliver::HttpDeliver;
+use xcron_outbound::deliver::HttpDeliver;
 
 const INTERVAL: Duration = Duration::from_mins(1);
 /// How soon a call that was withheld is considered again, so that an election does not cost a whole interval.

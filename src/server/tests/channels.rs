@@ -1,12 +1,11 @@
 //! Channels and alert rules for the fake API. `tests/it/channels.rs` tests the routes on a real node.
 
-use xcron_core::alert::message::AlertMessage;
-use xcron_core::channel::{Channel, ChannelKind, Sent};
-use xcron_core::form::{channel, rule};
-use xcron_fire::channels::Messenger;
-use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
-
 use super::*;
+use xcron_core::features::alerts::channel::{Channel, ChannelKind, Sent};
+use xcron_core::features::alerts::message::AlertMessage;
+use xcron_core::form::{channel, rule};
+use xcron_outbound::channels::Messenger;
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 
 /// Accepts every message.
 #[derive(Debug)]

@@ -4,12 +4,12 @@ use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::CallResult;
 use xcron_cluster::router::alerts::AlertCalls;
 use xcron_cluster::router::calendars::CalendarCalls;
-use xcron_core::alert::rows::{Delivery, KeptMessage};
-use xcron_core::calendar::CalendarId;
 use xcron_core::directory::Directory;
+use xcron_core::features::alerts::rows::{Delivery, KeptMessage};
+use xcron_core::features::calendars::CalendarId;
 use xcron_core::op::calendar::CalendarUpdate;
 use xcron_core::retry::{TargetAnswer, Wish};
-use xcron_fire::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend};
+use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend};
 use xcron_types::id::GroupId;
 
 pub(super) struct FakeAlerts;

@@ -3,9 +3,9 @@
 use super::*;
 use crate::config::Config;
 use crate::http::ApiError;
-use xcron_core::schedule::Cron;
 use xcron_core::task::Schedule;
 use xcron_core::task::testing::{cron, task, view};
+use xcron_schedule::Cron;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits;
 use xcron_types::problem::Code;
@@ -16,6 +16,8 @@ const DOC: &str = concat!(
     include_str!("../../../doc/api/callbacks.md"),
     include_str!("../../../doc/api/original.md"),
     include_str!("../../../doc/limits.md"),
+    include_str!("../../../doc/node-limits.md"),
+    include_str!("../../../doc/api/retries.md"),
 );
 
 /// The rows of the table whose head begins with `head`, as cells without code marks.

@@ -4,7 +4,7 @@ use super::*;
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_core::op::job::JobTicket;
 use xcron_core::task::StoredReport;
-use xcron_fire::jobs::ReportUrls;
+use xcron_fire::features::jobs::ReportUrls;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::jobs::ReportResponse;
 

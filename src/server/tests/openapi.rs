@@ -16,9 +16,6 @@ mod generators;
 mod markdown;
 mod schema;
 
-/// If this variable is set, the test writes the golden file instead of reading it.
-const RENEW: &str = "XCRON_RENEW_OPENAPI";
-
 /// Whether a path fits a path of the document.
 fn fits(template: &str, path: &str) -> bool {
     let (parts, mut given) = (template.split('/'), path.split('/'));
@@ -86,17 +83,7 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
 
 /// Compares a generated file with the one in doc/.
 fn assert_current(name: &str, text: &str) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../doc").join(name);
-    if std::env::var_os(RENEW).is_some() {
-        std::fs::write(&file, text).expect("the file can be written");
-    }
-    let stored = std::fs::read_to_string(&file).unwrap_or_default();
-    let mut lines = text.lines().zip(stored.lines().chain(std::iter::repeat("")));
-    let differs = lines.find(|(new, old)| new != old);
-    assert!(
-        text == stored,
-        "the API has changed: {differs:?}\nIf that is intended, renew doc/{name}: {RENEW}=1 cargo test -p xcron-server --lib openapi"
-    );
+    xcron_testkit::generated::assert_current(&format!("doc/{name}"), text);
 }
 
 #[test]

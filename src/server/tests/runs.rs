@@ -3,8 +3,8 @@
 use super::*;
 use xcron_cluster::router::Missing;
 use xcron_cluster::router::runs::{FoundRuns, ListedRun, Period, RunCalls, RunCounts, RunList, RunSelection, RunStage};
+use xcron_core::features::runs::RunSummary;
 use xcron_core::reason::Reason;
-use xcron_core::runs::RunSummary;
 use xcron_core::task::{FireKey, Outcome, Verdict};
 use xcron_types::id::GroupId;
 

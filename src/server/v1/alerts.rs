@@ -1,4 +1,4 @@
-//! `/v1/alerts`: the alert rules. `core/rule.rs` has their meaning.
+//! `/v1/alerts`: the alert rules. `core/features/alerts/rule.rs` has their meaning.
 
 use std::cmp::Reverse;
 
@@ -11,11 +11,11 @@ use crate::http::error::read_error;
 use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
 use crate::v1::directory::{Editor, ResourceCall};
 use crate::v1::resource::{self, Name, Served};
-use xcron_core::alert::rows::KeptMessage;
-use xcron_core::channel::notification;
 use xcron_core::directory::resource::Resource;
+use xcron_core::features::alerts::channel::notification;
+use xcron_core::features::alerts::rows::KeptMessage;
+use xcron_core::features::alerts::rule::Rule;
 use xcron_core::release::Feature;
-use xcron_core::rule::Rule;
 use xcron_types::alerts::{AlertMessageList, AlertRule, AlertRuleDefinition, ListedMessage};
 use xcron_types::json::{Invalid, Timestamp};
 use xcron_types::problem::Code;
@@ -94,7 +94,7 @@ async fn messages(
             sent_at: kept.sent_ms.map(Timestamp::from_millis),
             error: kept.failure.map(|cause| {
                 if sight == Sight::Masked {
-                    xcron_core::channel::without_reply(&cause).to_owned()
+                    xcron_core::features::alerts::channel::without_reply(&cause).to_owned()
                 } else {
                     cause
                 }

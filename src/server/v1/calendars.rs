@@ -1,4 +1,4 @@
-//! `/v1/calendars`: calendars of business days. `core/schedule/calendar.rs` has their meaning.
+//! `/v1/calendars`: calendars of business days. `schedule/calendar.rs` has their meaning.
 
 use std::time::Duration;
 
@@ -8,10 +8,9 @@ use crate::http::error::read_error;
 use crate::http::{ApiError, Operation, Routes};
 use crate::v1::directory::ResourceCall;
 use crate::v1::resource::{self, Served};
-use xcron_core::calendar::{CalendarId, expiry_warning};
 use xcron_core::directory::resource::Resource;
+use xcron_core::features::calendars::{CalendarId, expiry_warning};
 use xcron_core::op::calendar::CalendarUpdate;
-use xcron_core::schedule;
 use xcron_types::calendars::Calendar;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
@@ -22,7 +21,7 @@ use xcron_types::tokens::Scope;
 mod dry_run;
 
 pub(crate) fn routes() -> Routes {
-    resource::routes::<schedule::Calendar>([&LIST, &GET, &PUT, &DELETE])
+    resource::routes::<xcron_schedule::Calendar>([&LIST, &GET, &PUT, &DELETE])
 }
 
 static LIST: Operation = Operation {
@@ -72,7 +71,7 @@ async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u1
     call.unconfirmed(spreading).await
 }
 
-impl Served for schedule::Calendar {
+impl Served for xcron_schedule::Calendar {
     const NAME: &'static str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "cn";
     const NOT_FOUND: Code = Code::CalendarNotFound;

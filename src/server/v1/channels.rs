@@ -1,4 +1,4 @@
-//! `/v1/channels`: where alerts are sent. `core/channel.rs` has their meaning.
+//! `/v1/channels`: where alerts are sent. `core/features/alerts/channel.rs` has their meaning.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::http::{ApiError, Extended, Json, JsonBytes, Operation, Path, Routes};
 use crate::v1::directory::{Editor, ResourceCall};
 use crate::v1::resource::{self, Name, Served};
 use crate::{ApiState, Shared};
-use xcron_core::alert::message::{AlertMessage, EventDigest};
-use xcron_core::alert::rows::Delivery;
-use xcron_core::channel::{self, NotSent};
 use xcron_core::directory::resource::Resource;
+use xcron_core::features::alerts::channel::{self, NotSent};
+use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
+use xcron_core::features::alerts::rows::Delivery;
 use xcron_core::flow::flow_key;
 use xcron_core::form::channel::read;
-use xcron_fire::channels::Messenger;
+use xcron_outbound::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest};
 use xcron_types::id::{FireId, Namespace, TaskKey};

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use futures_util::future::join_all;
-use xcron_types::measured::{MeasuredNamespace, MeasuredNamespaces};
 
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::Sight;
@@ -12,14 +11,15 @@ use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParame
 use crate::v1::channels::as_seen;
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
-use xcron_core::alert::rows::Delivery;
-use xcron_core::calendar::expiry_warning;
 use xcron_core::directory::{Directory, Edit};
+use xcron_core::features::alerts::rows::Delivery;
+use xcron_core::features::calendars::expiry_warning;
 use xcron_core::flow::parts_of;
 use xcron_core::quota::FullQuota;
-use xcron_core::schedule::Calendar;
+use xcron_schedule::Calendar;
 use xcron_types::id::Namespace;
 use xcron_types::language::Language;
+use xcron_types::measured::{MeasuredNamespace, MeasuredNamespaces};
 use xcron_types::namespaces::{DefaultQuota, NamespaceStatus, Quota, SetQuota};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;

@@ -8,7 +8,7 @@ use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, Routes};
 use crate::v1::paging::incomplete;
 use xcron_cluster::router::runs::{Period, RunCounts};
-use xcron_core::runs::{ByVerdict, HOUR_MS, MINUTE_MS};
+use xcron_core::features::runs::{ByVerdict, HOUR_MS, MINUTE_MS};
 use xcron_types::id::Namespace;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::limits::RUNS_KEPT_MS;

@@ -25,7 +25,7 @@ use xcron_core::target::target_of;
 use xcron_core::task::secret::Sight;
 use xcron_core::task::{BodyFault, Callback, Captured, FireKey, JobTerms, Task, TaskState, TaskView, Trigger};
 use xcron_core::{batch, template};
-use xcron_fire::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Reading};
+use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Reading};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::Namespace;
 use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};

@@ -17,8 +17,8 @@ use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 use crate::store::prepared::Prepared;
 use xcron_core::apply::{Changes, DueChange, DueEntry, View};
 use xcron_core::auxiliary::AuxKey;
-use xcron_core::calendar;
 use xcron_core::directory::Directory;
+use xcron_core::features::calendars;
 use xcron_core::secondary_index::Facet;
 use xcron_core::stored::{self, RecordError};
 use xcron_core::task::{HistoryPage, Task, TaskState};
@@ -442,7 +442,7 @@ impl View for GroupStore {
         let Some(mut task) = self.task_without_calendar(key)? else {
             return Ok(None);
         };
-        calendar::attach(self, &mut task)?;
+        calendars::attach(self, &mut task)?;
         Ok(Some(task))
     }
 

@@ -7,11 +7,10 @@ use crate::store::error::StoreError;
 use crate::store::group::GroupStore;
 use crate::store::key;
 use crate::store::snapshot::SCAN_ROWS;
-use xcron_core::apply::Batch;
-use xcron_core::apply::View;
+use xcron_core::apply::{Batch, View};
 use xcron_core::auxiliary::{AuxKey, AuxRow};
-use xcron_core::output::{KeptOutput, OutputUsage};
-use xcron_core::runs::{HourCounts, RunRow, RunUsage, namespace_of};
+use xcron_core::features::runs::output::{KeptOutput, OutputUsage};
+use xcron_core::features::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 
 impl GroupStore {
     /// Makes the usage of each namespace match the restored rows. Blocks.

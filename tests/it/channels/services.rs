@@ -11,11 +11,11 @@ use tokio::net::TcpListener;
 
 use crate::harness::client::Client;
 use crate::harness::namespace::not_run;
-use xcron_core::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind};
-use xcron_core::channel::{Channel, Sent};
-use xcron_fire::channels::{Messenger, NetworkMessenger};
-use xcron_fire::deliver::{DeliverOptions, HttpDeliver};
-use xcron_fire::target_rules::ProxyUrl;
+use xcron_core::features::alerts::channel::{Channel, Sent};
+use xcron_core::features::alerts::message::{AlertEvent, AlertMessage, EventDigest, EventKind};
+use xcron_outbound::channels::{Messenger, NetworkMessenger};
+use xcron_outbound::deliver::{DeliverOptions, HttpDeliver};
+use xcron_outbound::target_rules::ProxyUrl;
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_runtime::secret::ClusterSecret;

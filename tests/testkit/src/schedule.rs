@@ -1,7 +1,7 @@
 //! When a task is due, worked out minute by minute: slow, obvious, and without any code of the product.
 //!
 //! `line.rs` reads a crontab line and says which minutes match it, `zone.rs` what clocks show. A line or zone that is not known
-//! here is not judged. Used by the tests of `src/core/schedule/` and by the simulation's invariants.
+//! here is not judged. Used by the tests of `src/schedule/` and by the simulation's invariants.
 
 mod calendar;
 mod line;

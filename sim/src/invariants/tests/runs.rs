@@ -1,11 +1,6 @@
 //! Tests of the invariants about jobs, deletes, alerts, revivals, restarts and the list of runs.
 
 use bytes::Bytes;
-use xcron_core::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
-use xcron_core::auxiliary::{AuxRow, Recording};
-use xcron_core::reason::Reason;
-use xcron_core::task::{FireKey, Life, Outcome, Overlap, Verdict};
-use xcron_types::id::{FireId, TaskKey};
 
 use super::{Sample, attempt, key, once, op, outcome, over, reindex, spec, wall};
 use crate::history::runs::{Completion, Deletion, Fired, Listing, Posted, Receipt, Report, ShownRun, Status};
@@ -14,6 +9,11 @@ use crate::invariants::{
     accepted_once, delete_is_final, failures_alerted, fired_is_true, job_flow, listed_runs, no_loss, one_outcome,
     replicas_agree, restarts, revivals,
 };
+use xcron_core::auxiliary::{AuxRow, Recording};
+use xcron_core::features::alerts::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
+use xcron_core::reason::Reason;
+use xcron_core::task::{FireKey, Life, Outcome, Overlap, Verdict};
+use xcron_types::id::{FireId, TaskKey};
 
 /// The due time of the jobs. It is after all attempts of the sample, so that indexes of attempts stay.
 const DUE_MS: u64 = 125_000;

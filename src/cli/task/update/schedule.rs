@@ -3,7 +3,7 @@
 use crate::exit::usage;
 use crate::task::definition::Reset;
 use crate::task::schedule::zone;
-use xcron_core::schedule::split_timezone;
+use xcron_schedule::split_timezone;
 use xcron_types::json::Timestamp;
 use xcron_types::task::{Schedule, ScheduleEntry};
 

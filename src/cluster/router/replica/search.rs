@@ -7,8 +7,8 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Decision, Request, Sends, Undecided, decide_with};
 use xcron_core::release::Feature;
-use xcron_core::schedule::steps;
 use xcron_runtime::searches::WAIT_MAX;
+use xcron_schedule::steps;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::{BATCH_STEPS_MAX, QUICK_STEPS_MAX};
 
@@ -107,7 +107,7 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use xcron_core::schedule::Cron;
+    use xcron_schedule::Cron;
 
     #[test]
     fn a_batch_that_has_used_up_its_budget_still_takes_plain_lines() {

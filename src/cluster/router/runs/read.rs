@@ -3,7 +3,7 @@
 use crate::router::runs::{Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunStage, RunsOf, add_counts};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
-use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
+use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
 use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
 use xcron_core::task::{AttemptKey, LiveFire, TaskState, Verdict};

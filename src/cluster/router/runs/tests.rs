@@ -1,27 +1,26 @@
 //! Reads and prunes the runs of one group, on a real store.
 
-use crate::router::rpc::GroupRequest;
-use crate::router::wire::Codec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::requests::{CountRuns, ListRuns};
 use parking_lot::Mutex;
-use xcron_types::id::GroupId;
 
 use super::prune::{Bound, Led, prune};
+use super::requests::{CountRuns, ListRuns};
 use super::*;
+use crate::router::rpc::GroupRequest;
+use crate::router::wire::Codec;
 use xcron_core::apply::Batch;
 use xcron_core::auxiliary::AuxRow;
+use xcron_core::features::runs::testing::{accept, attempt, create, one_shot, recurring};
+use xcron_core::features::runs::{HOUR_MS, HourCounts, MINUTE_MS, RunRow, RunUsage};
 use xcron_core::op::AttemptResult::{self, Delivered, Failed};
 use xcron_core::op::runs::RunsOp;
 use xcron_core::op::{Op, Reply};
-use xcron_core::runs::testing::{accept, attempt, create, one_shot, recurring};
-use xcron_core::runs::{HOUR_MS, HourCounts, MINUTE_MS, RunRow, RunUsage};
 use xcron_storage::store::fjall_kv::FjallKv;
 use xcron_storage::store::testing::Failing;
 use xcron_storage::store::{GroupMeta, GroupStore};
-use xcron_types::id::GroupCount;
+use xcron_types::id::{GroupCount, GroupId};
 use xcron_types::limits::{RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
 
 const NO_BOUND: Bound = Bound {

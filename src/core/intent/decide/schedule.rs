@@ -7,9 +7,9 @@ use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{Op, Seen};
-use crate::schedule::{Timetable, local_time};
 use crate::spent::unspent;
 use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
+use xcron_schedule::{Timetable, local_time};
 use xcron_types::failures::OpenRuns;
 
 const HOUR_MS: u64 = 3_600_000;

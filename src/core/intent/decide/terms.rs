@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::apply::View;
-use crate::calendar::{CalendarCopy, CalendarId, catch_up};
+use crate::features::calendars::{CalendarCopy, CalendarId, catch_up};
 use crate::form::invalid::malformed;
 use crate::intent::decide::{Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};

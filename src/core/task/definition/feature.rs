@@ -1,11 +1,11 @@
 //! The newest feature that a definition uses (`release.rs`). The patterns name every field; those of release 0.1.0 are ignored.
 
 use crate::release::Feature;
-use crate::schedule::is_classic;
 use crate::task::callback::Callback;
 use crate::task::definition::{Bounds, Definition, Exclusion, Schedule};
 use crate::task::handling::Handling;
 use crate::task::secret;
+use xcron_schedule::is_classic;
 use xcron_types::task::Dialect;
 
 impl Definition {

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use crate::deliver::{Attempt, Batched, Delivered, Extras, MaySend, Reading};
 use crate::dispatch::fired::{Ended, Fired, Settled};
 use crate::dispatch::made::{Blocked, Made, Then};
 use crate::dispatch::outcomes::Begun;
@@ -18,6 +17,7 @@ use xcron_core::batch::{self, Item};
 use xcron_core::due::DueAttempt;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::Captured;
+use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, MaySend, Reading};
 use xcron_types::id::FireId;
 use xcron_types::task::Capture;
 

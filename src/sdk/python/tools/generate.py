@@ -20,7 +20,7 @@ from typing import Any
 
 Schema = dict[str, Any]
 
-HEADER = "# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM\n"
+HEADER = "# Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh\n"
 # The modules, and the schemas that typed calls use. One that they refer to goes into the first module that needs it.
 MODULES = {
     "schedules": "PreviewRequest Preview",

@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 import openapiTS, { astToString } from "openapi-typescript";
 
 const [program, folder] = argv.slice(2);
-const NOTICE = "// Generated from the OpenAPI document by `scripts/sdk-typescript.sh --renew`. Do not edit.\n\n";
+const NOTICE = "// Generated from the OpenAPI document by `scripts/renew.sh`. Do not edit.\n\n";
 
 async function readDocument() {
   const data = await mkdtemp(join(tmpdir(), "xcron-openapi-"));

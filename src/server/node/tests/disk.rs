@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 
 use super::*;
 use xcron_cluster::router::NotDone;
-use xcron_fire::deliver::{Exchanging, Extras};
+use xcron_outbound::deliver::{Exchanging, Extras};
 use xcron_runtime::disk::{Disk, Room};
 use xcron_storage::store::BACKLOG_FULL;
 use xcron_storage::store::testing::Failing;

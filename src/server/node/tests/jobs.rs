@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::tests::{Answer, request, send};
 use xcron_core::op::job::JobTicket;
-use xcron_fire::deliver::{Exchanging, Extras, ReportTo};
+use xcron_outbound::deliver::{Exchanging, Extras, ReportTo};
 use xcron_runtime::events::Event;
 use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::limits::{JOB_OUTPUT_BYTES_MAX, REPORTS_PER_SECOND_MAX};

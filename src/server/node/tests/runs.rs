@@ -4,9 +4,9 @@ use super::*;
 use xcron_cluster::router::runs::{RunCalls, RunKind, RunSelection, RunStage, halve_runs};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxRow, Recording};
+use xcron_core::features::runs::HOUR_MS;
+use xcron_core::features::runs::testing::{create as create_op, recurring, settle};
 use xcron_core::op::{AttemptResult, Op, Reply};
-use xcron_core::runs::HOUR_MS;
-use xcron_core::runs::testing::{create as create_op, recurring, settle};
 use xcron_types::limits::RUNS_KEPT_MS;
 
 /// Adds a recurring task with a failed run that ends at each of these instants.

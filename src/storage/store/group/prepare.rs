@@ -6,7 +6,7 @@ use crate::store::error::StoreError;
 use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
 use crate::store::prepared::{self, PreparedRoom, Reserve};
-use xcron_core::calendar;
+use xcron_core::features::calendars;
 use xcron_core::stored;
 use xcron_core::task::{Task, TaskState};
 use xcron_types::id::TaskKey;
@@ -84,7 +84,7 @@ impl GroupStore {
         };
         let mut task = self.decoded(stored::decode_task(task_row))?;
         self.header_keys.open_in_place(&mut task);
-        calendar::attach(self, &mut task)?;
+        calendars::attach(self, &mut task)?;
         let state = self.decoded(stored::decode_state(state_row))?;
         if let Some(commits) = commits {
             let reserve = Reserve {

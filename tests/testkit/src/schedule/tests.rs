@@ -1,4 +1,4 @@
-//! Known instants. That the product agrees is tested in `src/core/schedule/tests/laws.rs`.
+//! Known instants. That the product agrees is tested in `src/schedule/tests/laws.rs`.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;

@@ -1,4 +1,4 @@
-// Generated from the OpenAPI document by `scripts/sdk-typescript.sh --renew`. Do not edit.
+// Generated from the OpenAPI document by `scripts/renew.sh`. Do not edit.
 
 export interface paths {
     "/docs": {

@@ -1,4 +1,4 @@
-# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+# Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from .callbacks import BatchedRun, ReportRequest, ReportResponse, ReportStatus, ResultNotification
 from .definitions import (
     Batching,

@@ -1,4 +1,4 @@
-# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+# Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from .tasks import (

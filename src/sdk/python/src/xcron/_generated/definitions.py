@@ -1,4 +1,4 @@
-# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+# Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict

@@ -1,4 +1,4 @@
-# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+# Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 # Patterns of the routes that take no `namespace`.
 UNSCOPED = [
     "DELETE /v1/cluster/nodes/[^/]+",

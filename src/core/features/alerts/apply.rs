@@ -1,0 +1,325 @@
+//! The effect of the operations on alerts: raises events here, and moves them towards a channel in `alert/relay.rs`.
+
+use std::sync::Arc;
+
+use crate::apply::{Batch, View};
+use crate::features::alerts::conditions::{self, Finding, Look};
+use crate::features::alerts::event;
+use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
+use crate::features::alerts::rows::{Outbox, OutboxId};
+use crate::features::alerts::rule::Conditions;
+use crate::features::alerts::rules::{GroupRule, RuleSet};
+use crate::features::calendars::{CalendarCopy, expiry_warning};
+use crate::flow::parts_of;
+use crate::op::Reply;
+use crate::op::alert::AlertOp;
+use crate::reason::Reason;
+use crate::task::{Alerted, FireKey, GONE, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
+use xcron_types::id::TaskKey;
+use xcron_types::language::Language;
+
+mod relay;
+mod shared;
+#[cfg(test)]
+mod tests;
+
+impl<V: View> Batch<'_, V> {
+    pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
+        let is_done = match op {
+            AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
+            AlertOp::Inspect(key, look) => self.inspect(*key, *look)?,
+            AlertOp::Shared(op) => self.relay_shared(op)?,
+            AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
+            AlertOp::Close {
+                mailbox,
+                message,
+                at_ms,
+                ending,
+            } => self.close_message(mailbox, *message, *at_ms, ending)?,
+            AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
+            AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
+            AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
+            AlertOp::Compose { mailbox, at_ms } => self.compose_message(mailbox, *at_ms)?,
+            AlertOp::Sent {
+                mailbox,
+                message,
+                at_ms,
+            } => self.end_send(mailbox, *message, Ok(*at_ms))?,
+            AlertOp::NotSent {
+                mailbox,
+                message,
+                failure,
+            } => self.end_send(mailbox, *message, Err(failure))?,
+            AlertOp::Discard { row, version } => {
+                self.alert_rules()?.version == *version && self.remove_row(row.clone())?
+            }
+        };
+        Ok(if is_done { Reply::Done } else { Reply::Changed })
+    }
+
+    /// Writes the events of a new outcome for the rules that match its task.
+    pub(crate) fn raise_alerts(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
+        let is_eventful = |state: &&mut TaskState| !conditions::is_uneventful(state, outcome);
+        let Some(state) = self.state_mut(key).filter(is_eventful) else {
+            return Ok(());
+        };
+        if state.life == Life::Deleted {
+            state.alerted = Alerted::default();
+            return Ok(());
+        }
+        let rules = self.alert_rules()?;
+        let has_ended_task =
+            self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone;
+        let find = |rule: &GroupRule, state: &TaskState, created_ms| {
+            // A rule that no longer matches still owes its recovery.
+            let mut when = if rule.matches(key, state) {
+                rule.when
+            } else {
+                Conditions::default()
+            };
+            if has_ended_task && state.is_recurring() {
+                // No further failure will come.
+                when.failed_after = when.failed_after.map(|_| 1);
+            }
+            conditions::at_outcome(&when, state.alerted.by(rule.id), state, outcome, created_ms)
+        };
+        let raised = self.raise(key, outcome, None, find)?;
+        if let Some(state) = self.state_mut(key) {
+            remember(key, state, outcome, &rules, &raised);
+        }
+        Ok(())
+    }
+
+    /// Tells the rules that have reported a run as not done that its work was done after all.
+    pub(crate) fn raise_late_success(
+        &mut self,
+        key: TaskKey,
+        failure: &Outcome,
+        at_ms: u64,
+        reason: Reason,
+    ) -> Result<(), V::Error> {
+        let find = |rule: &GroupRule, state: &TaskState, _| {
+            // A later success has ended what the task remembers of them.
+            let tells_each =
+                rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
+            let was_told = tells_each || state.alerted.by(rule.id).is_some();
+            Vec::from_iter(was_told.then_some(Finding::at_once(EventKind::Recovered)))
+        };
+        let text = "This run has succeeded after all. Do not repeat it.";
+        self.raise(
+            key,
+            &Outcome {
+                reason,
+                at_ms,
+                ..*failure
+            },
+            Some(text),
+            find,
+        )?;
+        if let Some(state) = self.state_mut(key).filter(|state| state.open_failures() == 0) {
+            state
+                .alerted
+                .edit(|marks| marks.rules.retain(|_, lasting| !lasting.is_empty()));
+        }
+        Ok(())
+    }
+
+    /// Reports that a claimant has taken over the job of `silent`, which may have done its work.
+    pub(crate) fn raise_takeover(&mut self, key: TaskKey, silent: &Outcome) -> Result<(), V::Error> {
+        let find = |rule: &GroupRule, state: &TaskState, _| {
+            let is_wanted = rule.when.failed_after.is_some() && rule.matches(key, state);
+            Vec::from_iter(is_wanted.then_some(Finding::at_once(EventKind::Failed)))
+        };
+        let text =
+            "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
+        self.raise(key, silent, Some(text), find).map(drop)
+    }
+
+    /// Writes an event about a run for each finding. Without `text` it quotes the receiver.
+    fn raise(
+        &mut self,
+        key: TaskKey,
+        outcome: &Outcome,
+        text: Option<&str>,
+        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
+    ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
+        let rules = self.alert_rules()?;
+        let Some((task, mut found)) = self.findings(key, &rules, find)? else {
+            return Ok(Vec::new());
+        };
+        found.retain(|(_, finding)| {
+            finding.kind != EventKind::Lost || !conditions::is_by_policy(outcome, &task.definition)
+        });
+        let detail = self.detail(key, outcome.fire, outcome.attempts)?;
+        let excerpt = text
+            .map(str::to_owned)
+            .or(detail.as_ref().map(event::excerpt))
+            .unwrap_or_default();
+        let run = EventRun {
+            id: outcome.run().id(key),
+            fire: outcome.fire,
+            attempts: outcome.attempts,
+            reason: Some(outcome.reason),
+        };
+        let mut events = Vec::new();
+        for &(rule, finding) in &found {
+            let Some(state) = self.state_mut(key) else { break };
+            let is_counted = matches!(finding.kind, EventKind::Skipped | EventKind::Lost);
+            let event = AlertEvent {
+                count: if is_counted { outcome.count } else { 1 },
+                excerpt: excerpt.clone(),
+                ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
+            };
+            events.push((rule, event));
+        }
+        self.add_events(task.id.namespace(), events)?;
+        Ok(found.into_iter().map(|(rule, finding)| (rule, finding.kind)).collect())
+    }
+
+    /// Raises one event for each rule that matches any of these tasks.
+    pub(crate) fn warn_of_expiry(
+        &mut self,
+        copy: &CalendarCopy,
+        tasks: &[TaskKey],
+        at_ms: u64,
+    ) -> Result<(), V::Error> {
+        let mut rules = RuleSet::clone(&*self.alert_rules()?);
+        let warning = expiry_warning(parts_of(&copy.key).1, &copy.calendar.days, at_ms, Language::English);
+        for key in tasks {
+            self.touch(*key)?;
+            let find = |rule: &GroupRule, state: &TaskState, _| Vec::from_iter(rule.matches(*key, state).then_some(()));
+            let Some((task, found)) = self.findings(*key, &rules, find)? else {
+                continue;
+            };
+            for (rule, ()) in found {
+                let Some(state) = self.state_mut(*key) else { break };
+                let event = AlertEvent {
+                    excerpt: warning.clone().unwrap_or_default(),
+                    ..event::describe(Finding::at_once(EventKind::CalendarExpires), at_ms, &task, state, None)
+                };
+                self.add_event(rule, event)?;
+                rules.rules.retain(|other| other.id != rule);
+            }
+        }
+        Ok(())
+    }
+
+    /// The group's copy of the rules. It is decoded once for each batch.
+    fn alert_rules(&mut self) -> Result<Arc<RuleSet>, V::Error> {
+        if let Some(rules) = &self.alert_rules {
+            return Ok(rules.clone());
+        }
+        let rules = self.row(&RuleSet::row(self.view.home()))?.unwrap_or_default();
+        Ok(self.alert_rules.insert(Arc::new(rules)).clone())
+    }
+
+    fn set_rules(&mut self, rules: &RuleSet, replaces: Option<u64>) -> Result<bool, V::Error> {
+        let version = self.alert_rules()?.version;
+        if rules.version <= version && replaces != Some(version) {
+            return Ok(false);
+        }
+        self.alert_rules = None;
+        self.put_row(RuleSet::row(self.view.home()), rules)?;
+        Ok(true)
+    }
+
+    fn edit_rules(&mut self, base: u64, changed: &RuleSet, removed: &[RuleId]) -> Result<bool, V::Error> {
+        let (copy, mut new) = (self.alert_rules()?, changed.clone());
+        new.rules.extend(
+            copy.rules
+                .iter()
+                .filter(|rule| changed.get(rule.id).is_none() && !removed.contains(&rule.id))
+                .cloned(),
+        );
+        new.rules.sort_by_key(|rule| rule.id);
+        Ok(copy.version == base && self.set_rules(&new, None)?)
+    }
+
+    fn inspect(&mut self, key: TaskKey, look: Look) -> Result<bool, V::Error> {
+        self.touch(key)?;
+        let rules = self.alert_rules()?;
+        let find = |rule: &GroupRule, state: &TaskState, created_ms| rule.overdue(key, state, look, created_ms);
+        let Some((task, found)) = self.findings(key, &rules, find)? else {
+            return Ok(false);
+        };
+        let (is_any, mut events) = (!found.is_empty(), Vec::new());
+        for (rule, (overdue, elapsed_ms)) in found {
+            let Some(state) = self.state_mut(key) else { break };
+            let run = overdue.fire().map(|fire| open_run(key, state, fire));
+            let event = event::describe(Finding::lasting(overdue, elapsed_ms), look.at_ms, &task, state, run);
+            // A client may have moved a due time that was marked.
+            let is_current = |mark: &Lasting| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
+            let marks = state.alerted.by(rule).into_iter().flatten().copied();
+            let marks = marks.filter(is_current).chain([overdue]).collect();
+            state.alerted.edit(|all| drop(all.rules.insert(rule, marks)));
+            events.push((rule, event));
+        }
+        self.add_events(task.id.namespace(), events)?;
+        Ok(is_any)
+    }
+
+    /// What `find` reports for each rule, with the task's definition. That is read only if there is something to report.
+    #[expect(clippy::type_complexity, reason = "it is taken apart at once")]
+    fn findings<F>(
+        &self,
+        key: TaskKey,
+        rules: &RuleSet,
+        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
+    ) -> Result<Option<(Task, Vec<(RuleId, F)>)>, V::Error> {
+        let Some(state) = self.touched.get(&key).and_then(|touched| touched.after.as_ref()) else {
+            return Ok(None);
+        };
+        let Some(first) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
+            return Ok(None);
+        };
+        let task = self.definition(key)?;
+        Ok(task.map(|task| {
+            let of_rule = |rule: &GroupRule| std::iter::repeat(rule.id).zip(find(rule, state, task.created_ms));
+            let found = rules.rules[first..].iter().flat_map(of_rule).collect();
+            (task, found)
+        }))
+    }
+
+    fn add_event(&mut self, rule: RuleId, mut event: AlertEvent) -> Result<(), V::Error> {
+        if !self.is_tracking()? {
+            (event.open_failures, event.is_prominent) = (0, false);
+        }
+        let source = self.view.home();
+        let row = OutboxId { rule, source }.row();
+        let mut outbox: Outbox = self.row(&row)?.unwrap_or_default();
+        outbox.open.merge(event.into());
+        self.put_row(row, &outbox)
+    }
+}
+
+fn open_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
+    let live = state.live.iter().find(|live| live.fire == fire);
+    EventRun {
+        id: state.run(fire).id(key),
+        fire,
+        attempts: live.map_or(0, |live| live.attempts),
+        reason: None,
+    }
+}
+
+/// Updates what the task remembers, after an outcome that has `raised` these events.
+fn remember(key: TaskKey, state: &mut TaskState, outcome: &Outcome, rules: &RuleSet, raised: &[(RuleId, EventKind)]) {
+    let is_success = outcome.verdict == Verdict::Delivered;
+    let counts_time = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
+    let is_timed = !is_success && state.is_recurring() && rules.rules.iter().any(counts_time);
+    let since_ms = is_timed.then(|| conditions::no_success_since_ms(state));
+    state.alerted.edit(|marks| {
+        marks.no_success_since_ms = since_ms;
+        marks.rules.retain(|rule, _| rules.get(*rule).is_some());
+        for reported in marks.rules.values_mut() {
+            reported.retain(|mark| mark.fire().map_or(!is_success, |fire| fire != outcome.fire));
+        }
+        for (rule, kind) in raised {
+            if *kind == EventKind::Recovered {
+                marks.rules.remove(rule);
+            } else {
+                marks.rules.entry(*rule).or_default();
+            }
+        }
+    });
+}

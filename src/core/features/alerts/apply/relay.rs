@@ -1,0 +1,153 @@
+//! Moves events from their outbox into mailboxes, and from there into messages. Each step keeps what it hands on until the next one has
+//! it, and recognizes a repeat.
+
+use std::mem::take;
+
+use crate::apply::{Batch, View};
+use crate::features::alerts::message::{AlertMessage, EventDigest};
+use crate::features::alerts::rows::{
+    BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, Outbox, OutboxId, SendFailure, SentMessages,
+};
+use crate::features::alerts::rules::GroupRule;
+use crate::features::alerts::sending::{MessageEnd, is_digest_due};
+use xcron_types::id::{FireId, TaskKey};
+
+impl<V: View> Batch<'_, V> {
+    pub(super) fn seal_events(&mut self, id: OutboxId) -> Result<bool, V::Error> {
+        let outbox = self.row::<Outbox>(&id.row())?;
+        let Some(mut outbox) = outbox.filter(|outbox| outbox.sealed.is_none()) else {
+            return Ok(false);
+        };
+        // No entry seals two batches: the acknowledgement between them is proposed after the first was applied.
+        let number = BatchNumber {
+            generation: self.group.generation,
+            log_index: self.log_index,
+        };
+        let events = take(&mut outbox.open);
+        outbox.sealed = Some(EventBatch { number, events });
+        self.put_row(id.row(), &outbox)?;
+        Ok(true)
+    }
+
+    /// Returns whether the mailboxes have the batch now. They cannot while this group lacks the rule.
+    pub(super) fn collect_events(&mut self, from: OutboxId, batch: &EventBatch) -> Result<bool, V::Error> {
+        let rules = self.alert_rules()?;
+        let Some(rule) = rules.get(from.rule) else {
+            return Ok(false);
+        };
+        let mut collected: Collected = self.row(&Collected::row(rule))?.unwrap_or_default();
+        let latest = collected.0.insert(from.source.shard().0, batch.number);
+        if latest.is_some_and(|latest| batch.number <= latest) {
+            return Ok(true);
+        }
+        self.put_row(Collected::row(rule), &collected)?;
+        self.post_events(rule, &batch.events)?;
+        Ok(true)
+    }
+
+    pub(super) fn post_events(&mut self, rule: &GroupRule, events: &EventDigest) -> Result<(), V::Error> {
+        for channel in &rule.channels {
+            let id = MailboxId {
+                namespace: rule.namespace.clone(),
+                channel: channel.clone(),
+                rule: rule.id,
+            };
+            let row = id.row();
+            let mut mailbox = self.row(&row)?.unwrap_or_else(|| Mailbox::new(id));
+            mailbox.pending.merge(events.clone());
+            self.put_row(row, &mailbox)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn acknowledge_events(&mut self, id: OutboxId, number: BatchNumber) -> Result<bool, V::Error> {
+        let mut outbox: Outbox = self.row(&id.row())?.unwrap_or_default();
+        if outbox.sealed.take_if(|batch| batch.number == number).is_none() {
+            return Ok(false);
+        }
+        if outbox.open.is_empty() {
+            return self.remove_row(id.row());
+        }
+        self.put_row(id.row(), &outbox)?;
+        Ok(true)
+    }
+
+    pub(super) fn compose_message(&mut self, id: &MailboxId, at_ms: u64) -> Result<bool, V::Error> {
+        let (rules, row) = (self.alert_rules()?, id.row());
+        let found = id.rule_in(&rules).zip(self.row::<Mailbox>(&row)?);
+        let Some((rule, mut mailbox)) = found.filter(|(rule, mailbox)| is_digest_due(mailbox, rule.digest_ms, at_ms))
+        else {
+            return Ok(false);
+        };
+        mailbox.composed = mailbox.composed.wrapping_add(1);
+        mailbox.message = Some(AlertMessage {
+            // With the time, because a restore sets the count back.
+            id: FireId::new(TaskKey::of(&row.order), mailbox.composed, at_ms, None),
+            namespace: rule.namespace.clone(),
+            rule: rule.name.clone(),
+            created_ms: at_ms,
+            events: take(&mut mailbox.pending),
+        });
+        self.put_row(row, &mailbox)?;
+        Ok(true)
+    }
+
+    /// Records when a message was sent, or why not.
+    pub(super) fn end_send(
+        &mut self,
+        id: &MailboxId,
+        message: FireId,
+        result: Result<u64, &SendFailure>,
+    ) -> Result<bool, V::Error> {
+        let has_it = |mailbox: &Mailbox| mailbox.message.as_ref().is_some_and(|held| held.id == message);
+        let Some(mut mailbox) = self.row(&id.row())?.filter(has_it) else {
+            return Ok(false);
+        };
+        mailbox.failure = result.err().cloned();
+        if let Ok(at_ms) = result {
+            self.keep_message(id, KeptMessage::of(&mailbox, Some(at_ms)))?;
+            (mailbox.message, mailbox.sent_ms) = (None, Some(at_ms));
+        }
+        self.put_row(id.row(), &mailbox)?;
+        Ok(true)
+    }
+
+    pub(super) fn close_message(
+        &mut self,
+        id: &MailboxId,
+        message: Option<FireId>,
+        at_ms: u64,
+        ending: &MessageEnd,
+    ) -> Result<bool, V::Error> {
+        let has_it = |mailbox: &Mailbox| mailbox.message.as_ref().map(|held| held.id) == message;
+        let Some(mut mailbox) = self.row(&id.row())?.filter(has_it) else {
+            return Ok(false);
+        };
+        let (sent_ms, failure) = match ending {
+            MessageEnd::Partly(failure) => (Some(at_ms), Some(failure)),
+            MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => (None, Some(failure)),
+            MessageEnd::Forgotten => (None, None),
+        };
+        (mailbox.failure, mailbox.sent_ms) = (failure.cloned(), sent_ms.or(mailbox.sent_ms));
+        self.keep_message(id, KeptMessage::of(&mailbox, sent_ms))?;
+        if let (Some(mut message), MessageEnd::Folded(_)) = (mailbox.message.take(), ending) {
+            message.events.samples.clear();
+            mailbox.pending.merge(message.events);
+        }
+
+        self.put_row(id.row(), &mailbox)?;
+        Ok(true)
+    }
+
+    fn keep_message(&mut self, id: &MailboxId, kept: Option<KeptMessage>) -> Result<(), V::Error> {
+        // Nothing would remove the history of a rule that was deleted meanwhile.
+        let is_current = self.alert_rules()?.get(id.rule).is_some();
+        let Some(kept) = kept.filter(|_| is_current) else {
+            return Ok(());
+        };
+        let row = SentMessages::row(&id.namespace, id.rule);
+        let mut sent: SentMessages = self.row(&row)?.unwrap_or_default();
+        sent.add(kept);
+        self.put_row(row, &sent)
+    }
+}

@@ -1,0 +1,53 @@
+//! An alert message as a webhook channel receives it.
+
+use crate::features::alerts::channel::ChannelKind;
+use crate::features::alerts::channel::text::{link, render};
+use crate::features::alerts::message::{AlertEvent, AlertMessage};
+use xcron_types::alerts::{AlertNotification, NotifiedCount, NotifiedEvent};
+use xcron_types::json::Timestamp;
+use xcron_types::text::escaped_except;
+
+/// `dashboard` is the origin that links lead to.
+pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNotification {
+    let digest = &message.events;
+    let counts = digest.counts.iter().map(|count| NotifiedCount {
+        kind: count.kind.name().to_owned(),
+        target: count.target.clone(),
+        reason: count.reason.map(|reason| reason.name().into_owned()),
+        count: count.count,
+    });
+    let event = |event: &AlertEvent| NotifiedEvent {
+        kind: event.kind.name().to_owned(),
+        at: Timestamp::from_millis(event.at_ms),
+        task: event.task.clone(),
+        timezone: event.timezone.clone(),
+        target: event.target.clone(),
+        fire_id: event.run.map(|run| run.id.to_string()),
+        due_at: event.run.map(|run| Timestamp::from_millis(run.fire.due_ms)),
+        trigger: event.run.map(|run| run.fire.trigger.into()),
+        attempts: event.run.map(|run| run.attempts),
+        reason: event
+            .run
+            .and_then(|run| run.reason)
+            .map(|reason| reason.name().into_owned()),
+        runs: event.count,
+        consecutive_failures: event.consecutive_failures,
+        elapsed_ms: event.elapsed_ms,
+        excerpt: escaped_except(&event.excerpt, &['\n', '\t']).into_owned(),
+        link: dashboard.map(|origin| link(origin, &message.namespace, event)),
+    };
+    let totals = digest
+        .totals
+        .iter()
+        .map(|(kind, total)| (kind.name().to_owned(), *total));
+    AlertNotification {
+        id: message.id.to_string(),
+        namespace: message.namespace.clone(),
+        alert: (!message.is_test()).then(|| message.rule.clone()),
+        created_at: Timestamp::from_millis(message.created_ms),
+        text: render(message, ChannelKind::Webhook, dashboard).text,
+        totals: totals.collect(),
+        counts: counts.collect(),
+        events: digest.samples.iter().map(event).collect(),
+    }
+}

@@ -1,0 +1,225 @@
+//! Decides what a rule reports of a task: at the outcome of a run, and as time passes.
+//!
+//! `created_ms` is the creation of the task. A caller may pass 0 first: if nothing is found then, it need not read the definition.
+
+use crate::features::alerts::message::EventKind;
+use crate::features::alerts::rule::Conditions;
+use crate::reason::Reason;
+use crate::task::{
+    Definition, FireKey, Lasting, Life, MisfirePolicy, Outcome, Overlap, Phase, TaskState, Trigger, Verdict,
+};
+use xcron_types::limits::ALERT_DURATION_MS_MIN;
+
+/// Something that a rule reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: EventKind,
+    /// See [`crate::features::alerts::message::AlertEvent::elapsed_ms`].
+    pub elapsed_ms: Option<u64>,
+}
+
+impl Finding {
+    pub fn at_once(kind: EventKind) -> Self {
+        Self { kind, elapsed_ms: None }
+    }
+
+    pub fn lasting(overdue: Lasting, elapsed_ms: u64) -> Self {
+        let kind = match overdue {
+            Lasting::Late(_) => EventKind::Late,
+            Lasting::Running(_) => EventKind::RunningTooLong,
+            Lasting::NoSuccess => EventKind::NoSuccess,
+        };
+        Self {
+            kind,
+            elapsed_ms: Some(elapsed_ms),
+        }
+    }
+}
+
+/// Whether no rule can care about this outcome. Nearly all are such, and the rules are not read for them.
+pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
+    let is_prompt = || timings(state, outcome, 0).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
+    match outcome.verdict {
+        _ if outcome.fire.trigger == Trigger::Result => true,
+        _ if !state.alerted.is_empty() => false,
+        Verdict::Delivered => is_prompt(),
+        Verdict::Cancelled => state.life == Life::Deleted || !(state.is_recurring() || is_lost(state, outcome)),
+        Verdict::Failed | Verdict::Skipped => false,
+    }
+}
+
+/// What a rule reports at an outcome, in order. `reported` is [`crate::task::Alerted::by`] the rule.
+pub fn at_outcome(
+    when: &Conditions,
+    reported: Option<&[Lasting]>,
+    state: &TaskState,
+    outcome: &Outcome,
+    created_ms: u64,
+) -> Vec<Finding> {
+    let marks = reported.unwrap_or_default();
+    // No sweep has seen these: they ended between two sweeps, or while no node could make one.
+    let overdue = timings(state, outcome, created_ms).filter(|timing| is_news(when, marks, *timing));
+    let mut found: Vec<Finding> = overdue.map(|(overdue, ms)| Finding::lasting(overdue, ms)).collect();
+    let is_other_overdue = || (marks.iter().filter_map(|mark| mark.fire())).any(|fire| is_open(state, fire));
+    let kind = match outcome.verdict {
+        Verdict::Failed => (when.failed_after)
+            .filter(|after| state.consecutive_failures() >= *after)
+            .map(|_| EventKind::Failed),
+        Verdict::Skipped if when.skipped => (!is_requested(outcome)).then_some(EventKind::Skipped),
+        Verdict::Delivered => {
+            ((reported.is_some() || !found.is_empty()) && !is_other_overdue()).then_some(EventKind::Recovered)
+        }
+        Verdict::Skipped | Verdict::Cancelled => (when.lost && is_lost(state, outcome)).then_some(EventKind::Lost),
+    };
+    found.extend(kind.map(Finding::at_once));
+    found
+}
+
+/// The moment at which a leader looks at a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Look {
+    /// In milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// A request of the task is in flight. The state shows that only for at-most-once tasks.
+    pub is_sending: bool,
+}
+
+/// The lasting conditions that a rule has not reported yet, each with its duration in milliseconds.
+pub fn overdue(
+    when: &Conditions,
+    reported: &[Lasting],
+    state: &TaskState,
+    look: Look,
+    created_ms: u64,
+) -> Vec<(Lasting, u64)> {
+    if state.life != Life::Pending {
+        return Vec::new();
+    }
+    let waiting = unstarted(state)
+        .filter(|_| !look.is_sending)
+        .map(|fire| (fire, look.at_ms));
+    let jobs = state.jobs.running();
+    let started = (jobs.iter()).filter_map(|job| Some((job.fire, began_ms(state, job.fire, 1)?)));
+    let late = (waiting.chain(started)).filter_map(|(fire, start_ms)| lateness(state, fire, start_ms, created_ms));
+    let running = (jobs.iter()).map(|job| (Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms)));
+    let silent = when.no_success_for_ms.and_then(|limit_ms| {
+        let since_ms = no_success_since_ms(state).max(created_ms);
+        let is_over = is_success_overdue(state, since_ms, limit_ms, look.at_ms);
+        is_over.then(|| (Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms)))
+    });
+    let all = late.chain(running).chain(silent);
+    all.filter(|timing| is_news(when, reported, *timing)).collect()
+}
+
+/// The last success, or else the earliest instant since which the task is known to have had none. 0 if it never had one.
+pub fn no_success_since_ms(state: &TaskState) -> u64 {
+    let success = runs(state).find(|run| run.verdict == Verdict::Delivered);
+    let oldest = state.outcomes.first().filter(|_| state.pages.end > 0);
+    let known = success.or(oldest).map_or(0, |outcome| outcome.at_ms);
+    state.alerted.no_success_since_ms().unwrap_or(known)
+}
+
+/// Whether the fire has no outcome yet.
+pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
+    state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
+}
+
+fn is_news(when: &Conditions, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
+    let limit_ms = match overdue {
+        Lasting::Late(_) => when.late_ms,
+        Lasting::Running(_) => when.running_longer_than_ms,
+        Lasting::NoSuccess => when.no_success_for_ms,
+    };
+    limit_ms.is_some_and(|limit_ms| elapsed_ms > limit_ms) && !reported.contains(&overdue)
+}
+
+/// Whether a client has asked for this skip, by a pause or by `skip-next`.
+fn is_requested(outcome: &Outcome) -> bool {
+    matches!(outcome.reason, Reason::Paused | Reason::Asked)
+}
+
+/// Whether a run was skipped or cancelled without a request for that. See also [`is_by_policy`].
+fn is_lost(state: &TaskState, outcome: &Outcome) -> bool {
+    match outcome.reason {
+        Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Unknown => true,
+        Reason::Updated => state.failed.contains(outcome),
+        _ => false,
+    }
+}
+
+/// Whether the task's own policy asks for this skip.
+pub(crate) fn is_by_policy(outcome: &Outcome, definition: &Definition) -> bool {
+    match outcome.reason {
+        Reason::Misfire | Reason::Grace => definition.misfire.policy == MisfirePolicy::Skip,
+        Reason::Overlap => definition.overlap == Overlap::Skip,
+        _ => false,
+    }
+}
+
+/// The outcomes in the state, newest first, without notifications.
+fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
+    let outcomes = state.outcomes.iter().rev();
+    outcomes.filter(|outcome| outcome.fire.trigger != Trigger::Result)
+}
+
+/// How late the run of an outcome was, and how long its last attempt or its job took.
+fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
+    let fire = outcome.fire;
+    let (first_ms, last_ms) = match (outcome.verdict, outcome.reason) {
+        (Verdict::Cancelled, _) => (None, None),
+        (Verdict::Skipped, Reason::Misfire | Reason::Grace) => (Some(outcome.at_ms), None),
+        _ => (began_ms(state, fire, 1), began_ms(state, fire, outcome.attempts)),
+    };
+    let late = first_ms.and_then(|first_ms| lateness(state, fire, first_ms, created_ms));
+    let running = last_ms.map(|last_ms| (Lasting::Running(fire), outcome.at_ms.saturating_sub(last_ms)));
+    late.into_iter().chain(running)
+}
+
+fn began_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
+    let mut attempts = state.attempts.iter().rev();
+    let attempt = attempts.find(|attempt| attempt.fire == fire && attempt.number == number)?;
+    Some(attempt.at_ms.saturating_sub(attempt.took_ms))
+}
+
+/// How late a run is that starts at `at_ms`. It cannot be late before the write that created, changed or resumed its task. `None` for
+/// a replay, whose due time is old on purpose.
+fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<(Lasting, u64)> {
+    let writes = state.answered.iter().map(|write| write.at_ms);
+    let written_ms = writes
+        .filter(|written_ms| *written_ms <= at_ms)
+        .fold(created_ms, u64::max);
+    let late_ms = at_ms.saturating_sub(state.start_ms(fire).max(written_ms));
+    (!fire.trigger.is_aside()).then_some((Lasting::Late(fire), late_ms))
+}
+
+/// The runs without any attempt that no pause holds.
+fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
+    let queued = state
+        .live
+        .iter()
+        .filter(|live| matches!(live.phase, Phase::Queued { .. }));
+    let fires = queued
+        .map(|live| live.fire)
+        .chain(state.next_due_ms.map(FireKey::scheduled));
+    fires.filter(|fire| state.pause.is_none() || fire.trigger != Trigger::Schedule)
+}
+
+/// Whether a recurring task should have succeeded by now. A monthly task under a rule for one day is not overdue between its runs:
+/// unless a run has ended without success, it gets the whole limit from its due time.
+fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
+    let mut since = runs(state).take_while(|run| run.verdict != Verdict::Delivered);
+    let is_missed = |run: &Outcome| run.verdict != Verdict::Cancelled && run.reason != Reason::Asked;
+    let has_missed = state.consecutive_failures() > 0 || since.any(is_missed);
+    let live = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
+    let due_ms = live
+        .map(|live| state.start_ms(live.fire))
+        .chain(state.next_start_ms())
+        .min();
+    let end_ms = since_ms.saturating_add(limit_ms);
+    let end_ms = match due_ms {
+        // With 0 the creation is not known yet, and may be within the limit of the due time.
+        Some(due_ms) if !has_missed && since_ms > 0 && due_ms > end_ms => due_ms.saturating_add(limit_ms),
+        _ => end_ms,
+    };
+    state.is_recurring() && now_ms > end_ms
+}

@@ -1,0 +1,117 @@
+//! A group's copy of the alert rules. Replicas never read the directory while they apply, so the rules reach them through the log.
+
+use serde::{Deserialize, Serialize};
+
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::directory::Directory;
+use crate::features::alerts::conditions::{self, Look};
+use crate::features::alerts::rule::{Conditions, Rule};
+use crate::flow::parts_of;
+use crate::secondary_index;
+use crate::task::{Lasting, RuleId, TaskState};
+use xcron_types::id::{DEFAULT, TaskId, TaskKey};
+
+/// All rules of the cluster. Stored: frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleSet {
+    /// The revision of the directory that had these rules.
+    pub version: u64,
+    /// Sorted by id.
+    pub rules: Vec<GroupRule>,
+}
+
+impl AuxRow for RuleSet {
+    const KIND: AuxKind = AuxKind::AlertRules;
+}
+
+/// A rule in a form that is matched against the state of a task. Stored: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRule {
+    pub id: RuleId,
+    pub namespace: String,
+    pub name: String,
+    /// The hashes of the labels that a task must have.
+    labels: Vec<u64>,
+    /// Sorted. Unless it is empty, a task must be one of them.
+    tasks: Vec<TaskKey>,
+    pub channels: Vec<String>,
+    pub when: Conditions,
+    pub digest_ms: u64,
+}
+
+impl RuleSet {
+    pub fn of(directory: &Directory) -> Self {
+        let rules = directory.rules.iter().map(|(key, rule)| GroupRule::new(key, rule));
+        let mut rules: Vec<GroupRule> = rules.collect();
+        rules.sort_by_key(|rule| rule.id);
+        Self {
+            version: directory.revision,
+            rules,
+        }
+    }
+
+    /// The key of the copy in the group with this home.
+    pub fn row(home: TaskKey) -> AuxKey {
+        Self::key([], home)
+    }
+
+    pub fn get(&self, id: RuleId) -> Option<&GroupRule> {
+        let index = self.rules.binary_search_by_key(&id, |rule| rule.id).ok()?;
+        Some(&self.rules[index])
+    }
+
+    pub fn of_namespace<'r>(&'r self, namespace: &'r str) -> impl Iterator<Item = &'r GroupRule> {
+        self.rules.iter().filter(move |rule| rule.namespace == namespace)
+    }
+
+    /// The shortest duration that any rule has for one condition.
+    pub fn shortest_ms(&self, condition: impl Fn(&Conditions) -> Option<u64>) -> Option<u64> {
+        self.rules.iter().filter_map(|rule| condition(&rule.when)).min()
+    }
+}
+
+impl GroupRule {
+    fn new(key: &str, rule: &Rule) -> Self {
+        let (namespace, name) = parts_of(key);
+        let TaskKey(hash) = TaskKey::of(format!("{key}@{}", rule.created_ms).as_bytes());
+        let task_key = |id: &String| match namespace {
+            DEFAULT => TaskKey::of(id.as_bytes()),
+            _ => TaskKey::of(format!("{namespace}/{id}").as_bytes()),
+        };
+        let mut tasks: Vec<TaskKey> = rule.tasks.iter().map(task_key).collect();
+        tasks.sort_unstable();
+        let labels = rule.labels.iter();
+        Self {
+            id: RuleId(*hash.first_chunk().expect("a key has 16 bytes")),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            labels: labels
+                .map(|(name, value)| secondary_index::label(name, value))
+                .collect(),
+            tasks,
+            channels: rule.channels.clone(),
+            when: rule.when,
+            digest_ms: rule.digest_ms,
+        }
+    }
+
+    pub fn matches(&self, key: TaskKey, state: &TaskState) -> bool {
+        state.extract.id.as_ref().map(TaskId::namespace) == Some(&self.namespace)
+            && self.labels.iter().all(|label| state.extract.labels.contains(label))
+            && (self.tasks.is_empty() || self.tasks.binary_search(&key).is_ok())
+    }
+
+    /// [`conditions::overdue`] for a task that it matches.
+    pub fn overdue(&self, key: TaskKey, state: &TaskState, look: Look, created_ms: u64) -> Vec<(Lasting, u64)> {
+        if !self.matches(key, state) {
+            return Vec::new();
+        }
+        let reported = state.alerted.by(self.id).unwrap_or_default();
+        conditions::overdue(&self.when, reported, state, look, created_ms)
+    }
+}
+
+/// The key whose group collects the events of a namespace's rules. They share it, so that one leader paces each channel.
+pub fn home_of(namespace: &str) -> TaskKey {
+    TaskKey::of(namespace.as_bytes())
+}

@@ -1,0 +1,311 @@
+//! Decides when a message is composed, which one a channel gets next, and when a failed one is tried again.
+//!
+//! Stored times may come from a clock that was far ahead. One that is further away than any wait counts as passed.
+
+use std::collections::VecDeque;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::features::alerts::channel::{Channel, MessagePace, NotSent, PARTLY_SENT, UNCONFIRMED};
+use crate::features::alerts::rows::{Mailbox, SendFailure};
+use xcron_types::alerts::ChannelKind;
+use xcron_types::limits::{
+    ALERT_BLOCKING_MS_MAX, ALERT_GIVEN_UP_SHOWN_MS, ALERT_RETRY_AFTER_MS_MAX, ALERT_RETRY_MS_MAX, ALERT_RETRY_MS_MIN,
+    CLOCK_STEP_MS_MAX,
+};
+
+/// Whether the pending events become a message now: the previous one was sent at least `digest_ms` ago.
+pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
+    let end_ms = mailbox.sent_ms.map_or(0, |sent_ms| sent_ms.saturating_add(digest_ms));
+    mailbox.message.is_none() && !mailbox.pending.is_empty() && has_passed(end_ms, digest_ms, now_ms)
+}
+
+/// Of the mailboxes of one channel, the one whose message has been due for the longest time. So a message that the service rejects
+/// does not block those of other rules.
+pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
+    let settings = settings_of(channel);
+    let backoff = |mailbox: &'m Mailbox| {
+        let failure = mailbox.failure.as_ref().filter(|failure| failure.settings == settings);
+        failure.filter(|failure| !has_passed(failure.retry_ms, ALERT_RETRY_AFTER_MS_MAX, now_ms))
+    };
+    if mailboxes.iter().filter_map(backoff).any(|failure| failure.is_throttled) {
+        return None;
+    }
+    let due = mailboxes.iter().filter(|mailbox| backoff(mailbox).is_none());
+    let due = due.filter_map(|mailbox| {
+        let created_ms = mailbox.message.as_ref()?.created_ms;
+        let retry_ms = mailbox.failure.as_ref().map(|failure| failure.retry_ms);
+        Some((retry_ms.unwrap_or(created_ms), mailbox))
+    });
+    due.min_by_key(|(due_ms, _)| *due_ms).map(|(_, mailbox)| mailbox)
+}
+
+/// The failures of a message after one more. See also [`after_failure`].
+pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, now_ms: u64) -> SendFailure {
+    let attempts = before.map_or(0, |failure| failure.attempts);
+    let backoff_ms = if error.is_permanent {
+        ALERT_RETRY_MS_MAX
+    } else {
+        ALERT_RETRY_MS_MAX.min(ALERT_RETRY_MS_MIN.saturating_mul(2_u64.saturating_pow(attempts)))
+    };
+    let asked_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
+    SendFailure {
+        since_ms: before.map_or(now_ms, |failure| failure.since_ms),
+        attempts: attempts.saturating_add(1),
+        cause: error.cause,
+        retry_ms: now_ms.saturating_add(backoff_ms.max(asked_ms)),
+        is_throttled: error.retry_after_ms.is_some(),
+        settings: settings_of(channel),
+    }
+}
+
+/// Ends the cause of a later failure of a message that the service may already have.
+const ONCE_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
+/// The only repeat of such a message waits out a short outage.
+const LAST_REPEAT_MS: u64 = 60_000;
+const GIVEN_UP: &str = "given up after two attempts that may have arrived";
+const FOLDED: &str = "counted in the next message";
+
+/// How a message ends that has not plainly been sent. Logs contain it: append-only.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub enum MessageEnd {
+    /// Some recipients have not got it, so the channel shows as failing.
+    Partly(SendFailure),
+    /// The service may have it twice.
+    GivenUp(SendFailure),
+    /// It holds back later events. They take over its counts, but not its texts, which may be what the service rejects.
+    Folded(SendFailure),
+    /// The failure that an ended message has left is no longer shown.
+    Forgotten,
+}
+
+/// The failure to record for the message of this mailbox, and how the message ends if it is not to be tried again.
+pub fn after_failure(
+    mailbox: &Mailbox,
+    channel: &Channel,
+    error: NotSent,
+    now_ms: u64,
+) -> (SendFailure, Option<MessageEnd>) {
+    let (before, is_permanent) = (mailbox.failure.as_ref(), error.is_permanent);
+    let mut failure = failed(before, channel, error, now_ms);
+    let own = before.filter(|before| {
+        before.settings == failure.settings
+            && ![GIVEN_UP, FOLDED, PARTLY_SENT]
+                .iter()
+                .any(|end| before.cause.starts_with(end))
+    });
+    // The receiver of a webhook drops repeats by their id.
+    let was_unconfirmed = channel.kind != ChannelKind::Webhook
+        && own.is_some_and(|own| own.cause.starts_with(UNCONFIRMED) || own.cause.ends_with(ONCE_UNCONFIRMED));
+    let is_old = mailbox
+        .message
+        .as_ref()
+        .is_some_and(|message| now_ms.saturating_sub(message.created_ms) >= ALERT_BLOCKING_MS_MAX);
+    let ended = |how: &str| SendFailure {
+        cause: format!("{how}: {}", failure.cause),
+        ..failure.clone()
+    };
+    let ending = if was_unconfirmed && failure.cause.starts_with(UNCONFIRMED) {
+        Some(MessageEnd::GivenUp(ended(GIVEN_UP)))
+    } else {
+        (own.is_some() && (is_permanent || is_old) && !mailbox.pending.is_empty())
+            .then(|| MessageEnd::Folded(ended(FOLDED)))
+    };
+    if was_unconfirmed {
+        failure.cause += ONCE_UNCONFIRMED;
+    } else if channel.kind != ChannelKind::Webhook && failure.cause.starts_with(UNCONFIRMED) {
+        failure.retry_ms = failure.retry_ms.max(now_ms + LAST_REPEAT_MS);
+    }
+    (failure, ending)
+}
+
+/// Whether the failure that an ended message has left says nothing of the channel any more.
+pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> bool {
+    mailbox.message.is_none()
+        && mailbox.failure.as_ref().is_some_and(|failure| {
+            failure.settings != settings_of(channel) || now_ms.abs_diff(failure.retry_ms) > ALERT_GIVEN_UP_SHOWN_MS
+        })
+}
+
+fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
+    end_ms <= now_ms || end_ms - now_ms > longest_ms.saturating_add(CLOCK_STEP_MS_MAX)
+}
+
+fn settings_of(channel: &Channel) -> u64 {
+    xxh3_64(&postcard::to_stdvec(channel).expect("plain structs encode into memory"))
+}
+
+/// Keeps the requests to one channel within its service's rate. Times are milliseconds of a monotonic clock.
+#[derive(Debug, Default)]
+pub struct Pacer(VecDeque<u64>);
+
+impl Pacer {
+    pub fn allows(&mut self, pace: MessagePace, now_ms: u64) -> bool {
+        self.0.retain(|ended_ms| now_ms < ended_ms + pace.per_ms);
+        self.0.len() < pace.messages as usize && self.0.back().is_none_or(|last_ms| now_ms >= last_ms + pace.gap_ms)
+    }
+
+    /// Counts a request at its end: the service has counted it by then.
+    pub fn count(&mut self, now_ms: u64) {
+        self.0.push_back(now_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::features::alerts::channel::{ChannelKind, Secret};
+    use crate::features::alerts::message::{AlertMessage, EventDigest, EventKind};
+    use crate::features::alerts::rows::MailboxId;
+    use crate::task::RuleId;
+    use xcron_types::id::{FireId, TaskKey};
+
+    fn channel(url: &str) -> Channel {
+        Channel {
+            kind: ChannelKind::Dingtalk,
+            target: String::new(),
+            url: Secret(url.to_owned()),
+            secret: None,
+            sign_with: None,
+            mail: None,
+        }
+    }
+
+    /// A mailbox with a message of this time, and one more event.
+    fn mailbox(rule: u8, created_ms: u64) -> Mailbox {
+        let id = MailboxId {
+            namespace: "default".to_owned(),
+            channel: "chat".to_owned(),
+            rule: RuleId([rule; 8]),
+        };
+        let events = EventDigest {
+            totals: [(EventKind::Failed, 1)].into(),
+            ..EventDigest::default()
+        };
+        let message = AlertMessage {
+            id: FireId::new(TaskKey([rule; 16]), 0, 0, None),
+            namespace: id.namespace.clone(),
+            rule: String::new(),
+            created_ms,
+            events: events.clone(),
+        };
+        Mailbox {
+            message: Some(message),
+            pending: events,
+            ..Mailbox::new(id)
+        }
+    }
+
+    /// The rule whose turn it is, after the older of two messages has failed at 100 ms.
+    fn next_after(error: NotSent, url: &str, now_ms: u64) -> Option<u8> {
+        let mut mailboxes = [mailbox(1, 10), mailbox(2, 20)];
+        mailboxes[0].failure = Some(failed(None, &channel("a"), error, 100));
+        next_to_send(&channel(url), &mailboxes, now_ms).map(|mailbox| mailbox.id.rule.0[0])
+    }
+
+    #[test]
+    fn a_digest_waits_for_the_previous_message_and_for_its_interval() {
+        let mut mailbox = mailbox(1, 0);
+        assert!(!is_digest_due(&mailbox, 60_000, 1 << 40));
+        mailbox.message = None;
+        assert!(is_digest_due(&mailbox, 60_000, 0), "the first event");
+        mailbox.sent_ms = Some(1 << 40);
+        let is_due = |now_ms| is_digest_due(&mailbox, 60_000, now_ms);
+        assert!(!is_due((1 << 40) + 59_999) && is_due((1 << 40) + 60_000));
+        assert!(is_due(1 << 39), "the clock was far ahead");
+    }
+
+    #[test]
+    fn a_rejected_message_does_not_block_another_rule() {
+        assert_eq!(next_after(NotSent::permanent("too long"), "a", 101), Some(2));
+    }
+
+    #[test]
+    fn retry_after_holds_the_whole_channel_until_it_ends_or_the_channel_changes() {
+        let throttled = || NotSent {
+            retry_after_ms: Some(30_000),
+            ..NotSent::transient("429")
+        };
+        assert_eq!(next_after(throttled(), "a", 30_099), None);
+        assert_eq!(next_after(throttled(), "a", 30_100), Some(2));
+        assert_eq!(next_after(throttled(), "b", 101), Some(2));
+    }
+
+    #[test]
+    fn the_backoff_doubles_up_to_its_bound() {
+        let mut failure = None;
+        let mut fail = |now_ms| {
+            let next = failed(failure.as_ref(), &channel("a"), NotSent::transient("down"), now_ms);
+            assert_eq!(next.since_ms, 0);
+            failure.insert(next).retry_ms - now_ms
+        };
+        let waits: Vec<u64> = (0..100).map(&mut fail).collect();
+        assert_eq!(waits[..3], [1_000, 2_000, 4_000]);
+        assert_eq!(waits[99], ALERT_RETRY_MS_MAX);
+    }
+
+    #[test]
+    fn a_pacer_keeps_the_rate_and_the_gap() {
+        let pace = MessagePace {
+            messages: 3,
+            per_ms: 100,
+            gap_ms: 10,
+        };
+        let mut pacer = Pacer::default();
+        let mut sends = |now_ms: &u64| pacer.allows(pace, *now_ms).then(|| pacer.count(*now_ms)).is_some();
+        assert_eq!(
+            (0..150).filter(&mut sends).collect::<Vec<_>>(),
+            [0, 10, 20, 100, 110, 120]
+        );
+    }
+
+    /// How the message ends after each of these failures.
+    fn endings<const N: usize>(channel: &Channel, errors: [NotSent; N], now_ms: u64) -> [Option<MessageEnd>; N] {
+        let mut mailbox = mailbox(1, 0);
+        errors.map(|error| {
+            let (failure, ending) = after_failure(&mailbox, channel, error, now_ms);
+            mailbox.failure = Some(failure);
+            ending
+        })
+    }
+
+    #[test]
+    fn a_message_that_may_have_arrived_is_repeated_once_unless_its_receiver_drops_repeats() {
+        let errors = || {
+            [
+                NotSent::unconfirmed("a"),
+                NotSent::transient("b"),
+                NotSent::unconfirmed("c"),
+            ]
+        };
+        assert!(matches!(
+            endings(&channel("a"), errors(), 1),
+            [None, None, Some(MessageEnd::GivenUp(_))]
+        ));
+        assert_eq!(
+            endings(
+                &Channel {
+                    kind: ChannelKind::Webhook,
+                    ..channel("a")
+                },
+                errors(),
+                1
+            ),
+            [None, None, None]
+        );
+    }
+
+    #[test]
+    fn a_rejected_or_old_message_makes_way_for_later_events() {
+        for (error, now_ms) in [
+            (NotSent::permanent("spam"), 1),
+            (NotSent::transient("500"), ALERT_BLOCKING_MS_MAX),
+        ] {
+            assert!(matches!(
+                endings(&channel("a"), [error.clone(), error], now_ms),
+                [None, Some(MessageEnd::Folded(_))]
+            ));
+        }
+    }
+}

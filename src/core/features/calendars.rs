@@ -1,0 +1,153 @@
+//! A group's copies of calendars, and how the next due time of a task follows a change (doc/decisions/059-calendars.md).
+//!
+//! Replicas never read the directory while they apply, so calendars reach them through the log. `schedule/` has their meaning.
+
+pub(crate) mod apply;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::apply::View;
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::directory::Directory;
+use crate::op::calendar::Move;
+use crate::secondary_index::{Facet, label};
+use crate::spent::unspent;
+use crate::task::{Bounds, Life, Task, TaskState};
+use xcron_schedule::{BusinessDays, Calendar, Day, Timetable};
+use xcron_types::id::TaskKey;
+use xcron_types::language::Language;
+use xcron_types::limits::CALENDAR_WARNING_DAYS;
+
+mod id;
+
+pub use id::CalendarId;
+
+impl CalendarId {
+    pub fn row(self, home: TaskKey) -> AuxKey {
+        CalendarCopy::key(self.0, home)
+    }
+
+    /// The hash by which the tasks that name it are found, also finished ones. No label has a control character.
+    pub fn label(self) -> u64 {
+        label("\u{2}", &u64::from_be_bytes(self.0).to_string())
+    }
+
+    /// Counts the pending tasks that name it.
+    pub fn users(self) -> Facet {
+        Facet::Calendar(u64::from_be_bytes(self.0))
+    }
+
+    /// Counts those of them with this [`TaskState::calendar_ms`].
+    pub fn users_as_of(self, calendar_ms: u64) -> Facet {
+        Facet::Calendar(xxh3_64([self.0, calendar_ms.to_be_bytes()].as_flattened()))
+    }
+}
+
+/// Stored: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CalendarCopy {
+    /// That of the directory.
+    pub key: String,
+    pub calendar: Calendar,
+    /// The group keeps it only for the tasks that name it already.
+    pub is_deleted: bool,
+    /// When alert rules were last told that this version expires, in milliseconds since the Unix epoch; 0 if never.
+    pub warned_ms: u64,
+}
+
+impl AuxRow for CalendarCopy {
+    const KIND: AuxKind = AuxKind::Calendar;
+}
+
+impl CalendarCopy {
+    pub fn new(key: String, calendar: Calendar) -> Self {
+        Self {
+            key,
+            calendar,
+            is_deleted: false,
+            warned_ms: 0,
+        }
+    }
+
+    pub fn read<V: View>(view: &V, id: CalendarId) -> Result<Option<Self>, V::Error> {
+        let decoded = view.auxiliary(&id.row(view.home()))?.map(|bytes| Self::decode(&bytes));
+        decoded
+            .transpose()
+            .or_else(|error| view.unreadable(error).map_or(Ok(None), Err))
+    }
+}
+
+/// Gives a task the group's copy of its calendar, which its timetable needs.
+#[inline]
+pub fn attach<V: View>(view: &V, task: &mut Task) -> Result<(), V::Error> {
+    if let Some(used) = &mut task.definition.bounds.calendar {
+        let copy = CalendarCopy::read(view, CalendarId::of(task.id.namespace(), &used.name))?;
+        used.attached = copy.map(|copy| Arc::new(copy.calendar));
+    }
+    Ok(())
+}
+
+impl Directory {
+    /// Like [`attach`], away from the task's group.
+    pub fn attach_calendar(&self, namespace: &str, bounds: &mut Bounds) {
+        if let Some(used) = &mut bounds.calendar {
+            used.attached = self
+                .calendars
+                .get(&format!("{namespace}/{}", used.name))
+                .cloned()
+                .map(Arc::new);
+        }
+    }
+}
+
+/// What brings a task up to date with its calendar. `None` if it is. `expire_ms` applies if that leaves it without a run.
+pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_ms: u64) -> Option<Move> {
+    let business = timetable.business()?;
+    if state.life != Life::Pending || state.calendar_ms == business.calendar.since_ms {
+        return None;
+    }
+    let mut moved = Move {
+        key,
+        revision: state.revision,
+        expected_ms: state.next_due_ms,
+        next_due_ms: state.next_due_ms,
+        moved_from_ms: state.moved_from_ms,
+        expire_ms,
+    };
+    // What was due until then is the same under every later version.
+    let Some(change_ms) = business.calendar.first_change_after(state.calendar_ms) else {
+        return Some(moved);
+    };
+    if state.moved_from_ms != 0 {
+        // A client has chosen the time. The run that it has replaced must not come back on another day.
+        moved.moved_from_ms = business.moved_ms(state.moved_from_ms);
+    } else if state
+        .next_due_ms
+        .map_or(state.extract.stays_pending, |due_ms| due_ms > change_ms)
+    {
+        let over_ms = change_ms
+            .max(business.created_ms)
+            .max(state.latest_due_ms().unwrap_or(0));
+        moved.next_due_ms = unspent(timetable, state, timetable.next_after(over_ms));
+    }
+    Some(moved)
+}
+
+/// A sentence from [`CALENDAR_WARNING_DAYS`] before `valid_until` on.
+pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: Language) -> Option<String> {
+    let (last, today) = (days.valid_until?, Day::at(now_ms));
+    let warning = if today > last {
+        language.t(
+            "Calendar {} was valid until {}: only its weekend counts now. Add the holidays, and a later valid_until.",
+        )
+    } else {
+        language.t("Calendar {} is valid until {}: after that only its weekend counts. Add the holidays, and a later valid_until.")
+    };
+    (last.0 - today.0 <= CALENDAR_WARNING_DAYS.into()).then(|| warning.with(name).with(last).into())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,281 @@
+//! Decides what a report, a missed deadline or a cancellation does to a long job.
+//!
+//! Pure: the leader passes the task and the time, and proposes the operation. `core/features/jobs/apply.rs` checks that it still applies, so of
+//! two that race, exactly one takes effect.
+
+pub(crate) mod apply;
+mod report;
+
+use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
+use crate::op::{AttemptResult, Stamp};
+use crate::reason::{NoAnswer, Reason};
+use crate::retry::{RetryPolicy, TargetAnswer, Tried};
+use crate::task::{AttemptKey, FireKey, Life, LiveFire, LongJob, Phase, StoredReport, TaskState, TaskView, Trigger};
+use xcron_types::id::FireId;
+use xcron_types::jobs::ReportResponse;
+use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
+
+pub mod ruling;
+mod standing;
+mod state;
+
+pub use standing::JobStanding;
+pub(crate) use standing::{is_current, job_of_attempt};
+
+/// The status with which a receiver accepts a job.
+pub const ACCEPTED: u16 = 202;
+
+/// The leader's settings for tasks that have none of their own.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct JobDefaults {
+    pub retry: RetryPolicy,
+    /// How long a finished task is kept, in milliseconds.
+    pub retention_ms: u64,
+    /// The same for one with failed fires.
+    pub failed_retention_ms: u64,
+}
+
+/// The response to a report that has no effect on a job, or whose effect is stored.
+pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredReport) -> ReportResponse {
+    let answer = |cancel, late| ReportResponse { cancel, late };
+    let Some(state) = state else { return answer(true, false) };
+    let reason = match JobStanding::of(state, ticket) {
+        JobStanding::Unaccepted | JobStanding::Running => return answer(false, false),
+        JobStanding::Unknown => return answer(true, false),
+        JobStanding::Ended { reason, .. } => reason,
+    };
+    // A job may be lost first, and then be cancelled while it waits to be run again.
+    let mut outcomes = state
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.fire == ticket.fire && outcome.is_undone());
+    let is_cancelled = is_cancellation(reason)
+        || state.life == Life::Deleted
+        || !is_current(state, ticket.revision)
+        || outcomes.any(|outcome| is_cancellation(outcome.reason));
+    if reason_of(report) == Some(reason) {
+        answer(false, false)
+    } else if is_cancelled {
+        answer(true, false)
+    } else {
+        // A job that has only lost contact goes on, so that its late report can tell how it ended.
+        let is_over = matches!(reason, Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed);
+        answer(is_over && report.has_succeeded.is_none(), true)
+    }
+}
+
+fn is_cancellation(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::Deleted | Reason::Updated | Reason::Gone | Reason::Cancelled
+    )
+}
+
+/// The reason with which a final report ends its job.
+pub fn reason_of(report: &StoredReport) -> Option<Reason> {
+    let reason = |has_succeeded| {
+        if has_succeeded {
+            Reason::JobSucceeded
+        } else {
+            Reason::JobFailed
+        }
+    };
+    report.has_succeeded.map(reason)
+}
+
+/// The operation for a report, if there is anything to store. `kept` reads the late report that an attempt already has.
+pub fn decide_report<E>(
+    view: &TaskView,
+    ticket: JobTicket,
+    report: StoredReport,
+    defaults: JobDefaults,
+    kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
+) -> Result<Option<JobOp>, E> {
+    let (key, fire, state) = (ticket.key, ticket.fire, &view.state);
+    Ok(match (JobStanding::of(state, &ticket), report.has_succeeded) {
+        (JobStanding::Unknown, _) => None,
+        (JobStanding::Unaccepted | JobStanding::Running, None) => {
+            let is_due = state
+                .jobs
+                .get(fire)
+                .is_none_or(|job| takes_heartbeat(job, report.at_ms));
+            is_due.then_some(JobOp::Heartbeat { ticket, report })
+        }
+        (JobStanding::Unaccepted | JobStanding::Running, Some(has_succeeded)) => {
+            let attempts = attempts_with(state, &ticket);
+            let ending = ending(view, (fire, attempts), has_succeeded, report.at_ms, defaults);
+            Some(JobOp::Finish { ticket, report, ending })
+        }
+        (
+            JobStanding::Ended {
+                attempt: number,
+                reason,
+            },
+            has_succeeded,
+        ) => {
+            let was_silent = matches!(reason, Reason::JobTimeout | Reason::HeartbeatLost);
+            let is_news = has_succeeded.map_or(was_silent, |_| reason_of(&report) != Some(reason));
+            let attempt = AttemptKey { fire, number };
+            (is_news && replaces(&report, kept(attempt)?.as_ref())).then_some(JobOp::Late { key, attempt, report })
+        }
+    })
+}
+
+/// The number of attempts of the ticket's fire, including the ticket's own, which may not be recorded.
+pub(crate) fn attempts_with(state: &TaskState, ticket: &JobTicket) -> u16 {
+    let live = state.live.iter().find(|live| live.fire == ticket.fire);
+    live.map_or(0, |live| live.attempts).max(ticket.attempt)
+}
+
+pub(crate) fn takes_heartbeat(job: &LongJob, at_ms: u64) -> bool {
+    job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
+}
+
+/// Whether a late report replaces the one that is kept. The first final one stays.
+pub(crate) fn replaces(report: &StoredReport, kept: Option<&StoredReport>) -> bool {
+    kept.is_none_or(|kept| {
+        kept.has_succeeded.is_none() && (report.has_succeeded.is_some() || is_next_heartbeat(kept.at_ms, report.at_ms))
+    })
+}
+
+fn is_next_heartbeat(stored_ms: u64, at_ms: u64) -> bool {
+    at_ms >= stored_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS)
+}
+
+/// A leadership that looks for overdue jobs.
+#[derive(Clone, Copy, Debug)]
+pub struct JobWatch {
+    pub generation: u64,
+    /// Since when reports could reach it without interruption, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+    pub now_ms: u64,
+}
+
+/// One operation for each job of the task whose time has come.
+pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
+    let decide = |(live, running): (&LiveFire, &LongJob)| {
+        let job = OverdueJob {
+            key: view.task.id.key(),
+            generation: watch.generation,
+            fire: live.fire,
+            expected_ms: live.at_ms(),
+        };
+        let (until_ms, at_ms) = (last_chance_ms(running, watch.since_ms), watch.now_ms);
+        if at_ms < until_ms {
+            return JobOp::Extend { job, until_ms };
+        }
+        let is_timeout = running.deadline_ms() <= until_ms;
+        JobOp::TimeOut {
+            job,
+            reason: if is_timeout {
+                Reason::JobTimeout
+            } else {
+                Reason::HeartbeatLost
+            },
+            at_ms,
+            ending: ending(view, (live.fire, live.attempts), false, at_ms, defaults),
+        }
+    };
+    let jobs = view.state.running_jobs();
+    jobs.filter(|(live, _)| live.at_ms() <= watch.now_ms)
+        .map(decide)
+        .collect()
+}
+
+/// When a job ends without a report, under a leader that could be reached from `since_ms` on.
+fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
+    let heartbeat_ms = job.terms.heartbeat_ms.unwrap_or(u64::MAX);
+    let silent_ms = job.silent_ms().unwrap_or(u64::MAX);
+    if job.accepted_ms >= since_ms {
+        return job.deadline_ms().min(silent_ms);
+    }
+    // It may have finished in time, and be retrying its report.
+    let own_ms = job
+        .deadline_ms()
+        .min(silent_ms.max(since_ms.saturating_add(heartbeat_ms)));
+    own_ms.max(since_ms.saturating_add(JOB_TAKEOVER_MS))
+}
+
+fn ending(
+    TaskView { task, state }: &TaskView,
+    (fire, attempts): (FireKey, u16),
+    has_succeeded: bool,
+    at_ms: u64,
+    defaults: JobDefaults,
+) -> Ending {
+    let callback = &task.definition.callback;
+    let rerun = || {
+        let is_awaited = state.extract.is_queued && fire.trigger == Trigger::Schedule;
+        let tried = Tried {
+            attempt: attempts,
+            due_ms: if fire.trigger.is_replay() {
+                at_ms
+            } else {
+                state.start_ms(fire)
+            },
+            next_from_ms: (state.next_start_ms()).filter(|_| is_awaited && state.next_due_ms > Some(fire.due_ms)),
+            success: &callback.success,
+        };
+        // The key is a hash, which is random enough to spread the retries of jobs that failed together.
+        let random = u64::from_be_bytes(*task.id.key().0.first_chunk()?) ^ at_ms;
+        let (policy, kind) = (task.definition.retry.unwrap_or(defaults.retry), NoAnswer::Other);
+        match policy.decide(tried, &TargetAnswer::None { kind }, at_ms, random) {
+            AttemptResult::Retry { at_ms } => Some(at_ms),
+            _ => None,
+        }
+    };
+    let is_done = has_succeeded || state.tracking.resolution(state.run(fire)).is_some();
+    let may_rerun = !is_done && callback.completion().is_some_and(|completion| completion.rerun);
+    Ending {
+        attempts,
+        retry_ms: may_rerun.then(rerun).flatten(),
+        expire_ms: at_ms.saturating_add(retention_ms(
+            task.definition.retention_ms,
+            !has_succeeded || !state.failed.is_empty(),
+            defaults,
+        )),
+    }
+}
+
+fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) -> u64 {
+    let least_ms = if has_failed { defaults.failed_retention_ms } else { 0 };
+    own_ms.unwrap_or(defaults.retention_ms).max(least_ms)
+}
+
+/// The operation that cancels the fire with this id, or else all that have begun and the rest of a backfill. `None` if there is no such fire.
+pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
+    let (key, state) = (view.task.id.key(), &view.state);
+    let is_meant = |live: &&LiveFire| match id {
+        Some(id) => state.run(live.fire).id(key) == id,
+        None => {
+            live.fire.trigger == Trigger::Backfill
+                || matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. })
+        }
+    };
+    let live = state.live.iter().filter(|live| can_cancel(live));
+    let resumed = state
+        .tracking
+        .holders()
+        .filter(|holder| holder.is_resumed() && id.is_none_or(|id| holder.run.id(key) == id));
+    let fires: Vec<_> = live
+        .filter(is_meant)
+        .map(|live| live.fire)
+        .chain(resumed.map(|holder| holder.fire))
+        .collect();
+    let kept_ms = retention_ms(view.task.definition.retention_ms, !state.failed.is_empty(), defaults);
+    (!fires.is_empty()).then(|| JobOp::Cancel {
+        key,
+        revision: state.revision,
+        fires,
+        stamp,
+        expire_ms: stamp.at_ms.saturating_add(kept_ms),
+    })
+}
+
+/// The only attempt of a claimed fire cannot be taken back, and a call to `on_result` is no run.
+pub(crate) fn can_cancel(live: &LiveFire) -> bool {
+    !live.is_claimed() && live.fire.trigger != Trigger::Result
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,243 @@
+//! Decides whose report counts: claims, the reports of executions that have outlasted their job, and jobs from before a restore.
+
+use crate::features::jobs::{JobDefaults, JobStanding, JobWatch, decide_report, is_current, response, retention_ms};
+use crate::op::Skipped;
+use crate::op::job::{JobOp, JobTicket};
+use crate::op::tracking::{ReportSender, RuledReport, Ruling, TrackingOp};
+use crate::reason::Reason;
+use crate::task::tracking::{Execution, ExecutionStatus};
+use crate::task::{AttemptKey, Life, StoredReport, TaskState, TaskView, Trigger};
+use xcron_types::jobs::{ClaimResponse, ReportResponse};
+use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
+
+/// What a leader does about a report.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ReportDecision {
+    pub op: Option<RuledReport>,
+    /// It holds once the operation is applied. `None`: decide again then.
+    pub response: Option<ClaimResponse>,
+}
+
+/// `kept` reads the late report that an attempt already has.
+pub fn decide_claimed<E>(
+    view: &TaskView,
+    (ticket, sender): (JobTicket, ReportSender),
+    report: &StoredReport,
+    defaults: JobDefaults,
+    kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
+) -> Result<ReportDecision, E> {
+    let (state, has_succeeded, at_ms) = (&view.state, report.has_succeeded, report.at_ms);
+    let ticket = placed(view, ticket, sender);
+    let ruling = ruling(state, &ticket, sender, has_succeeded, at_ms);
+    let mut job = match ruling {
+        Ruling::Refused | Ruling::Adopted => None,
+        // The open job is another claimant's.
+        Ruling::Late(_) if is_open(JobStanding::of(state, &ticket)) => None,
+        _ => decide_report(view, ticket, report.clone(), defaults, kept)?,
+    };
+    if let Some(JobOp::Finish { ending, .. }) = &mut job
+        && sender.is_in_doubt
+    {
+        ending.retry_ms = None;
+    }
+    let plain = response(Some(state), &ticket, report);
+    let fence = own(state, &ticket, sender)
+        .and_then(|(_, own)| own.claim)
+        .map(|(_, fence)| fence);
+    let stop = ClaimResponse::new(ReportResponse { cancel: true, ..plain }, None);
+    let (is_news, response) = match ruling {
+        Ruling::Claim | Ruling::Adopted => (true, None),
+        Ruling::Refused => (false, Some(stop)),
+        Ruling::Current => (false, Some(ClaimResponse::new(plain, fence))),
+        Ruling::Late(change) => {
+            let is_changed = change.is_some_and(|(place, status)| state.tracking.executions[place].status != status);
+            // The task may have forgotten the job, and still have its failure.
+            let resolves =
+                has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run());
+            let goes_on = change.is_none_or(|(_, status)| matches!(status, ExecutionStatus::Resumed { .. }));
+            let response = if goes_on || has_succeeded.is_some() {
+                ClaimResponse::new(plain, fence.filter(|_| !plain.cancel))
+            } else {
+                stop
+            };
+            (
+                is_changed
+                    || resolves
+                    || (has_succeeded.is_some() && change.is_some() && plain != ReportResponse::default()),
+                Some(response),
+            )
+        }
+    };
+    let expire_ms = at_ms.saturating_add(retention_ms(view.task.definition.retention_ms, true, defaults));
+    let op = (is_news || job.is_some()).then_some(RuledReport {
+        ticket,
+        sender,
+        has_succeeded,
+        at_ms,
+        expire_ms,
+        ruling,
+        job,
+    });
+    Ok(ReportDecision { op, response })
+}
+
+/// The operation that ends the holds whose time has come, if there are any.
+pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
+    let mut holds = view
+        .state
+        .tracking
+        .executions
+        .iter()
+        .filter_map(|execution| Some((execution.holds_until_ms()?, execution.silence_ms)));
+    let (until_ms, silence_ms) = holds.find(|(until_ms, _)| *until_ms <= watch.now_ms)?;
+    let was_unheard = until_ms.saturating_sub(silence_ms) < watch.since_ms;
+    Some(TrackingOp::Release {
+        key: view.task.id.key(),
+        at_ms: watch.now_ms,
+        not_before_ms: if was_unheard {
+            watch.since_ms.saturating_add(JOB_TAKEOVER_MS)
+        } else {
+            0
+        },
+    })
+}
+
+pub(crate) fn ruling(
+    state: &TaskState,
+    ticket: &JobTicket,
+    sender: ReportSender,
+    has_succeeded: Option<bool>,
+    at_ms: u64,
+) -> Ruling {
+    let standing = JobStanding::of(state, ticket);
+    let mut of_fire = state
+        .tracking
+        .executions
+        .iter()
+        .enumerate()
+        .filter(|(_, known)| known.fire == ticket.fire && known.run == ticket.run());
+    let late = |(place, own): (usize, &Execution)| {
+        let status = if has_succeeded.is_some() {
+            ExecutionStatus::Ended
+        } else {
+            after_heartbeat(state, ticket, own, at_ms)
+        };
+        Ruling::Late(Some((place, status)))
+    };
+    let own = own(state, ticket, sender);
+    if is_open(standing) {
+        let winner = of_fire.find(|(_, known)| known.status == ExecutionStatus::Running);
+        return match (sender.claimant, winner) {
+            (Some(_), None) if has_succeeded.is_none() => Ruling::Claim,
+            (Some(_), Some((_, winner))) if winner.claimant() != sender.claimant => own.map_or(Ruling::Refused, late),
+            _ => Ruling::Current,
+        };
+    }
+    if let Some(own) = own {
+        return late(own);
+    }
+    if sender.is_from_before_restore && can_adopt(state, ticket, standing) {
+        return Ruling::Adopted;
+    }
+    let of_job = of_fire.find(|(_, known)| ticket.attempt <= known.attempt);
+    if sender.claimant.is_some() && (has_succeeded.is_none() || of_job.is_some_and(|(_, known)| known.claim.is_some()))
+    {
+        return Ruling::Refused;
+    }
+    of_job.map_or(Ruling::Late(None), late)
+}
+
+fn is_open(standing: JobStanding) -> bool {
+    matches!(standing, JobStanding::Unaccepted | JobStanding::Running)
+}
+
+/// The execution for which this claimant has won a claim, with its place.
+fn own<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<(usize, &'s Execution)> {
+    let claimant = Some(sender.claimant?);
+    state
+        .tracking
+        .executions
+        .iter()
+        .enumerate()
+        .find(|(_, known)| (known.run, known.claimant()) == (ticket.run(), claimant))
+}
+
+/// The status of an execution that still works after its job has ended.
+fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms: u64) -> ExecutionStatus {
+    let heartbeat = StoredReport {
+        at_ms,
+        has_succeeded: None,
+        progress: None,
+        message: String::new(),
+        output: String::new(),
+    };
+    // A receiver without claims may be doing the rerun too.
+    let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == own.run);
+    let is_wanted = !response(Some(state), ticket, &heartbeat).cancel
+        && state.tracking.resolution(own.run).is_none()
+        && (at_ms < own.deadline_ms || is_rerun);
+    // Heartbeats that follow this one shortly are not stored, and must count too.
+    let counted_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
+    let is_counted = own.holds_until_ms() > Some(at_ms.saturating_add(own.silence_ms));
+    match own.status {
+        ExecutionStatus::Running | ExecutionStatus::Ended => own.status,
+        ExecutionStatus::Stopping { .. } if is_counted => own.status,
+        ExecutionStatus::Resumed { .. } if is_wanted && is_counted => own.status,
+        ExecutionStatus::Silent | ExecutionStatus::Resumed { .. } if is_wanted => ExecutionStatus::Resumed {
+            until_ms: counted_ms.saturating_add(own.silence_ms),
+        },
+        _ => own.stopping(counted_ms),
+    }
+}
+
+/// Whether the restored task has never sent this run, and has room for it.
+fn can_adopt(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
+    let is_unsent = matches!(
+        standing,
+        JobStanding::Unknown
+            | JobStanding::Ended {
+                reason: Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Paused,
+                ..
+            }
+    );
+    let is_ahead = ticket.fire.trigger == Trigger::Schedule
+        && state.is_recurring()
+        && state.next_due_ms.is_some_and(|next_ms| next_ms < ticket.fire.due_ms);
+    is_unsent
+        && !is_ahead
+        && state.life != Life::Deleted
+        && is_current(state, ticket.revision)
+        && state.live.len() < LIVE_FIRES_MAX + REPLAYS_MAX
+}
+
+/// The ticket as this state would have made it.
+fn placed(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: ReportSender) -> JobTicket {
+    if sender.is_from_before_restore && ticket.revision > state.revision {
+        ticket.revision = state.revision;
+        ticket.edits = state.revision - state.tracking.id_revision(state.revision);
+    }
+    // The backup is from before earlier due times. It cannot know what became of them.
+    if sender.is_from_before_restore
+        && ticket.fire.trigger == Trigger::Schedule
+        && let Some(next_ms) = state.next_due_ms.filter(|next_ms| *next_ms < ticket.fire.due_ms)
+        && let Ok(Some(timetable)) = task.timetable()
+    {
+        let misfires = timetable.missed(next_ms, ticket.fire.due_ms - 1).skipped + 1;
+        (ticket.expected_ms, ticket.skipped) = (
+            next_ms,
+            Skipped {
+                misfires,
+                ..Skipped::default()
+            },
+        );
+    }
+    // An execution that has won its own rerun may still use its old URL.
+    let won = own(state, &ticket, sender).filter(|(_, own)| own.status == ExecutionStatus::Running);
+    if let Some(live) = won.and_then(|(_, own)| state.live.iter().find(|live| live.fire == own.fire))
+        && !is_open(JobStanding::of(state, &ticket))
+    {
+        (ticket.fire, ticket.attempt) = (live.fire, live.attempts);
+    }
+    ticket
+}

@@ -1,0 +1,219 @@
+//! The stored form of the list of runs and of their counts: auxiliary rows that do not depend on their task.
+//!
+//! A group has one list for each namespace and verdict, so that frequent successes never push out a failure. `apply/runs.rs` writes
+//! the rows. All types in here are stored: frozen. See doc/decisions/055-runs.md.
+
+pub(crate) mod apply;
+mod details;
+pub mod output;
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::origin::origin_text;
+use crate::target::Target;
+use crate::task::{AttemptDetail, FireKey, Outcome, Task, TaskState, Verdict};
+use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::limits::RUN_EXCERPT_BYTES_MAX;
+
+pub const MINUTE_MS: u64 = 60_000;
+pub const HOUR_MS: u64 = 60 * MINUTE_MS;
+
+/// A number for each verdict, in the order of [`Verdict::ALL`].
+pub type ByVerdict = [u64; Verdict::ALL.len()];
+
+/// The start of the order of a namespace's rows. No name has a zero byte.
+pub fn namespace_prefix(namespace: &str) -> Vec<u8> {
+    [namespace.as_bytes(), &[0]].concat()
+}
+
+/// The namespace in the key of any of these rows.
+pub fn namespace_of(key: &AuxKey) -> String {
+    let name = key.order.split(|byte| *byte == 0).next().unwrap_or_default();
+    String::from_utf8_lossy(name).into_owned()
+}
+
+/// What a list shows of a run besides its outcome or its phase.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunSummary {
+    pub task: TaskId,
+    /// When its first attempt started, in milliseconds since the Unix epoch.
+    pub started_ms: Option<u64>,
+    pub target: Target,
+    /// Scheme, host and port of the callback. `None` if the task is deleted.
+    pub origin: Option<String>,
+    /// The hashes of [`crate::task::Extract::labels`].
+    pub labels: Vec<u64>,
+    /// The start of [`AttemptDetail::summary`].
+    pub excerpt: String,
+}
+
+impl RunSummary {
+    /// `None` for a state without an id.
+    pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
+        // An earlier revision may have had a run with the same key, and a run with many attempts has lost its first ones.
+        let attempts = || state.attempts.iter().filter(|attempt| attempt.fire == fire);
+        let first = attempts()
+            .rfind(|attempt| attempt.number == 1)
+            .or_else(|| attempts().next());
+        let origin = task.and_then(|task| origin_text(&task.definition.callback.url));
+        Some(Self {
+            task: state.extract.id.clone()?,
+            started_ms: first.map(|attempt| attempt.at_ms.saturating_sub(attempt.took_ms)),
+            target: state.target,
+            origin,
+            labels: state.extract.labels.clone(),
+            excerpt: excerpt[..excerpt.floor_char_boundary(RUN_EXCERPT_BYTES_MAX)].to_owned(),
+        })
+    }
+}
+
+/// The text that a run with this last attempt shows.
+pub fn excerpt(detail: Option<AttemptDetail>) -> String {
+    detail.map(|detail| detail.summary()).unwrap_or_default()
+}
+
+/// A finished run. Its order is `namespace | 0 | verdict u8 | !end u64 | !due u64 | !number u32 | !revision u32`, and its home is its task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunRow {
+    pub outcome: Outcome,
+    pub summary: RunSummary,
+}
+
+impl AuxRow for RunRow {
+    const KIND: AuxKind = AuxKind::Run;
+}
+
+impl RunRow {
+    /// The start of the order of one list. The rest of a row's position sorts the runs of all lists and groups, newest first.
+    pub fn prefix(namespace: &str, verdict: Verdict) -> Vec<u8> {
+        [namespace.as_bytes(), &[0, verdict as u8]].concat()
+    }
+
+    /// The position, without a prefix, that divides the runs that ended at or after `at_ms` from the older ones behind it.
+    pub fn boundary(at_ms: u64) -> Vec<u8> {
+        // Longer than the rest of any position.
+        [&(!at_ms).to_be_bytes()[..], &[0xff; 33]].concat()
+    }
+
+    pub fn own_key(&self) -> AuxKey {
+        let Self { outcome, summary } = self;
+        let mut order = Self::prefix(summary.task.namespace(), outcome.verdict);
+        order.extend((!outcome.at_ms).to_be_bytes());
+        order.extend((!outcome.fire.due_ms).to_be_bytes());
+        order.extend((!outcome.fire.number).to_be_bytes());
+        order.extend((!outcome.revision).to_be_bytes());
+        Self::key(order, summary.task.key())
+    }
+
+    /// What the row counts towards the size of its list.
+    pub fn bytes(&self, key: &AuxKey) -> u64 {
+        (key.order.len() + key.home.0.len() + self.encode().len()) as u64
+    }
+}
+
+/// The outcomes of a namespace in one hour, by minute. Its order is `namespace | 0 | hour u64`.
+///
+/// A row for each minute would make a week 10,080 rows in each group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HourCounts {
+    /// Hours since the Unix epoch.
+    pub hour: u64,
+    /// The minutes of the hour that have outcomes, sorted.
+    pub minutes: Vec<(u8, ByVerdict)>,
+}
+
+impl AuxRow for HourCounts {
+    const KIND: AuxKind = AuxKind::RunCounts;
+}
+
+impl HourCounts {
+    pub fn order(namespace: &str, hour: u64) -> Vec<u8> {
+        [namespace.as_bytes(), &[0], &hour.to_be_bytes()].concat()
+    }
+
+    /// Counts an outcome of this hour.
+    pub fn add(&mut self, outcome: &Outcome) {
+        let minute = (outcome.at_ms % HOUR_MS / MINUTE_MS) as u8;
+        let at = self.minutes.partition_point(|(other, _)| *other < minute);
+        if self.minutes.get(at).is_none_or(|(other, _)| *other != minute) {
+            self.minutes.insert(at, (minute, ByVerdict::default()));
+        }
+        let count = &mut self.minutes[at].1[outcome.verdict as usize];
+        *count = count.saturating_add(outcome.count);
+    }
+
+    /// The start of each minute that has outcomes, in milliseconds since the Unix epoch, with its counts.
+    pub fn by_minute(&self) -> impl Iterator<Item = (u64, ByVerdict)> {
+        let start_ms = |minute: u8| self.hour * HOUR_MS + u64::from(minute) * MINUTE_MS;
+        (self.minutes.iter()).map(move |(minute, counts)| (start_ms(*minute), *counts))
+    }
+}
+
+/// What a namespace has of these rows in a group. Its order is `namespace | 0`. The leader reads it to see what must be removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunUsage {
+    /// In the order of [`Verdict::ALL`].
+    pub lists: [ListUsage; Verdict::ALL.len()],
+    /// The number of [`HourCounts`].
+    pub hours: u64,
+    /// None of them is older.
+    pub first_hour: u64,
+}
+
+impl AuxRow for RunUsage {
+    const KIND: AuxKind = AuxKind::RunUsage;
+}
+
+impl RunUsage {
+    pub fn key_of(namespace: &str, home: TaskKey) -> AuxKey {
+        Self::key(namespace_prefix(namespace), home)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.hours == 0 && self.lists.iter().all(|list| list.runs == 0)
+    }
+
+    /// Counts a new row of counts.
+    pub fn add_hour(&mut self, hour: u64) {
+        self.first_hour = if self.hours == 0 {
+            hour
+        } else {
+            self.first_hour.min(hour)
+        };
+        self.hours += 1;
+    }
+
+    /// Counts a new run.
+    pub fn add_run(&mut self, key: &AuxKey, row: &RunRow) {
+        let (list, at_ms) = (&mut self.lists[row.outcome.verdict as usize], row.outcome.at_ms);
+        list.oldest_ms = if list.runs == 0 {
+            at_ms
+        } else {
+            list.oldest_ms.min(at_ms)
+        };
+        list.oldest_added_ms = Some(list.oldest_added_ms.map_or(at_ms, |oldest_ms| oldest_ms.min(at_ms)));
+        list.runs += 1;
+        list.bytes += row.bytes(key);
+    }
+}
+
+/// The size of one list. All instants are in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListUsage {
+    pub runs: u64,
+    pub bytes: u64,
+    /// No run of the list has ended earlier. Scans stop here, before the tombstones of the removed runs.
+    pub oldest_ms: u64,
+    /// The earliest end of the runs that were added since the last removal. The leader's scan for the next one may have missed them.
+    pub oldest_added_ms: Option<u64>,
+    /// The number of removals so far.
+    pub removals: u64,
+    /// The list lacks runs that ended before this instant; 0 if none was removed.
+    pub truncated_ms: u64,
+}

@@ -1,0 +1,161 @@
+//! Lists and counts the outcomes of runs, and removes the oldest of them.
+
+use std::collections::BTreeMap;
+
+use crate::apply::{Batch, View};
+use crate::auxiliary::{AuxKey, AuxRow};
+use crate::features::runs::{HOUR_MS, HourCounts, RunRow, RunSummary, RunUsage, excerpt, namespace_prefix};
+use crate::op::Reply;
+use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
+use crate::reason::Reason;
+use crate::task::{Outcome, TaskState, Trigger, Verdict};
+use xcron_types::id::{DEFAULT, TaskId, TaskKey};
+
+/// The counts that a batch has changed, by namespace. They stay decoded until its end, so that an outcome costs only an addition.
+#[derive(Default)]
+pub(crate) struct OpenCounts(BTreeMap<String, Vec<HourCounts>>);
+
+/// Whether a run gets a row. The others are the bulk of a burst: one-shots that are delivered, or deleted before their time.
+fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
+    match outcome.verdict {
+        Verdict::Delivered => {
+            state.was_job(outcome.fire)
+                || state.tracking.resolution(outcome.run()).is_some() && outcome.reason == Reason::JobSucceeded
+                || state.is_recurring()
+        }
+        Verdict::Cancelled => outcome.attempts > 0 || state.is_recurring(),
+        Verdict::Failed | Verdict::Skipped => true,
+    }
+}
+
+impl<V: View> Batch<'_, V> {
+    pub(crate) fn runs(&mut self, op: &RunsOp) -> Result<Reply, V::Error> {
+        match op {
+            RunsOp::Start => Ok(Reply::Done),
+            RunsOp::DropOutput(attempts) => self.drop_output(attempts),
+            RunsOp::RemoveRuns(remove) => self.remove_runs(remove),
+            RunsOp::RemoveCounts(remove) => self.remove_counts(remove),
+        }
+    }
+
+    /// Lists and counts a new outcome.
+    pub(crate) fn list_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
+        let state = self.touched.get(&key).and_then(|touched| touched.after.as_ref());
+        let Some(state) = state.filter(|_| outcome.fire.trigger != Trigger::Result) else {
+            return Ok(());
+        };
+        let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
+        let (is_listed, hour) = (is_listed(state, outcome), outcome.at_ms / HOUR_MS);
+        let mut open = self.counts.0.get_mut(namespace).into_iter().flatten();
+        if let Some(counts) = open.find(|counts| counts.hour == hour) {
+            counts.add(outcome);
+        } else {
+            let namespace = namespace.to_owned();
+            let mut counts = self.read_counts(&namespace, hour)?;
+            counts.add(outcome);
+            self.counts.0.entry(namespace).or_default().push(counts);
+        }
+        if is_listed { self.add_run(key, outcome) } else { Ok(()) }
+    }
+
+    fn counts_key(&self, namespace: &str, hour: u64) -> AuxKey {
+        HourCounts::key(HourCounts::order(namespace, hour), self.view.home())
+    }
+
+    fn read_counts(&mut self, namespace: &str, hour: u64) -> Result<HourCounts, V::Error> {
+        if let Some(counts) = self.row(&self.counts_key(namespace, hour))? {
+            return Ok(counts);
+        }
+        self.edit_usage(namespace, |usage| usage.add_hour(hour))?;
+        let minutes = Vec::new();
+        Ok(HourCounts { hour, minutes })
+    }
+
+    /// Writes the open counts into their rows.
+    pub(crate) fn close_counts(&mut self) {
+        for (namespace, hours) in std::mem::take(&mut self.counts.0) {
+            for counts in hours {
+                let written = self.put_row(self.counts_key(&namespace, counts.hour), &counts);
+                assert!(written.is_ok(), "the batch has read this row before");
+            }
+        }
+    }
+
+    fn add_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
+        let excerpt = excerpt(self.detail(key, outcome.fire, outcome.attempts)?);
+        let touched = &self.touched[&key];
+        let task = self.definition(key)?;
+        let summary = |state| RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt);
+        let Some(mut summary) = touched.after.as_ref().and_then(summary) else {
+            return Ok(());
+        };
+        // Such attempts are those of an earlier revision.
+        summary.started_ms = summary.started_ms.filter(|_| outcome.attempts > 0);
+        let outcome = *outcome;
+        let row = RunRow { outcome, summary };
+        let key = row.own_key();
+        if self.row::<RunRow>(&key)?.is_some() {
+            return Ok(());
+        }
+        self.edit_usage(row.summary.task.namespace(), |usage| usage.add_run(&key, &row))?;
+        self.put_row(key, &row)
+    }
+
+    fn remove_runs(&mut self, remove: &RemoveRuns) -> Result<Reply, V::Error> {
+        let usage = self.row::<RunUsage>(&RunUsage::key_of(&remove.namespace, self.view.home()))?;
+        let list = usage.map(|usage| usage.lists[remove.verdict as usize]);
+        let Some(mut list) = list.filter(|list| list.removals == remove.removals) else {
+            return Ok(Reply::Changed);
+        };
+        let prefix = RunRow::prefix(&remove.namespace, remove.verdict);
+        let is_of_list = |key: &&AuxKey| key.kind == RunRow::KIND && key.order.starts_with(&prefix);
+        for key in remove.keys.iter().filter(is_of_list) {
+            let Some(row) = self.row::<RunRow>(key)? else { continue };
+            self.remove_row(key.clone())?;
+            list.runs = list.runs.saturating_sub(1);
+            list.bytes = list.bytes.saturating_sub(row.bytes(key));
+            list.truncated_ms = list.truncated_ms.max(row.outcome.at_ms.saturating_add(1));
+        }
+        let unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
+        list.oldest_ms = list.oldest_ms.max(remove.before_ms.min(unseen_ms));
+        list.removals += 1;
+        self.edit_usage(&remove.namespace, |usage| usage.lists[remove.verdict as usize] = list)?;
+        Ok(Reply::Done)
+    }
+
+    fn remove_counts(&mut self, remove: &RemoveCounts) -> Result<Reply, V::Error> {
+        self.close_counts();
+        let (prefix, mut removed) = (namespace_prefix(&remove.namespace), 0);
+        let is_own = |key: &&AuxKey| key.kind == HourCounts::KIND && key.order.starts_with(&prefix);
+        for key in remove.keys.iter().filter(is_own) {
+            removed += u64::from(self.remove_row(key.clone())?);
+        }
+        self.edit_usage(&remove.namespace, |usage| {
+            usage.hours = usage.hours.saturating_sub(removed);
+            usage.first_hour = remove.first_hour;
+        })?;
+        Ok(Reply::Done)
+    }
+
+    fn edit_usage(&mut self, namespace: &str, edit: impl FnOnce(&mut RunUsage)) -> Result<(), V::Error> {
+        let key = RunUsage::key_of(namespace, self.view.home());
+        let mut usage = self.row(&key)?.unwrap_or_default();
+        edit(&mut usage);
+        if usage.is_empty() {
+            self.remove_row(key).map(drop)
+        } else {
+            self.put_row(key, &usage)
+        }
+    }
+
+    /// Replaces the usage that a backup has with what the group holds after the restore.
+    pub fn restore_usage(&mut self, old: Vec<AuxKey>, new: BTreeMap<String, RunUsage>) -> Result<(), V::Error> {
+        for key in old {
+            self.remove_row(key)?;
+        }
+        for (namespace, usage) in new {
+            self.edit_usage(&namespace, |stored| *stored = usage)?;
+        }
+        Ok(())
+    }
+}

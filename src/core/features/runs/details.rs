@@ -1,0 +1,144 @@
+//! Keeps the details of a task's newest attempts.
+
+use crate::apply::{Batch, View};
+use crate::auxiliary::AuxRow;
+use crate::features::runs::output::{KeptOutput, OutputUsage};
+use crate::op::{Reply, Settle};
+use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life};
+use xcron_types::id::{DEFAULT, TaskId, TaskKey};
+use xcron_types::limits::ATTEMPT_DETAILS_KEPT;
+
+impl<V: View> Batch<'_, V> {
+    /// Records an attempt together with its response.
+    pub(crate) fn attempted(&mut self, settle: &Settle, captured: Option<&Captured>) -> Result<Reply, V::Error> {
+        let reply = self.settle(settle)?;
+        let (key, attempt) = (
+            settle.of.key,
+            AttemptKey {
+                fire: settle.of.fire,
+                number: settle.attempt,
+            },
+        );
+        let state = self.state_mut(key).filter(|_| reply != Reply::Stale);
+        let Some(state) = state.filter(|state| captured.is_some() || !state.details.is_empty()) else {
+            return Ok(reply);
+        };
+        let is_same = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
+        let (last, earlier) = state.attempts.split_last().unzip();
+        // The attempt of a run that was cancelled meanwhile is recorded too, whatever the reply is.
+        let is_recorded = last.is_some_and(|last| is_same(last) && last.at_ms == settle.at_ms);
+        // A due time has a second run if the task got another schedule that has it too.
+        let is_second = is_recorded && earlier.unwrap_or_default().iter().any(is_same);
+        if is_second && state.details.contains(&attempt) {
+            let started_ms = settle.at_ms.saturating_sub(settle.took_ms.unwrap_or(0));
+            self.edit_detail(key, attempt, |detail| {
+                detail.captured = captured.cloned();
+                for report in [&mut detail.report, &mut detail.late_report] {
+                    report.take_if(|report| report.at_ms < started_ms);
+                }
+            })?;
+        } else if captured.is_some() && (is_recorded || reply == Reply::Done) {
+            self.edit_detail(key, attempt, |detail| detail.captured = captured.cloned())?;
+        }
+        Ok(reply)
+    }
+
+    /// Changes the detail of an attempt of a task that this batch has read. A new detail may replace the oldest.
+    pub(crate) fn edit_detail(
+        &mut self,
+        key: TaskKey,
+        attempt: AttemptKey,
+        edit: impl FnOnce(&mut AttemptDetail),
+    ) -> Result<(), V::Error> {
+        let Some(state) = self.state_mut(key).filter(|state| state.life != Life::Deleted) else {
+            return Ok(());
+        };
+        if !state.details.contains(&attempt) {
+            state.details.push(attempt);
+        }
+        if state.details.len() > ATTEMPT_DETAILS_KEPT {
+            let oldest = state.details.remove(0);
+            self.set_detail(key, oldest, None)?;
+        }
+        let mut detail = self.row(&attempt.row(key))?.unwrap_or_default();
+        edit(&mut detail);
+        self.set_detail(key, attempt, Some(&detail))
+    }
+
+    /// The detail of one attempt of a fire, if it is kept.
+    pub(crate) fn detail(
+        &mut self,
+        key: TaskKey,
+        fire: FireKey,
+        number: u16,
+    ) -> Result<Option<AttemptDetail>, V::Error> {
+        let attempt = AttemptKey { fire, number };
+        if !self
+            .state_mut(key)
+            .is_some_and(|state| state.details.contains(&attempt))
+        {
+            return Ok(None);
+        }
+        self.row(&attempt.row(key))
+    }
+
+    pub(crate) fn drop_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        let details = self.state_mut(key).map(|state| std::mem::take(&mut state.details));
+        for attempt in details.into_iter().flatten() {
+            self.set_detail(key, attempt, None)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn drop_output(&mut self, attempts: &[(TaskKey, AttemptKey)]) -> Result<Reply, V::Error> {
+        for &(key, attempt) in attempts {
+            self.touch(key)?;
+            if let Some(state) = self.state_mut(key) {
+                state.details.retain(|kept| *kept != attempt);
+            }
+            self.set_detail(key, attempt, None)?;
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Writes or removes a detail, and charges the task's namespace for the difference.
+    fn set_detail(
+        &mut self,
+        key: TaskKey,
+        attempt: AttemptKey,
+        detail: Option<&AttemptDetail>,
+    ) -> Result<(), V::Error> {
+        let encoded = detail.map(AuxRow::encode);
+        let bytes = encoded.as_ref().map_or(0, |encoded| encoded.len() as u64);
+        match encoded {
+            Some(encoded) => self.restore_row(attempt.row(key), encoded.into())?,
+            None => _ = self.remove_row(attempt.row(key))?,
+        }
+        if !self.is_tracking()? {
+            return Ok(());
+        }
+        let id = self.touched.get(&key).and_then(|touched| {
+            touched
+                .after
+                .iter()
+                .chain(&touched.before)
+                .find_map(|state| state.extract.id.clone())
+        });
+        let namespace = id.as_ref().map_or(DEFAULT, TaskId::namespace);
+        let row = KeptOutput::row(namespace, key, attempt);
+        let before = self.row::<KeptOutput>(&row)?.map_or(0, |kept| kept.bytes);
+        if bytes == 0 {
+            self.remove_row(row)?;
+        } else {
+            self.put_row(row, &KeptOutput { attempt, bytes })?;
+        }
+        let row = OutputUsage::row(namespace, self.view.home());
+        match (self.row::<OutputUsage>(&row)?.unwrap_or_default().0 + bytes).saturating_sub(before) {
+            0 => self.remove_row(row).map(drop),
+            used => self.put_row(row, &OutputUsage(used)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

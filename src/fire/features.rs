@@ -1,0 +1,5 @@
+//! What leaders do for each feature besides firing. `cluster/supervisor.rs` runs their loops.
+
+pub mod alerts;
+pub mod calendars;
+pub mod jobs;

@@ -1,0 +1,121 @@
+//! What the loops for the alerts of one group have in common.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::metrics::Metrics;
+use crate::windows::Windows;
+use xcron_cluster::raft::Groups;
+use xcron_cluster::router::{KnownDirectory, Router};
+use xcron_cluster::supervisor::LedGroup;
+use xcron_core::apply::View;
+use xcron_core::auxiliary::AuxRow;
+use xcron_core::directory::Directory;
+use xcron_core::features::alerts::rules::RuleSet;
+use xcron_core::op::Op;
+use xcron_core::op::alert::AlertOp;
+use xcron_outbound::channels::Messenger;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::log_limit::LogLimit;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::store::StoreError;
+
+/// How often a leader looks for new events and messages while there are rules.
+pub(super) const TICK: Duration = Duration::from_millis(500);
+/// Most different copies of the rules that are kept decoded.
+const COPIES_MAX: usize = 8;
+
+pub struct AlertParts {
+    pub groups: Groups,
+    pub router: Arc<Router>,
+    pub directory: KnownDirectory,
+    /// They know which requests are in flight.
+    pub windows: Windows,
+    pub messenger: Arc<dyn Messenger>,
+    pub clock: Arc<dyn Clock>,
+    pub trusted_clock: TrustedClock,
+    pub metrics: Arc<Metrics>,
+    /// Stops the node after a fault of the store.
+    pub failure: Failure,
+}
+
+pub(super) struct Shared {
+    pub parts: AlertParts,
+
+    pub log_limit: LogLimit<&'static str>,
+    /// The rules of the latest directory.
+    wanted: Mutex<Arc<RuleSet>>,
+    /// The copies that groups have, by their rows. Most groups have the same.
+    copies: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
+}
+
+impl Shared {
+    pub fn new(parts: AlertParts) -> Self {
+        Self {
+            parts,
+
+            log_limit: LogLimit::default(),
+            wanted: Mutex::default(),
+            copies: Mutex::default(),
+        }
+    }
+
+    pub fn directory(&self) -> Option<Arc<Directory>> {
+        self.parts.directory.borrow().clone()
+    }
+
+    /// The directory, unless it is unknown or holds all firing.
+    pub fn directory_if_firing(&self) -> Option<Arc<Directory>> {
+        self.directory().filter(|directory| directory.firing_held_ms.is_none())
+    }
+
+    /// The rules of the directory as this node knows it.
+    pub fn wanted(&self) -> Option<Arc<RuleSet>> {
+        let (directory, mut wanted) = (self.directory()?, self.wanted.lock());
+        if wanted.version != directory.revision {
+            *wanted = Arc::new(RuleSet::of(&directory));
+        }
+        Some(wanted.clone())
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Leader {
+    pub shared: Arc<Shared>,
+    pub group: LedGroup,
+}
+
+impl Leader {
+    /// The group's copy of the rules.
+    pub fn rules(&self) -> Result<Arc<RuleSet>, StoreError> {
+        let store = self.group.store();
+        let key = RuleSet::row(store.home());
+        let Some(bytes) = store.auxiliary(&key)? else {
+            return Ok(Arc::default());
+        };
+        let mut copies = self.shared.copies.lock();
+        if let Some((_, rules)) = copies.iter().find(|(known, _)| *known == bytes) {
+            return Ok(rules.clone());
+        }
+        let rules = match RuleSet::decode(&bytes) {
+            Ok(rules) => Arc::new(rules),
+            Err(error) => {
+                let group = self.group.id();
+                return Err(StoreError::Record { group, error });
+            }
+        };
+        copies.insert(0, (bytes, rules.clone()));
+        copies.truncate(COPIES_MAX);
+        Ok(rules)
+    }
+
+    /// Returns whether the operation was done. If it fails, a later round finds the same work.
+    pub async fn propose(&self, op: AlertOp) -> bool {
+        let op = Op::Alert(Box::new(op));
+        self.shared.parts.router.supports_alerts() && self.group.commit(op).await
+    }
+}

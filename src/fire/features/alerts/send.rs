@@ -1,0 +1,236 @@
+//! Composes and sends the messages of the namespaces whose home is this group. Each channel gets one at a time, and waits for no other.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::features::alerts::leader::{Leader, TICK};
+use xcron_cluster::router::alerts::alert_rows;
+use xcron_core::features::alerts::channel::{Channel, NotSent, PARTLY_SENT};
+use xcron_core::features::alerts::rows::Mailbox;
+use xcron_core::features::alerts::sending::{
+    MessageEnd, Pacer, after_failure, failed, is_digest_due, is_failure_outdated, next_to_send,
+};
+use xcron_core::features::alerts::shared::{EventInbox, SharedOp};
+use xcron_core::op::alert::AlertOp;
+use xcron_core::release::Feature;
+use xcron_runtime::metrics::Held;
+use xcron_storage::store::StoreError;
+use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
+
+/// A channel that has a mailbox here.
+#[derive(Default)]
+struct Outlet {
+    pacer: Pacer,
+    sending: Option<AbortHandle>,
+    /// Counts it in the metric.
+    failing: Option<Held>,
+}
+
+struct Sender<'l> {
+    leader: &'l Leader,
+    outlets: BTreeMap<String, Outlet>,
+    sends: JoinSet<()>,
+    /// When the inbox of each namespace may be emptied again, by the monotonic clock.
+    next_distribution: BTreeMap<String, Duration>,
+}
+
+pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
+    let mut sender = Sender {
+        leader,
+        outlets: BTreeMap::new(),
+        sends: JoinSet::new(),
+        next_distribution: BTreeMap::new(),
+    };
+    // The log position at which nothing was waiting.
+    let mut idle_at = None;
+    loop {
+        let position = Some(leader.group.applied_index());
+        if idle_at != position {
+            let is_waiting = sender.distribute().await?;
+            idle_at = if sender.round().await? || is_waiting {
+                None
+            } else {
+                position
+            };
+        }
+        tokio::select! {
+            biased;
+            Some(_) = sender.sends.join_next() => idle_at = None,
+            () = tokio::time::sleep(TICK) => {}
+        }
+    }
+}
+
+impl Sender<'_> {
+    /// Empties the inboxes. Each namespace then waits in proportion to the mailboxes that this has written. Returns whether any had events.
+    async fn distribute(&mut self) -> Result<bool, StoreError> {
+        let (leader, mut proposals) = (self.leader, Vec::new());
+        let (rules, now) = (leader.rules()?, leader.shared.parts.clock.monotonic());
+        self.next_distribution.retain(|_, at| *at > now);
+        let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), &[]).await?;
+        inboxes.retain(|(_, inbox)| !inbox.events.0.is_empty());
+        for (row, inbox) in &inboxes {
+            let namespace = String::from_utf8_lossy(&row.order).into_owned();
+            if let Entry::Vacant(next) = self.next_distribution.entry(namespace.clone()) {
+                let addressed = rules
+                    .of_namespace(&namespace)
+                    .filter(|rule| inbox.events.of(rule.id).next().is_some());
+                next.insert(
+                    now + Duration::from_secs(addressed.map(|rule| rule.channels.len() as u64).sum())
+                        / ALERT_MAILBOXES_PER_SECOND,
+                );
+                proposals.push(leader.propose(AlertOp::Shared(SharedOp::Distribute(namespace))));
+            }
+        }
+        join_all(proposals).await;
+        Ok(!inboxes.is_empty())
+    }
+
+    /// Returns whether any event waits.
+    async fn round(&mut self) -> Result<bool, StoreError> {
+        let (leader, parts) = (self.leader, &self.leader.shared.parts);
+        // Before the mailboxes are read, so that they show the result of each finished send.
+        for outlet in self.outlets.values_mut() {
+            if outlet.sending.take_if(|send| send.is_finished()).is_some() {
+                outlet.pacer.count(parts.clock.monotonic_ms());
+            }
+        }
+        let mut by_channel = BTreeMap::<String, Vec<Mailbox>>::new();
+        for mailbox in self.mailboxes().await? {
+            let key = mailbox.id.channel_key();
+            by_channel.entry(key).or_default().push(mailbox);
+        }
+        self.outlets.retain(|key, _| by_channel.contains_key(key));
+        // A send whose result cannot be recorded would be repeated without end.
+        let may_send = || parts.router.supports_alerts() && leader.group.may_fire();
+        let directory = leader.shared.directory_if_firing();
+        for (key, mailboxes) in &by_channel {
+            let outlet = self.outlets.entry(key.clone()).or_default();
+            if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
+                outlet.failing = None;
+            } else if outlet.failing.is_none() {
+                outlet.failing = Some(parts.metrics.alert_channels_failing.hold());
+            }
+            // The directory keeps a channel that a rule names, but this node may not know it yet.
+            if let Some(channel) = directory.as_ref().and_then(|directory| directory.channels.get(key))
+                && outlet.sending.is_none()
+                && let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms())
+                && outlet.pacer.allows(channel.pace(), parts.clock.monotonic_ms())
+                && may_send()
+            {
+                let send = send(leader.clone(), key.clone(), channel.clone(), mailbox.clone());
+                outlet.sending = Some(self.sends.spawn(send));
+            }
+        }
+        Ok(by_channel
+            .values()
+            .flatten()
+            .any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
+    }
+
+    /// The mailboxes of current rules, after composing the messages that are due.
+    async fn mailboxes(&self) -> Result<Vec<Mailbox>, StoreError> {
+        let (leader, store) = (self.leader, self.leader.group.store());
+        let mut rows = alert_rows::<Mailbox>(store, &[]).await?;
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (rules, at_ms) = (leader.rules()?, leader.shared.parts.trusted_clock.best_ms());
+        let directory = leader.shared.directory_if_firing();
+        let mut composing = Vec::new();
+        for (_, mailbox) in rows.iter().filter(|_| directory.is_some()) {
+            let channel = directory
+                .as_ref()
+                .and_then(|directory| directory.channels.get(&mailbox.id.channel_key()));
+            if channel.is_some_and(|channel| is_failure_outdated(mailbox, channel, at_ms)) {
+                composing.push(leader.propose(AlertOp::Close {
+                    mailbox: mailbox.id.clone(),
+                    message: None,
+                    at_ms,
+                    ending: MessageEnd::Forgotten,
+                }));
+            }
+            if (mailbox.id.rule_in(&rules)).is_some_and(|rule| is_digest_due(mailbox, rule.digest_ms, at_ms)) {
+                let mailbox = mailbox.id.clone();
+                composing.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
+            }
+        }
+        if join_all(composing).await.contains(&true) {
+            rows = alert_rows(store, &[]).await?;
+        }
+        let mailboxes = rows.into_iter().map(|(_, mailbox)| mailbox);
+        Ok(mailboxes
+            .filter(|mailbox| mailbox.id.rule_in(&rules).is_some())
+            .collect())
+    }
+}
+
+/// Makes one attempt to send the mailbox's message, and records its result.
+async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
+    let parts = &leader.shared.parts;
+    let _guard = parts.failure.on_panic("sending an alert");
+    let Some(content) = &mailbox.message else { return };
+    let sent = parts.messenger.send(&key, &channel, content).await;
+    let (message, at_ms, before) = (content.id, parts.trusted_clock.best_ms(), mailbox.failure.as_ref());
+    let (whole, may_close) = (&mailbox, parts.router.supports(Feature::Charging));
+    let (mailbox, rule) = (mailbox.id.clone(), content.rule.as_str());
+    let close = |mailbox, ending| AlertOp::Close {
+        mailbox,
+        message: Some(message),
+        at_ms,
+        ending,
+    };
+    (parts.metrics.alert_messages).inc(if sent.is_ok() { "sent" } else { "failed" });
+    let op = match sent {
+        Ok(reply) if may_close && reply.starts_with(PARTLY_SENT) => {
+            tracing::warn!(
+                channel = key,
+                rule,
+                reply,
+                "the mail server refused some recipients of an alert"
+            );
+            close(
+                mailbox,
+                MessageEnd::Partly(failed(None, &channel, NotSent::transient(reply), at_ms)),
+            )
+        }
+        Ok(_) => {
+            if before.is_some() {
+                tracing::info!(channel = key, rule, "an alert channel works again");
+            }
+            AlertOp::Sent {
+                mailbox,
+                message,
+                at_ms,
+            }
+        }
+        Err(error) => {
+            let (failure, ending) = after_failure(whole, &channel, error, at_ms);
+            if let Some(ending) = ending.filter(|_| may_close) {
+                tracing::warn!(
+                    channel = key,
+                    rule,
+                    cause = failure.cause,
+                    "cannot send an alert; later ones no longer wait for it"
+                );
+                leader.propose(close(mailbox, ending)).await;
+                return;
+            }
+            if failure.attempts.is_power_of_two() {
+                let (attempts, cause) = (failure.attempts, failure.cause.as_str());
+                tracing::warn!(channel = key, rule, attempts, cause, "cannot send an alert; retrying");
+            }
+            AlertOp::NotSent {
+                mailbox,
+                message,
+                failure,
+            }
+        }
+    };
+    leader.propose(op).await;
+}

@@ -1,0 +1,195 @@
+//! Finds the tasks of a group that are late, run too long, or lack a success. No operation would tell of these.
+//!
+//! Each condition has an index of its candidates, which is read in bounded steps, and only while a rule has the condition. These indexes
+//! hold all namespaces. While one takes several steps, each namespace with such a rule also gets an equal share to go through its own tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::features::alerts::leader::Leader;
+use xcron_core::apply::View;
+use xcron_core::features::alerts::conditions::Look;
+use xcron_core::features::alerts::rule::Conditions;
+use xcron_core::features::alerts::rules::RuleSet;
+use xcron_core::op::alert::AlertOp;
+use xcron_core::secondary_index::{Facet, id_text, periodic};
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::id::{DEFAULT, TaskKey};
+use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
+
+mod overdue;
+
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a pass is this part of the condition's duration.
+const PAUSE_DIVISOR: u64 = 20;
+/// Tasks that are read without yielding to the runs on this thread.
+const TASKS_AT_ONCE: usize = 32;
+
+/// Some candidates, and where the index goes on.
+type Step<P> = Result<(Vec<TaskKey>, Option<P>), StoreError>;
+
+/// The passes through one index, whose positions are `P`.
+struct Pass<P> {
+    /// `None` between two passes.
+    next: Option<P>,
+    /// When the latest step was made.
+    stepped_ms: Option<u64>,
+}
+
+impl<P> Pass<P> {
+    const fn new() -> Self {
+        Self {
+            next: None,
+            stepped_ms: None,
+        }
+    }
+
+    /// `shortest_ms` is the shortest duration that a rule has for the condition.
+    fn is_due(&mut self, shortest_ms: Option<u64>, now_ms: u64) -> bool {
+        let Some(shortest_ms) = shortest_ms else {
+            self.next = None;
+            return false;
+        };
+        let pause_ms = ALERT_SWEEP_PAUSE_MS_MAX.min(shortest_ms / PAUSE_DIVISOR);
+        self.next.is_some() || self.stepped_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
+    }
+
+    /// Makes a step if one is due.
+    fn step(
+        &mut self,
+        shortest_ms: Option<u64>,
+        now_ms: u64,
+        read: impl FnOnce(Option<P>) -> Step<P>,
+    ) -> Result<Vec<TaskKey>, StoreError> {
+        if !self.is_due(shortest_ms, now_ms) {
+            return Ok(Vec::new());
+        }
+        let (keys, next) = read(self.next.take())?;
+        (self.next, self.stepped_ms) = (next, Some(now_ms));
+        Ok(keys)
+    }
+}
+
+pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
+    let (shared, store) = (&leader.shared, leader.group.store());
+    let (mut due, mut running, mut recurring) = (Pass::new(), Pass::new(), Pass::new());
+    let (mut overdue, mut own) = (overdue::Overdue::default(), OwnTasks::default());
+    loop {
+        tokio::time::sleep(STEP_INTERVAL).await;
+        // While firing is held, every task would be late.
+        let Some(now_ms) = shared.directory_if_firing().and(shared.parts.trusted_clock.wall_ms()) else {
+            continue;
+        };
+        let rules = leader.rules()?;
+        let limit = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
+        let late_ms = rules.shortest_ms(|when| when.late_ms);
+        // A job that has started late is not in the overdue part of the due index.
+        let of_jobs_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
+        let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
+        let before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
+        let watching = |has: fn(&Conditions) -> Option<u64>| -> BTreeSet<&str> {
+            rules
+                .rules
+                .iter()
+                .filter(|rule| has(&rule.when).is_some())
+                .map(|rule| rule.namespace.as_str())
+                .collect()
+        };
+        let late = if due.is_due(late_ms, now_ms) {
+            Some(
+                overdue
+                    .step(store, &watching(|when| when.late_ms), before_ms, limit)
+                    .await?,
+            )
+        } else {
+            None
+        };
+        let mut candidates = vec![
+            due.step(late_ms, now_ms, |_| {
+                Ok((late.unwrap_or_default(), overdue.has_more().then_some(())))
+            })?,
+            running.step(of_jobs_ms, now_ms, |from| {
+                with_facet(store, Facet::Running, from, limit)
+            })?,
+            recurring.step(no_success_ms, now_ms, |from| {
+                with_facet(store, Facet::Label(periodic()), from, limit)
+            })?,
+        ];
+        if due.next.is_some() || running.next.is_some() || recurring.next.is_some() {
+            candidates.push(own.step(
+                store,
+                &watching(|when| when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)),
+                limit,
+            )?);
+        }
+        let mut inspecting = Vec::new();
+        for (count, key) in (1..).zip(BTreeSet::from_iter(candidates.concat())) {
+            let op = inspection(leader, &rules, key, now_ms)?;
+            inspecting.extend(op.map(|op| leader.propose(op)));
+            if count % TASKS_AT_ONCE == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        join_all(inspecting).await;
+    }
+}
+
+/// Where each namespace goes on in the index of its ids.
+#[derive(Default)]
+struct OwnTasks(BTreeMap<String, Vec<u8>>);
+
+impl OwnTasks {
+    fn step(
+        &mut self,
+        store: &GroupStore,
+        watching: &BTreeSet<&str>,
+        limit: usize,
+    ) -> Result<Vec<TaskKey>, StoreError> {
+        let (positions, share, mut keys) = (
+            std::mem::take(&mut self.0),
+            limit.div_ceil(watching.len().max(1)),
+            Vec::new(),
+        );
+        for &namespace in watching {
+            let start = id_text(Some(namespace).filter(|name| *name != DEFAULT), "");
+            let rows =
+                store.with_ids_bounded(&start, positions.get(namespace).map_or(&[], Vec::as_slice), share + 1)?;
+            keys.extend(rows.found.iter().take(share).map(|(_, key)| *key));
+            let next = rows
+                .found
+                .get(share)
+                .map(|(position, _)| position.clone())
+                .or(rows.stopped_at);
+            self.0.extend(next.map(|next| (namespace.to_owned(), next)));
+        }
+        Ok(keys)
+    }
+}
+
+fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>, limit: usize) -> Step<Vec<u8>> {
+    // Only the facets of targets can be too common for the index.
+    let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
+        return Ok((Vec::new(), None));
+    };
+    let next = rows.found.get(limit).map(|(position, _)| position.clone());
+    let keys = rows.found.iter().take(limit).map(|(_, key)| *key);
+    Ok((keys.collect(), next.or(rows.stopped_at)))
+}
+
+/// The operation for a task of which a rule has something new to report.
+fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
+    let window = leader.shared.parts.windows.of(leader.group.id());
+    // Before the state is read: once the request has ended, the state shows it.
+    let is_sending = window.with(|window| window.has_begun(key)) == Some(true);
+    let (store, look) = (leader.group.store(), Look { at_ms, is_sending });
+    let Some(state) = store.state(key)? else {
+        return Ok(None);
+    };
+    let has_news =
+        |created_ms| (rules.rules.iter()).any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty());
+    let is_needed = has_news(0) && store.task(key)?.is_some_and(|task| has_news(task.created_ms));
+    Ok(is_needed.then_some(AlertOp::Inspect(key, look)))
+}

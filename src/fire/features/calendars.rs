@@ -1,0 +1,193 @@
+//! The leaders' part in calendars: one task for each group that this node leads.
+//!
+//! It gives the group the versions that it lacks, moves the next due times after a change (`calendars/sweep.rs`), and tells alert rules
+//! of an expiry (`calendars/expiry.rs`). All state is in the group's rows, so a new leader goes on where the old one has stopped.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::KnownDirectory;
+use xcron_cluster::router::alerts::alert_rows;
+use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
+use xcron_core::directory::Directory;
+use xcron_core::features::calendars::{CalendarCopy, CalendarId};
+use xcron_core::op::Op;
+use xcron_core::op::calendar::{CalendarOp, CalendarUpdate, SeenCalendar};
+use xcron_core::secondary_index::Facet;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::searches::Searches;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::store::StoreError;
+use xcron_types::id::TaskKey;
+
+mod expiry;
+mod sweep;
+
+/// How often a leader looks at the calendars that have changed lately.
+const TICK: Duration = Duration::from_secs(1);
+/// The same on the test clock, whose advance waits for it.
+const FROZEN_TICK: Duration = Duration::from_millis(10);
+/// How often it looks at all others. A run that began before a change may record its next due time much later.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+const LATELY_MS: u64 = 120_000;
+/// Tasks that are read, and moved by one log entry, at once.
+const STEP_TASKS: usize = 256;
+
+pub struct CalendarParts {
+    pub groups: Groups,
+    pub directory: KnownDirectory,
+    pub searches: Searches,
+    pub trusted_clock: TrustedClock,
+    /// How long a finished task is kept, in milliseconds.
+    pub retention_ms: u64,
+    /// Stops the node after a fault of the store.
+    pub failure: Failure,
+}
+
+struct Leader {
+    parts: Arc<CalendarParts>,
+    group: LedGroup,
+}
+
+/// Runs until it is dropped.
+pub async fn keep_calendars(parts: CalendarParts) {
+    let mut directory = parts.directory.clone();
+    let has_had_any = |known: &Option<Arc<Directory>>| known.as_ref().is_some_and(|known| known.calendar_version > 0);
+    if directory.wait_for(has_had_any).await.is_err() {
+        return;
+    }
+    let parts = Arc::new(parts);
+    let start = |group| -> LeaderLoop {
+        let parts = parts.clone();
+        Box::pin(async move { Leader { parts, group }.work().await })
+    };
+    supervise("calendars", &parts.groups, &parts.failure, &start).await;
+}
+
+/// Whether the next due time of any task of the group has yet to follow a change of its calendar.
+pub(crate) async fn has_pending_moves(group: &Group) -> Result<bool, StoreError> {
+    for (_, copy) in alert_rows::<CalendarCopy>(group.store(), &[]).await? {
+        if sweep::is_behind(group.store(), seen(&copy))? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl CalendarParts {
+    fn tick(&self) -> Duration {
+        if self.trusted_clock.is_frozen() {
+            FROZEN_TICK
+        } else {
+            TICK
+        }
+    }
+}
+
+impl Leader {
+    async fn work(&self) -> Result<Infallible, StoreError> {
+        let (mut directory, mut sweeps, mut looks) = (
+            self.parts.directory.clone(),
+            sweep::Sweeps::default(),
+            expiry::Looks::default(),
+        );
+        loop {
+            let known = directory.borrow_and_update().clone().unwrap_or_default();
+            let rows = alert_rows::<CalendarCopy>(self.group.store(), &[]).await?;
+            let copies: BTreeMap<String, CalendarCopy> =
+                rows.into_iter().map(|(_, copy)| (copy.key.clone(), copy)).collect();
+            let mut is_busy = self.follow(&known, &copies).await?;
+            let now_ms = self.parts.trusted_clock.best_ms();
+            for copy in copies.values() {
+                looks.warn(self, copy, now_ms).await?;
+                is_busy |= now_ms < copy.calendar.since_ms + LATELY_MS;
+            }
+            if sweeps.advance(self, &copies).await? {
+                continue;
+            }
+            let interval = if is_busy || sweeps.has_left_any() {
+                self.parts.tick()
+            } else if self.parts.trusted_clock.is_frozen() {
+                TICK
+            } else {
+                IDLE_INTERVAL
+            };
+            let has_news = |now: &Option<Arc<Directory>>| {
+                now.as_ref()
+                    .is_some_and(|now| now.calendar_version != known.calendar_version || now.rules != known.rules)
+            };
+            if let Ok(true) =
+                tokio::time::timeout(interval, async { directory.wait_for(has_news).await.is_err() }).await
+            {
+                // The node is stopping.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Proposes what the group lacks of the directory, and removes deleted calendars that no task names. Returns whether there was any.
+    async fn follow(&self, directory: &Directory, copies: &BTreeMap<String, CalendarCopy>) -> Result<bool, StoreError> {
+        let version_of = |key| copies.get(key).map_or(0, |copy: &CalendarCopy| copy.calendar.version);
+        let newer = directory
+            .calendars
+            .iter()
+            .filter(|(key, calendar)| version_of(*key) < calendar.version);
+        let mut updates: Vec<_> = newer
+            .map(|(key, calendar)| (key, calendar.version, Some(calendar.days.clone())))
+            .collect();
+        for (key, copy) in copies.iter().filter(|(key, _)| !directory.calendars.contains_key(*key)) {
+            let (id, version) = (CalendarId::of_key(key), copy.calendar.version);
+            if !copy.is_deleted {
+                // Unless this node's directory is older than the copy.
+                updates.extend((version < directory.calendar_version).then_some((
+                    key,
+                    directory.calendar_version,
+                    None,
+                )));
+            } else if self.tasks_of(id, &[])? == (Vec::new(), None) {
+                self.propose(CalendarOp::Remove { id, version }).await;
+            }
+        }
+        let is_any = !updates.is_empty();
+        for (key, version, days) in updates {
+            let update = CalendarUpdate {
+                key: key.clone(),
+                version,
+                days,
+            };
+            // If it fails, a later round finds the same work.
+            let _ = self.group.set_calendar(update, &self.parts.trusted_clock).await;
+        }
+        Ok(is_any)
+    }
+
+    /// Some of the tasks that name a calendar, and where the index goes on.
+    fn tasks_of(&self, id: CalendarId, from: &[u8]) -> Result<(Vec<TaskKey>, Option<Vec<u8>>), StoreError> {
+        // Only the facets of targets can be too common for the index.
+        let Some(rows) = self
+            .group
+            .store()
+            .with_facet_bounded(Facet::Label(id.label()), from, STEP_TASKS + 1)?
+        else {
+            return Ok((Vec::new(), None));
+        };
+        let next = rows.found.get(STEP_TASKS).map(|(position, _)| position.clone());
+        let keys = rows.found.iter().take(STEP_TASKS).map(|(_, key)| *key);
+        Ok((keys.collect(), next.or(rows.stopped_at)))
+    }
+
+    /// If it fails, a later round finds the same work.
+    async fn propose(&self, op: CalendarOp) {
+        self.group.commit(Op::Calendar(Box::new(op))).await;
+    }
+}
+
+fn seen(copy: &CalendarCopy) -> SeenCalendar {
+    SeenCalendar {
+        id: CalendarId::of_key(&copy.key),
+        since_ms: copy.calendar.since_ms,
+    }
+}

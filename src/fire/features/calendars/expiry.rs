@@ -1,0 +1,64 @@
+//! Tells the alert rules that match tasks of a calendar that it is near or past `valid_until`.
+
+use std::collections::BTreeMap;
+
+use crate::features::calendars::{Leader, seen};
+use xcron_core::apply::View;
+use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
+use xcron_core::features::calendars::{CalendarCopy, CalendarId, expiry_warning};
+use xcron_core::flow::parts_of;
+use xcron_core::op::calendar::CalendarOp;
+use xcron_core::task::Life;
+use xcron_storage::store::StoreError;
+use xcron_types::language::Language;
+
+const HOUR_MS: u64 = 60 * 60 * 1_000;
+/// How often the warning is repeated.
+const REMINDER_MS: u64 = 7 * 24 * HOUR_MS;
+
+/// When the tasks of each version of a calendar were last searched, and under which version of the rules. A search may read all of them.
+#[derive(Default)]
+pub(super) struct Looks(BTreeMap<(CalendarId, u64), (u64, u64)>);
+
+impl Looks {
+    pub(super) async fn warn(&mut self, leader: &Leader, copy: &CalendarCopy, now_ms: u64) -> Result<(), StoreError> {
+        let ((namespace, name), seen, store) = (parts_of(&copy.key), seen(copy), leader.group.store());
+        let is_due = now_ms >= copy.warned_ms + REMINDER_MS
+            && expiry_warning(name, &copy.calendar.days, now_ms, Language::English).is_some();
+        if !is_due || store.facet_count(seen.id.users())?.tasks == 0 {
+            return Ok(());
+        }
+        let RuleSet { version, mut rules } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
+        self.0
+            .retain(|_, (at_ms, under)| now_ms < *at_ms + HOUR_MS && *under == version);
+        if self.0.contains_key(&(seen.id, seen.since_ms)) {
+            return Ok(());
+        }
+        self.0.insert((seen.id, seen.since_ms), (now_ms, version));
+        rules.retain(|rule| rule.namespace == namespace);
+        let (mut tasks, mut next) = (Vec::new(), Some(Vec::new()));
+        while let Some(from) = next.take().filter(|_| !rules.is_empty()) {
+            let _turn = leader.group.turn(namespace).await;
+            let keys;
+            (keys, next) = leader.tasks_of(seen.id, &from)?;
+            for key in keys {
+                let Some(state) = store.state(key)?.filter(|state| state.life == Life::Pending) else {
+                    continue;
+                };
+                let matched: Vec<GroupRule> = rules.extract_if(.., |rule| rule.matches(key, &state)).collect();
+                tasks.extend(matched.first().map(|_| key));
+            }
+            tokio::task::yield_now().await;
+        }
+        if !tasks.is_empty() {
+            leader
+                .propose(CalendarOp::Warn {
+                    seen,
+                    tasks,
+                    at_ms: now_ms,
+                })
+                .await;
+        }
+        Ok(())
+    }
+}

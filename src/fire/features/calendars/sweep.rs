@@ -1,0 +1,86 @@
+//! Moves the next due times of a group's tasks after a change of their calendar, in bounded steps. `core/features/calendars.rs` computes them.
+
+use std::collections::BTreeMap;
+
+use crate::features::calendars::{Leader, seen};
+use xcron_core::apply::View;
+use xcron_core::features::calendars::{CalendarCopy, CalendarId, catch_up};
+use xcron_core::flow::parts_of;
+use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
+use xcron_core::task::{Task, TaskState};
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::id::TaskKey;
+
+/// Tasks that are computed without yielding to the runs on this thread.
+const TASKS_AT_ONCE: usize = 8;
+
+/// The passes through the tasks of each calendar that has any behind it.
+#[derive(Default)]
+pub(super) struct Sweeps {
+    next: BTreeMap<CalendarId, Vec<u8>>,
+    has_left_any: bool,
+}
+
+impl Sweeps {
+    /// Makes one step for each calendar. Returns whether any pass is unfinished.
+    pub(super) async fn advance(
+        &mut self,
+        leader: &Leader,
+        calendars: &BTreeMap<String, CalendarCopy>,
+    ) -> Result<bool, StoreError> {
+        let (store, mut positions) = (leader.group.store(), std::mem::take(&mut self.next));
+
+        self.has_left_any = false;
+        for (key, copy) in calendars {
+            let seen = seen(copy);
+            if !is_behind(store, seen)? {
+                continue;
+            }
+            let turn = leader.group.turn(parts_of(key).0).await;
+            let (keys, next) = leader.tasks_of(seen.id, &positions.remove(&seen.id).unwrap_or_default())?;
+            let mut moves = Vec::new();
+            for keys in keys.chunks(TASKS_AT_ONCE) {
+                for key in keys {
+                    moves.extend(move_of(leader, seen, *key).await?);
+                }
+                tokio::task::yield_now().await;
+            }
+            if !moves.is_empty() {
+                leader.propose(CalendarOp::Move { seen, moves }).await;
+            }
+            drop(turn);
+            match next {
+                Some(next) => drop(self.next.insert(seen.id, next)),
+                None => self.has_left_any |= is_behind(store, seen)?,
+            }
+        }
+        Ok(!self.next.is_empty())
+    }
+
+    /// Whether a pass has ended with tasks that changed while it went on.
+    pub(super) fn has_left_any(&self) -> bool {
+        self.has_left_any
+    }
+}
+
+pub(super) fn is_behind(store: &GroupStore, seen: SeenCalendar) -> Result<bool, StoreError> {
+    Ok(store.facet_count(seen.id.users())? != store.facet_count(seen.id.users_as_of(seen.since_ms))?)
+}
+
+async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {
+    let (store, parts) = (leader.group.store(), &leader.parts);
+    let Some(state) = store.state(key)?.filter(|state| state.calendar_ms != seen.since_ms) else {
+        return Ok(None);
+    };
+    let is_same = |task: &Task| task.revision == state.revision && state.extract.calendar == Some(seen.id);
+    let Some(task) = store.task(key)?.filter(is_same) else {
+        return Ok(None);
+    };
+    let expire_ms = parts.trusted_clock.best_ms() + task.definition.retention_ms.unwrap_or(parts.retention_ms);
+    // A schedule that this release cannot read is reported when it is due.
+    let compute = move |task: &Task, state: &TaskState| catch_up(key, &task.timetable().ok()??, state, expire_ms);
+    Ok(parts
+        .searches
+        .patiently(task.id.namespace(), (&task, &state), compute)
+        .await)
+}

@@ -1,0 +1,182 @@
+//! Makes and checks report URLs.
+//!
+//! The last part of the path is a token: the run's `webhook-id`, a dot, and in base64url the cluster's id and a signed [`JobTicket`]. The id is
+//! in clear so that a receiver can tie the URL to a signed request, whose signature covers the id but no other header.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use xcron_core::op::job::JobTicket;
+use xcron_core::stored;
+use xcron_outbound::deliver::ReportTo;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::id::Namespace;
+use xcron_types::jobs::REPORTS_PATH;
+use xcron_types::webhook::{JOB_HEARTBEAT, JOB_TIMEOUT};
+
+const TICKET_V1: u8 = 1;
+/// The ticket and its task's namespace.
+const TICKET_V2: u8 = 2;
+
+/// Returns the origins at which receivers reach the cluster, the preferred one first. There is at least one.
+pub type Origins = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
+/// A cheap handle.
+#[derive(Clone)]
+pub struct ReportUrls {
+    pub secret: ClusterSecret,
+    /// The id of the cluster.
+    pub cluster: u128,
+    pub origins: Origins,
+}
+
+impl ReportUrls {
+    /// The headers that tell a receiver where and when to report.
+    pub fn headers(&self, ticket: &JobTicket) -> ReportTo {
+        self.headers_in(None, ticket)
+    }
+
+    /// The same with the namespace that is charged for the reports. Only if every node reads `Feature::Charging`.
+    pub(crate) fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
+        let (origins, terms) = ((self.origins)(), ticket.terms);
+        let origin = origins.first().map_or("", String::as_str);
+        let timeout = (JOB_TIMEOUT, terms.timeout_ms.div_ceil(1_000).to_string());
+        let heartbeat = (terms.heartbeat_ms).map(|every_ms| (JOB_HEARTBEAT, (every_ms / 1_000).to_string()));
+        ReportTo {
+            url: format!("{origin}{REPORTS_PATH}{}", self.token_in(namespace, ticket)),
+            origins: origins.join(","),
+            others: [timeout].into_iter().chain(heartbeat).collect(),
+        }
+    }
+
+    pub fn token(&self, ticket: &JobTicket) -> String {
+        self.token_in(None, ticket)
+    }
+
+    fn token_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> String {
+        let bytes = match namespace {
+            Some(namespace) => stored::versioned(TICKET_V2, &(namespace, ticket)),
+            None => stored::versioned(TICKET_V1, ticket),
+        };
+        let signed = (self.secret).sign_report_url(self.cluster, &bytes);
+        let signed = URL_SAFE_NO_PAD.encode([&self.cluster.to_be_bytes()[..], &signed].concat());
+        format!("{}.{signed}", ticket.fire_id())
+    }
+
+    /// The ticket in a token that this cluster has made, even if it has expired.
+    pub fn open(&self, token: &str) -> Option<JobTicket> {
+        self.open_restored(token, || 0)
+    }
+
+    /// The same, and also of another cluster with this secret, if the run was due before this one was restored from a backup. A restore
+    /// changes the cluster's id, and its jobs must still be able to report.
+    pub fn open_restored(&self, token: &str, restored_ms: impl FnOnce() -> u64) -> Option<JobTicket> {
+        let (cluster, _, ticket) = self.verified(token)?;
+        (cluster == self.cluster || ticket.fire.due_ms < restored_ms()).then_some(ticket)
+    }
+
+    /// The namespace in a validly signed token.
+    pub fn namespace_of(&self, token: &str) -> Option<Namespace> {
+        self.verified(token)?.1
+    }
+
+    fn verified(&self, token: &str) -> Option<(u128, Option<Namespace>, JobTicket)> {
+        let (fire_id, signed) = token.split_once('.')?;
+        let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
+        let (cluster, signed) = signed.split_first_chunk()?;
+        let cluster = u128::from_be_bytes(*cluster);
+        let bytes = self.secret.verify_report_url(cluster, signed)?;
+        let (namespace, ticket): (_, JobTicket) = match stored::decode("job ticket", TICKET_V2, bytes) {
+            Ok((namespace, ticket)) => (Namespace::parse(namespace).ok(), ticket),
+            Err(_) => (None, stored::decode("job ticket", TICKET_V1, bytes).ok()?),
+        };
+        (ticket.fire_id().to_string() == fire_id).then_some((cluster, namespace, ticket))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_core::op::Skipped;
+    use xcron_core::task::{FireKey, JobTerms};
+    use xcron_types::id::TaskKey;
+
+    const OLD: &str = "the old key of this cluster";
+    const NEW: &str = "the new key of this cluster";
+
+    fn urls(keys: &[&str], cluster: u128) -> ReportUrls {
+        ReportUrls {
+            secret: ClusterSecret::parse(&keys.join("\n")).expect("valid"),
+            cluster,
+            origins: Arc::new(|| vec!["https://a.example".to_owned(), "https://b.example".to_owned()]),
+        }
+    }
+
+    fn ticket() -> JobTicket {
+        JobTicket {
+            key: TaskKey([7; 16]),
+            revision: 2,
+            fire: FireKey::scheduled(3),
+            attempt: 4,
+            expected_ms: 3,
+            skipped: Skipped::default(),
+            next_due_ms: Some(5),
+            terms: JobTerms {
+                timeout_ms: 2_500,
+                heartbeat_ms: Some(1_500),
+            },
+            expire_ms: 6,
+            edits: 0,
+        }
+    }
+
+    /// URLs outlive an upgrade. Computed with an independent implementation.
+    #[test]
+    fn the_token_is_frozen() {
+        let frozen = "50a80af071b739fea4806967272b5b58.\
+                      AAAAAAAAAAAAAAAAAAAAAQEHBwcHBwcHBwcHBwcHBwcHAgMAAAQDAAAAAQXE\
+                      EwHcCwaqatw66IzyPBV5iNfBm_dScYrCSQmHUbfbAKN2DSQflQ";
+        assert_eq!(urls(&[OLD], 1).token(&ticket()), frozen);
+    }
+
+    #[test]
+    fn a_token_opens_with_any_key_of_its_cluster_and_nowhere_else() {
+        let token = urls(&[OLD], 1).token(&ticket());
+        assert_eq!(urls(&[NEW, OLD], 1).open(&token), Some(ticket()));
+        assert_eq!(urls(&[NEW], 1).open(&token), None);
+        assert_eq!(urls(&[OLD], 2).open(&token), None);
+    }
+
+    #[test]
+    fn a_restored_cluster_opens_only_tokens_from_before_the_restore() {
+        let (token, due_ms) = (urls(&[OLD], 1).token(&ticket()), ticket().fire.due_ms);
+        assert_eq!(urls(&[OLD], 2).open_restored(&token, || due_ms + 1), Some(ticket()));
+        assert_eq!(urls(&[OLD], 2).open_restored(&token, || due_ms), None);
+        assert_eq!(urls(&[NEW], 2).open_restored(&token, || due_ms + 1), None);
+    }
+
+    #[test]
+    fn no_changed_or_shortened_token_opens() {
+        let urls = urls(&[OLD], 1);
+        let token = urls.token(&ticket());
+        for at in 0..token.len() {
+            let other = if &token[at..=at] == "0" { "1" } else { "0" };
+            assert_eq!(
+                urls.open(&[&token[..at], other, &token[at + 1..]].concat()),
+                None,
+                "{at}"
+            );
+            assert_eq!(urls.open(&token[..at]), None, "{at}");
+        }
+    }
+
+    #[test]
+    fn a_receiver_that_follows_the_rounded_times_is_never_late_or_cut_short() {
+        let headers = urls(&[OLD], 1).headers(&ticket());
+        assert!(headers.url.starts_with("https://a.example/v1/reports/"));
+        assert_eq!(headers.origins, "https://a.example,https://b.example");
+        assert_eq!(headers.others, [(JOB_TIMEOUT, "3".into()), (JOB_HEARTBEAT, "1".into())]);
+    }
+}

@@ -1,0 +1,259 @@
+//! Sends a message by SMTP. lettre speaks the protocol; the connection and its TLS are those of callbacks.
+
+use std::fmt::Debug;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::Error;
+use lettre::transport::smtp::authentication::{Credentials, Mechanism};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
+use lettre::transport::smtp::commands::{self, Data, Rcpt, Starttls};
+use lettre::transport::smtp::extension::ClientId;
+use lettre::{Address, Message};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use url::Url;
+
+use crate::deliver::HttpDeliver;
+use xcron_core::features::alerts::channel::{Channel, Mail, NotSent, PARTLY_SENT, Rendered, Security, Sent};
+use xcron_types::id::FireId;
+use xcron_types::limits::ANSWER_BYTES_MAX;
+
+/// lettre begins each session by reading a greeting, and a server sends none after STARTTLS.
+const GREETING: &[u8] = b"220 TLS\r\n";
+/// How long a server may take to confirm the end of the session, after it has accepted the mail.
+const QUIT_TIME: Duration = Duration::from_millis(200);
+/// How long it may take for a command, and to confirm the mail (RFC 5321, 4.5.3.2). Giving up on the latter makes copies.
+const COMMAND_TIME: Duration = Duration::from_mins(5);
+const MAIL_TIME: Duration = Duration::from_mins(10);
+
+/// Sends the mail to each recipient that the server accepts. The reply names those that it refuses or defers, and why.
+pub(super) async fn send(
+    deliver: &HttpDeliver,
+    channel: &Channel,
+    mail: &Mail,
+    id: FireId,
+    rendered: Rendered,
+) -> Sent {
+    let parse = |text: &String| {
+        text.parse()
+            .map_err(|error| NotSent::permanent(format!("{text}: {error}")))
+    };
+    let from: Address = parse(&mail.from)?;
+    let to: Vec<Address> = mail.to.iter().map(parse).collect::<Result<_, _>>()?;
+    let message = compose(&from, &to, id, rendered)?;
+
+    let mut session = timeout(COMMAND_TIME, Box::pin(open(deliver, &channel.target, mail.security)))
+        .await
+        .map_err(|_| silent("the greeting"))??;
+    if let Some((username, password)) = mail.username.clone().zip(channel.secret.clone()) {
+        let (mechanisms, login) = (
+            [Mechanism::Plain, Mechanism::Login],
+            Credentials::new(username, password.0),
+        );
+        step("the login", session.auth(&mechanisms, &login)).await?;
+    }
+    let sender = commands::Mail::new(Some(from), Vec::new());
+    step("the sender", session.command(sender)).await?;
+    let refused = name_recipients(&mut session, &to).await?;
+    step("the message", session.command(Data)).await?;
+    let reply = match timeout(MAIL_TIME, session.message(&message)).await {
+        Ok(Ok(reply)) => reply,
+        Ok(Err(error)) if error.status().is_some() => return Err(failed("the message")(error)),
+        Ok(Err(error)) => return Err(NotSent::unconfirmed(error)),
+        Err(_) => return Err(NotSent::unconfirmed("no reply to the mail")),
+    };
+    drop(timeout(QUIT_TIME, session.quit()).await);
+
+    let reply = format!("{} {}", reply.code(), reply.first_line().unwrap_or_default());
+    if refused.is_empty() {
+        return Ok(reply);
+    }
+    Ok(format!("{PARTLY_SENT} {refused}; for the others: {reply}"))
+}
+
+/// Returns the server's reply for each recipient that it does not accept. One full mailbox must not keep the alert from the others.
+async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<String, NotSent> {
+    let (mut refused, mut is_permanent) = (Vec::new(), true);
+    for recipient in to {
+        let reply = timeout(COMMAND_TIME, session.command(Rcpt::new(recipient.clone(), Vec::new()))).await;
+        match reply.map_err(|_| silent("the recipients"))? {
+            Ok(_) => {}
+            Err(error) if error.status().is_some() => {
+                is_permanent &= error.is_permanent();
+                refused.push(format!("{recipient}: {error}"));
+            }
+            Err(error) => return Err(failed("the recipients")(error)),
+        }
+    }
+    let told = refused.join("; ");
+    if refused.len() < to.len() {
+        return Ok(told);
+    }
+    Err(NotSent {
+        is_permanent,
+        ..NotSent::transient(format!("SMTP failed at the recipient {told}"))
+    })
+}
+
+async fn step<T>(name: &str, reply: impl Future<Output = Result<T, Error>>) -> Result<T, NotSent> {
+    timeout(COMMAND_TIME, reply)
+        .await
+        .map_err(|_| silent(name))?
+        .map_err(failed(name))
+}
+
+fn silent(step: &str) -> NotSent {
+    NotSent::transient(format!("SMTP failed at {step}: no reply"))
+}
+
+/// The mail in ASCII. Its id is the same in each attempt, so that mailboxes drop a repeat.
+fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Result<Vec<u8>, NotSent> {
+    // RFC 3834: no automatic replies.
+    let automatic = HeaderValue::new(
+        HeaderName::new_from_ascii_str("Auto-Submitted"),
+        "auto-generated".to_owned(),
+    );
+    let builder = Message::builder()
+        .from(from.clone().into())
+        .subject(rendered.title)
+        .message_id(Some(format!("<{id}@{}>", from.domain())))
+        .raw_header(automatic)
+        .header(ContentType::TEXT_PLAIN);
+    let builder = to.iter().fold(builder, |builder, to| builder.to(to.clone().into()));
+    let message = builder.body(rendered.text).map(|message| message.formatted());
+    message.map_err(|error| NotSent::permanent(format!("cannot compose the mail: {error}")))
+}
+
+/// A session that is as encrypted as the channel demands.
+async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result<AsyncSmtpConnection, NotSent> {
+    let server = target
+        .split_once("://")
+        .map(|(_, server)| Url::parse(&format!("http://{server}")));
+    let server = server
+        .and_then(Result::ok)
+        .ok_or_else(|| NotSent::permanent("invalid URL"))?;
+    let (stream, early) = deliver.connect(&server).await?;
+    let (own, peer) = (
+        stream.local_addr().map_err(broken)?,
+        stream.peer_addr().map_err(broken)?,
+    );
+    let (stream, early) = match security {
+        Security::Plain => return greet(Wire::new(&early, stream, peer), own).await,
+        Security::Implicit => (stream, Bytes::new()),
+        Security::StartTls => {
+            // lettre keeps its stream, and would use certificates of its own. So it gets a second handle of the socket. Whatever it
+            // has read ahead in plain text is dropped with it.
+            let socket = stream.into_std().map_err(broken)?;
+            let stream = socket.try_clone().and_then(TcpStream::from_std).map_err(broken)?;
+            let mut plain = greet(Wire::new(&early, stream, peer), own).await?;
+            if !plain.can_starttls() {
+                return Err(NotSent::permanent(
+                    "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
+                ));
+            }
+            plain.command(Starttls).await.map_err(failed("STARTTLS"))?;
+            drop(plain);
+            (
+                TcpStream::from_std(socket).map_err(broken)?,
+                Bytes::from_static(GREETING),
+            )
+        }
+    };
+    let stream = deliver.encrypt(&server, stream).await?;
+    greet(Wire::new(&early, stream, peer), own).await
+}
+
+async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result<AsyncSmtpConnection, NotSent> {
+    let name = match own {
+        SocketAddr::V4(own) => ClientId::Ipv4(*own.ip()),
+        SocketAddr::V6(own) => ClientId::Ipv6(*own.ip()),
+    };
+    let session = AsyncSmtpConnection::connect_with_transport(Box::new(wire), &name);
+    session.await.map_err(failed("the greeting"))
+}
+
+fn failed(step: &str) -> impl Fn(Error) -> NotSent {
+    move |error| NotSent {
+        // The client's own errors include a server without a common way to log in.
+        is_permanent: error.is_permanent() || error.is_client(),
+        ..NotSent::transient(format!("SMTP failed at {step}: {error}"))
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn broken(error: io::Error) -> NotSent {
+    NotSent::transient(format!("the connection failed: {error}"))
+}
+
+/// A stream whose first bytes are already known. What it reads is valid UTF-8, because lettre loses the code of any other reply.
+#[derive(Debug)]
+struct Wire<S> {
+    early: Bytes,
+    stream: S,
+    peer: SocketAddr,
+    read_bytes: usize,
+}
+
+impl<S> Wire<S> {
+    fn new(early: &[u8], stream: S, peer: SocketAddr) -> Self {
+        Self {
+            early: as_text(early),
+            stream,
+            peer,
+            read_bytes: 0,
+        }
+    }
+}
+
+fn as_text(bytes: &[u8]) -> Bytes {
+    String::from_utf8_lossy(bytes).into_owned().into()
+}
+
+impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> AsyncTokioStream for Wire<S> {
+    fn peer_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.peer)
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.early.is_empty() {
+            let mut room = [0; 2_048];
+            let mut read = ReadBuf::new(&mut room);
+            std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))?;
+            self.read_bytes += read.filled().len();
+            if self.read_bytes > ANSWER_BYTES_MAX {
+                return Poll::Ready(Err(io::Error::other("the replies are too long")));
+            }
+            self.early = as_text(read.filled());
+        }
+        let bytes = self.early.len().min(buffer.remaining());
+        buffer.put_slice(&self.early.split_to(bytes));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Wire<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

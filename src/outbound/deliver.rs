@@ -1,0 +1,425 @@
+//! Sends one callback request and reports the result. The only user of the HTTP client.
+//!
+//! Owns the client and its settings: timeouts, redirects, proxies, idle connections, and the size of a response. It does not
+//! decide what a response means (`core::retry`), what is sent when (`queues`), or whether a target may be called.
+//! The dispatcher calls it through [`Deliver`]; the simulation has its own implementation.
+
+use std::fmt::Debug;
+use std::future::Future;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use self::clients::{Clients, name_in};
+use self::credentials::Credentials;
+use self::names::{Lookup, SystemLookup};
+use self::report::Reports;
+use self::sender::Sender;
+use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
+use xcron_core::retry::TargetAnswer;
+use xcron_core::task::{self, Captured, Trigger};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::id::{FireId, TaskId};
+use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
+
+mod acquire;
+mod admission;
+mod ahead;
+mod answer;
+mod body;
+mod capture;
+mod clients;
+mod connection;
+mod connector;
+mod credentials;
+mod endpoint;
+mod failure;
+mod headers;
+mod names;
+mod outbound;
+mod pool;
+mod race;
+mod redact;
+mod report;
+mod request;
+mod response;
+mod sender;
+mod service;
+mod site;
+mod tls;
+mod tunnel;
+
+pub use self::ahead::Expected;
+pub use self::capture::{Batched, Reading};
+pub use self::credentials::BadCredentials;
+pub use self::names::PeerNames;
+pub use self::redact::redact_report;
+pub use headers::traceparent;
+
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    pub url: Arc<str>,
+    pub method: task::Method,
+    /// The client's headers, and the type of the body.
+    pub headers: Arc<[(String, String)]>,
+    /// The client's body, unchanged.
+    pub body: Bytes,
+    pub task_id: TaskId,
+    /// The id of the fire, the same for each of its attempts.
+    pub fire_id: FireId,
+    pub due_ms: u64,
+    pub trigger: Trigger,
+    /// Number of this attempt in the fire, from 1.
+    pub attempt: u16,
+    /// Number of the due time in the task, from 1; 0 for a manual fire.
+    pub run: u64,
+    /// Generation of the leadership that sends this.
+    pub generation: u64,
+    /// The wall clock when the attempt was decided, in milliseconds since the Unix epoch.
+    pub now_ms: u64,
+    /// Longest time of the attempt, in milliseconds; 0: [`DeliverOptions::timeout_ms`].
+    pub timeout_ms: u64,
+    /// The name of the secret that signs the request.
+    pub sign_with: Option<Arc<str>>,
+    /// It needs a new connection: the target may close an idle one at the same moment, and the request would be lost.
+    pub needs_own_connection: bool,
+}
+
+/// What an attempt needs beyond the request of its task.
+#[derive(Clone, Debug, Default)]
+pub struct Extras {
+    pub reading: Reading,
+    /// Only for a long job.
+    pub report_to: Option<Box<ReportTo>>,
+}
+
+/// Where a long job sends its reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportTo {
+    /// The header `xcron-report-url`.
+    pub url: String,
+    /// The header `xcron-report-origins`.
+    pub origins: String,
+    /// Further headers for the job, with names in lower case.
+    pub others: Vec<(&'static str, String)>,
+}
+
+/// The result of an attempt, and what is kept of it for the history.
+pub type Exchanged = (Delivered, Option<Box<Captured>>);
+
+/// The future of [`Deliver::exchange`]. It ends within the time of the attempt, after its wait in the target's queue.
+pub type Exchanging = Pin<Box<dyn Future<Output = Exchanged> + Send>>;
+
+/// What an attempt has shown of the connections to its target.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Learned {
+    /// A connection that had been idle ended before any byte of a response. The target was probably closing it.
+    pub was_stale: bool,
+    /// How many new connections may wait for the target to accept them.
+    pub connect_limit: Option<usize>,
+}
+
+/// The future of [`Deliver::attempt`].
+pub type Attempting = Pin<Box<dyn Future<Output = (Exchanged, Learned)> + Send>>;
+
+/// Whether an attempt may still be made. It is called after name lookup, TCP and TLS, directly before the first byte.
+///
+/// It holds locks for a moment and never waits.
+pub type MaySend = Box<dyn Fn() -> bool + Send + Sync>;
+
+/// The result of an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivered {
+    Ended {
+        answer: TargetAnswer,
+        /// Whether a byte of the request may have been sent. If not, the target has not seen it.
+        is_sent: bool,
+    },
+    /// [`MaySend`] refused, or the target was busy with earlier requests: nothing was sent.
+    Withdrawn,
+    /// This node lacked a resource for the attempt. Nothing was sent, and this says nothing about the target.
+    NotTried(LocalLimit),
+}
+
+/// A resource that a node may lack for an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum LocalLimit {
+    /// File descriptors, of the process or of the machine.
+    Files,
+    /// Memory for a socket.
+    Memory,
+    /// A free local port for a connection to this target.
+    Ports,
+    /// A route: the machine has no network, or no way to the target.
+    Route,
+    /// The key with which the headers of the task are encrypted.
+    HeaderKey,
+}
+
+impl LocalLimit {
+    pub const ALL: [Self; 5] = [Self::Files, Self::Memory, Self::Ports, Self::Route, Self::HeaderKey];
+
+    /// The name in logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Files => "files",
+            Self::Memory => "memory",
+            Self::Ports => "ports",
+            Self::Route => "route",
+            Self::HeaderKey => "header_key_file",
+        }
+    }
+}
+
+/// The future of [`Deliver::deliver`]. It ends within the time of the attempt, after its wait in the target's queue.
+pub type Delivering = Pin<Box<dyn Future<Output = Delivered> + Send>>;
+
+/// The future of [`Deliver::is_ready`].
+pub type Ready = Pin<Box<dyn Future<Output = bool> + Send>>;
+
+/// The future of [`Deliver::connect_ahead`]: why the target could not be reached, if it could not.
+pub type Connecting = Pin<Box<dyn Future<Output = Option<TargetAnswer>> + Send>>;
+
+/// Sends callback requests.
+pub trait Deliver: Debug + Send + Sync {
+    /// Whether an attempt at this URL can begin without waiting for name servers. Ends within
+    /// [`LOOKUP_PROMPT_MS`](xcron_types::limits::LOOKUP_PROMPT_MS).
+    fn is_ready(&self, _url: &Arc<str>) -> Ready {
+        Box::pin(std::future::ready(true))
+    }
+
+    /// The same, and a lookup counts for the namespace of this task.
+    fn is_ready_for(&self, _task: &TaskId, url: &Arc<str>) -> Ready {
+        self.is_ready(url)
+    }
+
+    /// Makes at most one attempt, and none if `may_send` refuses at the last moment. Dropping the future ends the attempt; the
+    /// target may have received the request already.
+    fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering;
+
+    /// Like [`Self::deliver`], with the headers of a long job, and reading the response's body. The default ignores `extras`.
+    fn exchange(&self, attempt: Attempt, _extras: Extras, may_send: MaySend) -> Exchanging {
+        let delivering = self.deliver(attempt, may_send);
+        Box::pin(async move { (delivering.await, None) })
+    }
+
+    /// Like [`Self::exchange`], with what was learned. The default learns nothing.
+    fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
+        let exchanging = self.exchange(attempt, extras, may_send);
+        Box::pin(async move { (exchanging.await, Learned::default()) })
+    }
+
+    /// Has connections open when these attempts begin. It sends no request. The default does nothing.
+    fn connect_ahead(&self, _expected: Expected) -> Connecting {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// The secret headers that this node adds to the task's requests for this URL.
+    fn credentials_for(&self, _task: &TaskId, _url: &str) -> Vec<(String, String)> {
+        Vec::new()
+    }
+}
+
+/// Settings of [`HttpDeliver`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DeliverOptions {
+    /// Longest time to connect, in milliseconds: name lookup, TCP and TLS. 1 to `timeout_ms`.
+    pub connect_timeout_ms: u64,
+    /// Longest time of an attempt, in milliseconds, from its start to the end of the response body. 1 to
+    /// [`ATTEMPT_TIMEOUT_MS_MAX`].
+    pub timeout_ms: u64,
+    /// Most idle connections to one target: 0 to [`IDLE_PER_TARGET_MAX`].
+    pub idle_per_target: usize,
+    /// Most idle connections to all targets together. Beyond it, a connection is closed after its request.
+    pub idle_total: usize,
+    /// Most concurrent name lookups; each needs a file descriptor. At the limit, the oldest lookup ends for a new one.
+    pub lookups_max: usize,
+    /// Where callbacks may go.
+    #[serde(skip)]
+    pub targets: TargetRules,
+    /// Root certificates in PEM for https targets, in addition to those that the machine trusts.
+    #[serde(skip)]
+    pub extra_roots_pem: Option<Vec<u8>>,
+    /// Headers and client certificates for certain targets: `credentials.rs` has its form.
+    #[serde(skip)]
+    pub credentials_file: Option<PathBuf>,
+    /// The proxy through which requests go.
+    #[serde(skip)]
+    pub proxy: Option<ProxyServer>,
+    /// Targets that are called without it.
+    #[serde(skip)]
+    pub proxy_exceptions: Targets,
+}
+
+impl Default for DeliverOptions {
+    fn default() -> Self {
+        Self {
+            connect_timeout_ms: 5_000,
+            timeout_ms: 10_000,
+            idle_per_target: 64,
+            idle_total: usize::MAX,
+            lookups_max: usize::MAX,
+            targets: TargetRules {
+                allows_private: true,
+                ..TargetRules::default()
+            },
+            extra_roots_pem: None,
+            credentials_file: None,
+            proxy: None,
+            proxy_exceptions: Targets::default(),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum DeliverBuildError {
+    #[error("timeout_ms is {0}: must be 1 to {ATTEMPT_TIMEOUT_MS_MAX}")]
+    Timeout(u64),
+    #[error("connect_timeout_ms is {0}: must be 1 to timeout_ms")]
+    ConnectTimeout(u64),
+    #[error("idle_per_target is {0}: must be 0 to {IDLE_PER_TARGET_MAX}")]
+    Idle(usize),
+    /// `extra_roots_pem` contains no certificate, or one that cannot be read.
+    #[error("invalid extra root certificates: `ca_file` must contain PEM certificates")]
+    ExtraRoots(#[source] Option<Box<dyn std::error::Error + Send + Sync>>),
+    #[error("fire.ca_file: cannot read {}: {error}", path.display())]
+    CaFile { path: PathBuf, error: std::io::Error },
+    #[error("fire.proxy: {0}")]
+    Proxy(#[from] NotAProxy),
+    #[error(transparent)]
+    Credentials(#[from] BadCredentials),
+    /// The TLS library refused its own defaults, or a client certificate.
+    #[error("cannot set up TLS for callbacks")]
+    Tls(#[source] rustls::Error),
+    /// The HTTP client refused to be built.
+    #[error("cannot build the HTTP client")]
+    Client(#[source] reqwest::Error),
+}
+
+impl DeliverOptions {
+    fn validate(&self) -> Result<(), DeliverBuildError> {
+        if !(1..=ATTEMPT_TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
+            return Err(DeliverBuildError::Timeout(self.timeout_ms));
+        }
+        if !(1..=self.timeout_ms).contains(&self.connect_timeout_ms) {
+            return Err(DeliverBuildError::ConnectTimeout(self.connect_timeout_ms));
+        }
+        if self.idle_per_target > IDLE_PER_TARGET_MAX {
+            return Err(DeliverBuildError::Idle(self.idle_per_target));
+        }
+        Ok(())
+    }
+}
+
+/// Sends attempts over HTTP/1.1, with TLS for https URLs. A node has one; it holds all idle connections.
+#[derive(Clone, Debug)]
+pub struct HttpDeliver(Arc<Sender>);
+
+impl HttpDeliver {
+    /// Builds the clients. This reads the machine's root certificates and takes some milliseconds.
+    ///
+    /// Without root certificates there is a warning and no error: http targets work, and https targets fail unless
+    /// `extra_roots_pem` covers them.
+    pub fn new(
+        options: &DeliverOptions,
+        secret: ClusterSecret,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<Self, DeliverBuildError> {
+        let lookup = Arc::new(SystemLookup::new(clock.clone()));
+        Self::with_lookup(options, lookup, secret, clock, entropy)
+    }
+
+    fn with_lookup(
+        options: &DeliverOptions,
+        lookup: Arc<dyn Lookup>,
+        secret: ClusterSecret,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<Self, DeliverBuildError> {
+        options.validate()?;
+        let deliver = Self(Arc::new(Sender {
+            clients: Clients::new(options, lookup, clock.clone(), entropy)?,
+            credentials: Credentials::new(options.credentials_file.clone()),
+            secret,
+            reports: Reports::new(clock),
+        }));
+        deliver.renew_credentials()?;
+        Ok(deliver)
+    }
+
+    /// Sets, once, who knows the oldest release in the cluster. Results have a cause only while all nodes know causes.
+    pub fn ask_release(&self, release: impl Fn() -> u16 + Send + Sync + 'static) {
+        self.0.reports.release.get_or_init(|| Box::new(release));
+    }
+
+    /// Reads the file of credentials again, if there is one. This blocks.
+    pub fn renew_credentials(&self) -> Result<(), BadCredentials> {
+        self.0.credentials.renew(&self.0.clients)
+    }
+
+    /// Resolves the host names of other nodes.
+    pub fn peer_names(&self) -> PeerNames {
+        self.0.clients.peer_names()
+    }
+}
+
+impl Deliver for HttpDeliver {
+    fn credentials_for(&self, task: &TaskId, url: &str) -> Vec<(String, String)> {
+        let credential = (url.parse().ok()).and_then(|url| self.0.credentials.find(&url, task.namespace()));
+        credential.map(|credential| credential.secrets()).unwrap_or_default()
+    }
+
+    fn is_ready(&self, url: &Arc<str>) -> Ready {
+        let (sender, url) = (Arc::clone(&self.0), Arc::clone(url));
+        Box::pin(async move { sender.clients.is_ready(&url, xcron_types::id::DEFAULT).await })
+    }
+
+    fn is_ready_for(&self, task: &TaskId, url: &Arc<str>) -> Ready {
+        if name_in(url).is_none() {
+            return Box::pin(std::future::ready(true));
+        }
+        let (sender, task, url) = (Arc::clone(&self.0), task.clone(), Arc::clone(url));
+        Box::pin(async move { sender.clients.is_ready(&url, task.namespace()).await })
+    }
+
+    fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
+        let exchanging = self.exchange(attempt, Extras::default(), may_send);
+        Box::pin(async move { exchanging.await.0 })
+    }
+
+    fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
+        let attempting = self.attempt(attempt, extras, may_send);
+        Box::pin(async move { attempting.await.0 })
+    }
+
+    fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
+        Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send))
+    }
+
+    fn connect_ahead(&self, expected: Expected) -> Connecting {
+        Box::pin(Arc::clone(&self.0).connect_ahead(expected))
+    }
+}
+
+#[cfg(test)]
+mod ahead_tests;
+#[cfg(test)]
+mod capture_tests;
+#[cfg(test)]
+mod connection_tests;
+#[cfg(test)]
+mod hostile_target;
+#[cfg(test)]
+mod proxy_tests;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod tls_tests;

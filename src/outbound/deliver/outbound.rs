@@ -1,0 +1,99 @@
+//! Requests and connections for alert channels and the watchdog. They obey the same rules for targets as callbacks, and use the same names, proxy and
+//! certificates. The credentials file is only for callbacks.
+
+use std::io;
+use std::pin::pin;
+
+use bytes::Bytes;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use url::Url;
+
+use crate::deliver::HttpDeliver;
+use crate::deliver::failure::{Failure, Fault};
+use crate::deliver::service::ServiceRequest;
+use xcron_core::features::alerts::channel::{NotSent, ServiceReply};
+use xcron_core::reason::NoAnswer;
+use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
+
+impl HttpDeliver {
+    /// Posts JSON on a new connection. It ends within the time of a callback.
+    pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
+        self.check(&url)?;
+        headers.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static("application/json; charset=utf-8"),
+        );
+        let request = ServiceRequest {
+            url: &url,
+            headers,
+            body: Some(json),
+            response_bytes_max: CHANNEL_REPLY_BYTES_MAX,
+        };
+        match request.send(&self.0.clients).await {
+            // A body that breaks off is judged as far as it has come.
+            Ok(response) => Ok(ServiceReply {
+                status: response.status.as_u16(),
+                retry_after_ms: response.retry_after_ms,
+                body: response.body.bytes,
+            }),
+            Err((failure, true)) => Err(NotSent::unconfirmed(failure.in_words())),
+            Err((failure, false)) => Err(not_sent(failure)),
+        }
+    }
+
+    /// Sends a GET on a new connection, and expects a 2xx within the time of a callback. An error has neither the URL's path nor its
+    /// query.
+    pub async fn ping(&self, url: Url) -> Result<(), String> {
+        self.check(&url).map_err(|refusal| refusal.cause)?;
+        let request = ServiceRequest {
+            url: &url,
+            headers: HeaderMap::new(),
+            body: None,
+            response_bytes_max: 0,
+        };
+        match request.send(&self.0.clients).await {
+            Ok(response) if response.status.is_success() => Ok(()),
+            Ok(response) => Err(format!("the response was {}", response.status)),
+            Err((failure, _)) => Err(not_sent(failure).cause),
+        }
+    }
+
+    /// A connection to the host and port of an `http` URL, and the bytes that the server has already sent on it.
+    pub(crate) async fn connect(&self, server: &Url) -> Result<(TcpStream, Bytes), NotSent> {
+        self.check(server)?;
+        let connector = self.0.clients.connector();
+        let (host, port) = (server.host_str(), server.port_or_known_default());
+        let time = pin!(sleep(connector.time));
+        let opened = connector.open(host.unwrap_or_default(), port.unwrap_or_default(), time);
+        let (stream, early) = opened.await.map_err(not_sent)?;
+        Ok((stream.into_inner(), early))
+    }
+
+    /// Makes the TLS handshake with the host of `server`.
+    pub(crate) async fn encrypt(&self, server: &Url, stream: TcpStream) -> Result<TlsStream<TcpStream>, NotSent> {
+        let failed = |error: io::Error| NotSent::transient(format!("TLS failed: {error}"));
+        let host = server.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(io::Error::other(error)))?;
+        let tls = TlsConnector::from(self.0.clients.connector().tls.clone());
+        tls.connect(name, stream).await.map_err(failed)
+    }
+
+    fn check(&self, url: &Url) -> Result<(), NotSent> {
+        let refusal = || not_sent(Failure::new(NoAnswer::NotAllowed, ""));
+        self.0.clients.permits(url).then_some(()).ok_or_else(refusal)
+    }
+}
+
+fn not_sent(failure: Failure) -> NotSent {
+    match failure.fault {
+        Fault::Failed(NoAnswer::NotAllowed) => NotSent::permanent(
+            "the node's rules for targets do not allow this address or port: see fire.allow_targets and fire.deny_targets",
+        ),
+        _ => NotSent::transient(failure.text),
+    }
+}

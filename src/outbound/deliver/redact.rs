@@ -1,0 +1,252 @@
+//! Replaces the secrets of a request in what its target sent back, before that is stored.
+//!
+//! Targets echo requests in error pages, so a secret is also found without its scheme, and under any mix of escapes
+//! (`redact/unescape.rs`). The work grows with the text plus the secrets, not with their product.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use url::form_urlencoded;
+
+use xcron_core::task::{Callback, HIDDEN, secret};
+
+use self::unescape::{unescaped, without_open_escape};
+
+mod unescape;
+
+/// The most bytes that one escape takes for one byte, as in `&#x002f;`.
+const ESCAPED_BYTES_MAX: usize = 8;
+/// A shorter part of a secret is left alone: it would match ordinary words, such as the `en` of a cookie `lang=en`.
+const PART_BYTES_MIN: usize = 4;
+
+/// At most `limit` bytes of a text in a job's report, without the secrets of its task and the `credentials` of its target.
+pub fn redact_report(callback: &Callback, credentials: &[(String, String)], text: &str, limit: usize) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
+    let mut secrets = Secrets::default();
+    for (name, value) in &callback.headers {
+        if secret::is_secret(name) || callback.secret_headers.contains(name) {
+            secrets.add_header(name, value);
+        }
+    }
+    for (name, value) in credentials {
+        secrets.add_header(name, value);
+    }
+    secrets.add_query(&callback.url);
+    secrets.redact_text(text.as_bytes(), limit)
+}
+
+/// The texts that must not be stored.
+#[derive(Default)]
+pub(super) struct Secrets(BTreeSet<Vec<u8>>);
+
+impl Secrets {
+    /// Adds a header's value, and the credentials within it.
+    pub(super) fn add_header(&mut self, name: &str, value: &str) {
+        let value = value.trim();
+        self.add(value);
+        if name == "cookie" {
+            for (_, value) in value.split(';').filter_map(|cookie| cookie.split_once('=')) {
+                self.add_part(value.trim().trim_matches('"'));
+            }
+        } else if let Some((scheme, token)) = value.split_once(' ') {
+            self.add_part(token.trim());
+            let login = STANDARD.decode(token.trim()).ok();
+            let login = login
+                .filter(|_| scheme.eq_ignore_ascii_case("basic"))
+                .unwrap_or_default();
+            if let Some((user, password)) = String::from_utf8_lossy(&login).split_once(':') {
+                // Some services take an API key as the user name.
+                self.add_part(if password.is_empty() { user } else { password });
+            }
+        }
+    }
+
+    /// Adds the secret parameters of a callback URL.
+    pub(super) fn add_query(&mut self, url: &str) {
+        for value in secret::values(url) {
+            self.add_part(value);
+            for (decoded, _) in form_urlencoded::parse(value.replace('=', "%3D").as_bytes()) {
+                self.add_part(&decoded);
+            }
+        }
+    }
+
+    /// Adds a report URL, and its token, which is its longest part and works with any origin.
+    pub(super) fn add_report_url(&mut self, url: &str) {
+        self.add(url);
+        let parts = url.split(['/', '?', '&', '=']).skip(3);
+        self.add_part(parts.max_by_key(|part| part.len()).unwrap_or_default());
+    }
+
+    fn add_part(&mut self, part: &str) {
+        if part.len() >= PART_BYTES_MIN {
+            self.add(part);
+        }
+    }
+
+    fn add(&mut self, secret: &str) {
+        if secret.is_empty() {
+            return;
+        }
+        self.0.insert(secret.into());
+        self.0
+            .extend(Some(unescaped(secret.as_bytes()).0).filter(|plain| !plain.is_empty()));
+    }
+
+    /// How far past a cut one must read to recognize a secret that begins before it.
+    pub(super) fn longest(&self) -> usize {
+        self.0.iter().map(Vec::len).max().unwrap_or(0) * ESCAPED_BYTES_MAX
+    }
+
+    /// For each byte of `text`, where the longest secret ends that begins there. 0 if none does.
+    fn ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
+        let mut ends = vec![0; text.len()];
+        if self.0.is_empty() || text.is_empty() {
+            return ends;
+        }
+        // The other kinds take longer to build than they save on one text.
+        let automaton = AhoCorasick::builder()
+            .kind(Some(AhoCorasickKind::NoncontiguousNFA))
+            .dense_depth(1)
+            .build(&self.0);
+        let automaton = automaton.expect("the headers of a request are far below its limits");
+        // A `%` before a secret makes its start look like an escape, so the text is also searched as it is.
+        for (view, starts) in [(text.to_vec(), (0..text.len()).collect()), unescaped(text)] {
+            for found in automaton.find_overlapping_iter(&view) {
+                let end = &mut ends[starts[found.start()]];
+                *end = starts.get(found.end()).map_or(text.len(), |next| *next).max(*end);
+            }
+            let cuts = [&view[..], without_open_escape(&view)];
+            for at in cuts
+                .into_iter()
+                .filter(|_| !is_whole)
+                .filter_map(|cut| (0..cut.len()).find(|at| self.begins_one(&cut[*at..])))
+            {
+                ends[starts[at]] = text.len();
+            }
+        }
+        ends
+    }
+
+    fn begins_one(&self, start: &[u8]) -> bool {
+        let mut later = self.0.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        later.next().is_some_and(|secret| secret.starts_with(start))
+    }
+
+    /// The first `limit` bytes of `text` without secrets, and whether anything of `text` is left out. `is_whole`: nothing is missing at
+    /// the end of `text`. Otherwise it may end within a secret.
+    pub(super) fn redact(&self, text: &[u8], limit: usize, is_whole: bool) -> (Vec<u8>, bool) {
+        let mut kept = Vec::with_capacity(text.len().min(limit));
+        let mut hidden_until = 0;
+        for (at, end) in self.ends(text, is_whole).into_iter().enumerate().take(limit) {
+            if at >= hidden_until {
+                kept.extend_from_slice(if end > 0 { HIDDEN.as_bytes() } else { &text[at..=at] });
+            }
+            hidden_until = hidden_until.max(end);
+        }
+        let is_cut = !is_whole || text.len() > limit || kept.len() > limit;
+        kept.truncate(limit);
+        // Half a character would make the text look binary.
+        if is_cut
+            && let Err(error) = str::from_utf8(&kept)
+            && error.error_len().is_none()
+        {
+            kept.truncate(error.valid_up_to());
+        }
+        (kept, is_cut)
+    }
+
+    /// The same for a whole text.
+    pub(super) fn redact_text(&self, text: &[u8], limit: usize) -> String {
+        let text = String::from_utf8_lossy(text);
+        String::from_utf8_lossy(&self.redact(text.as_bytes(), limit, true).0).into_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn of(headers: &[(&str, &str)]) -> Secrets {
+        let mut secrets = Secrets::default();
+        for (name, value) in headers {
+            secrets.add_header(name, value);
+        }
+        secrets
+    }
+
+    #[test]
+    fn a_secret_is_found_in_the_forms_in_which_targets_echo_it() {
+        for (name, value, echo, stored) in [
+            ("authorization", "Bearer t0ken", "got Bearer t0ken.", "got ***."),
+            ("authorization", "Bearer t0ken", "bad token t0ken", "bad token ***"),
+            ("authorization", "Basic YW5uOmh1bnRlcjI=", "ann:hunter2", "ann:***"),
+            ("authorization", "Basic c2tfbGl2ZTo=", "key sk_live", "key ***"),
+            ("cookie", "lang=en; sid=abc123", "en abc123", "en ***"),
+            (
+                "x-key",
+                r#"a/b"c"#,
+                r#"a\/b\"c a/b\"c a%2Fb%22c a/b&quot;c"#,
+                "*** *** *** ***",
+            ),
+            ("x-key", "", "text", "text"),
+            (
+                "x-key",
+                "a+b/c=",
+                r"a\u002Bb/c\u003d a&#43;b&#x2F;c&equals; a%252bb%2fc%3D",
+                "*** *** ***",
+            ),
+            ("x-key", "a&é😀", r"a\\u0026amp;\u00e9\ud83d\ude00.", "***."),
+            ("x-key", "41abc", "%41abc", "%***"),
+        ] {
+            assert_eq!(of(&[(name, value)]).redact_text(echo.as_bytes(), 100), stored);
+        }
+    }
+
+    #[test]
+    fn the_secrets_of_urls_are_found() {
+        let mut secrets = Secrets::default();
+        secrets.add_query("http://h/p?page=1234&token=a%2Bb1==");
+        secrets.add_report_url("http://a-very-long-host.example/v1/reports/s1gned-t0ken");
+        let echo =
+            b"1234 a%2Bb1== a+b1== http://a-very-long-host.example/v1/reports/s1gned-t0ken /reports/s1gned-t0ken";
+        assert_eq!(secrets.redact_text(echo, 200), "1234 *** *** *** /reports/***");
+    }
+
+    #[test]
+    fn overlapping_secrets_leave_nothing() {
+        let secrets = of(&[("a-key", "abcd"), ("b-key", "cdef")]);
+        assert_eq!(secrets.redact_text(b"<abcdef>", 100), "<***>");
+    }
+
+    #[test]
+    fn a_secret_at_a_cut_leaves_nothing() {
+        let secrets = of(&[("x-key", "SECRET")]);
+        assert_eq!(secrets.redact(b"key SECRET", 8, true), (b"key ***".to_vec(), true));
+        assert_eq!(secrets.redact(b"key SECR", 99, false), (b"key ***".to_vec(), true));
+        assert_eq!(secrets.redact(b"key S%45C%5", 99, false), (b"key ***".to_vec(), true));
+        assert_eq!(secrets.redact(b"key SECR", 99, true), (b"key SECR".to_vec(), false));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn text_stays_text_within_its_limit_and_has_no_byte_of_a_secret(
+            parts in prop::collection::vec("[a-zé账😀]{0,5}", 1..6),
+            secret in "[A-Z]{1,9}",
+            limit in 0_usize..60,
+        ) {
+            let (kept, _) = of(&[("x-key", &secret)]).redact(parts.join(&secret).as_bytes(), limit, true);
+            prop_assert!(kept.len() <= limit && str::from_utf8(&kept).is_ok());
+            prop_assert!(!kept.iter().any(u8::is_ascii_uppercase));
+        }
+    }
+}

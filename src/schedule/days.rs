@@ -1,0 +1,74 @@
+//! The days that a crontab line matches, 64 at a time as the bits of a word. Days are counted from 1970-01-01.
+
+use jiff::Timestamp;
+use jiff::tz::Offset;
+
+use crate::field::Bits;
+use crate::line::DayRule;
+use crate::times::DAY;
+use crate::{Cron, steps};
+
+/// Multiplied with the bits of a week, it repeats them for five weeks.
+const WEEKS: Bits = 0x1020_4081;
+/// Steps for a month in which each day is looked at.
+const SIGN_STEPS: u64 = 150;
+
+pub(super) struct Month {
+    first_day: i64,
+    days: i64,
+    /// 1 to 12.
+    number: i8,
+}
+
+/// The months that have a day from `day` to `last_day`. They end with the year 9999.
+pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
+    let mut months = Vec::new();
+    while day <= last_day
+        && let Ok(midnight) = Timestamp::from_second(day * DAY)
+    {
+        let date = Offset::UTC.to_datetime(midnight).date();
+        let month = Month {
+            first_day: day + 1 - i64::from(date.day()),
+            days: date.days_in_month().into(),
+            number: date.month(),
+        };
+        day = month.first_day + month.days;
+        months.push(month);
+    }
+    months
+}
+
+impl Cron {
+    /// Bit n tells whether the line matches the local day `day + n`. `months` has all of these days.
+    pub(super) fn days_from(&self, day: i64, months: &[Month]) -> Bits {
+        let mut days = 0;
+        for month in months {
+            if self.fields.month.bits >> month.number & 1 == 1 && self.pattern.has_year_of(month.first_day) {
+                days |= match month.first_day - day {
+                    ahead @ 0..64 => self.days_of(month) << ahead,
+                    ahead @ -63..0 => self.days_of(month) >> -ahead,
+                    _ => 0,
+                };
+            }
+        }
+        days
+    }
+
+    /// Bit n stands for the day n + 1 of the month.
+    fn days_of(&self, month: &Month) -> Bits {
+        let (dates, weekdays) = (self.fields.day_of_month, self.fields.day_of_week);
+        if dates.sign.is_some() || weekdays.sign.is_some() {
+            steps::count(SIGN_STEPS);
+            let matching = (0..month.days).filter(|day| self.pattern.has_day(month.first_day + day));
+            return matching.fold(0, |days, day| days | 1 << day);
+        }
+        // 1970-01-01 was a Thursday.
+        let first = (month.first_day + 4).rem_euclid(7);
+        let week = (weekdays.bits >> first | weekdays.bits << (7 - first)) & 0x7f;
+        let days = match self.fields.day_rule() {
+            DayRule::Both => (dates.bits >> 1) & (week * WEEKS),
+            DayRule::Either => (dates.bits >> 1) | (week * WEEKS),
+        };
+        days & ((1 << month.days) - 1)
+    }
+}

@@ -1,0 +1,143 @@
+//! What one dialect makes of another's expressions, and the forms that name their own: `rate(...)`, `at(...)` and `@every`.
+
+use crate::error::{CronError, Field};
+use crate::field::is_step_on_single;
+use crate::line::{self, DayRule, Line, argument_of, split_timezone};
+use crate::{Cron, LocalClock, Seed, Series};
+use xcron_types::instant::{Written, read_duration, read_instant};
+use xcron_types::language::Language;
+use xcron_types::limits::{CRON_MS_MAX, INTERVAL_MS_MIN};
+use xcron_types::task::Dialect;
+use xcron_types::text::plain;
+
+const OTHERS: [(Dialect, &str); 3] = [
+    (Dialect::Quartz, "Quartz"),
+    (Dialect::Spring, "Spring"),
+    (Dialect::Aws, "AWS"),
+];
+
+/// Like [`line::parse`]. A refusal by Linux says what the expression means elsewhere, and advises no edit, which could change that.
+pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Line, CronError> {
+    line::parse(expression, dialect, seed).map_err(|error| {
+        let cause = match &error {
+            _ if dialect != Dialect::Linux => return error,
+            CronError::Field { field, item, .. } => format!("{field}: {item:?}"),
+            CronError::FieldCount { found } => format!("it has {found} fields"),
+            _ => return error,
+        };
+        let reading = |(dialect, name): (Dialect, &str)| {
+            let meaning = meaning(expression, dialect)?;
+            Some(format!("In {name} (\"{dialect}\") it runs {meaning}."))
+        };
+        let readings = OTHERS.into_iter().filter_map(reading).collect::<Vec<_>>().join(" ");
+        if readings.is_empty() {
+            error
+        } else {
+            CronError::OtherDialect { cause, readings }
+        }
+    })
+}
+
+/// In words, without the time zone.
+fn meaning(expression: &str, dialect: Dialect) -> Option<String> {
+    let cron = Cron::of_line(&line::parse(expression, dialect, Seed::default()).ok()?, "UTC").ok()?;
+    Some(cron.phrase(Language::English).rsplit_once(" (")?.0.to_owned())
+}
+
+/// Notes on an accepted expression that people often mean otherwise.
+pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) -> Vec<String> {
+    let mut notes = Vec::new();
+    let text = plain(expression);
+    let fields: Vec<&str> = split_timezone(text.trim_ascii()).1.split_ascii_whitespace().collect();
+    let is_step_after_name = |item: &&str| {
+        item.contains('/')
+            && item
+                .get(..3)
+                .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_alphabetic()))
+    };
+    if dialect == Dialect::Quartz
+        && let Some(item) = fields
+            .iter()
+            .flat_map(|field| field.split(','))
+            .find(is_step_after_name)
+    {
+        notes.push(language.t("The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.").with(item).into());
+    }
+    if dialect != Dialect::Linux || fields.len() < 5 {
+        return notes;
+    }
+    let is_choice_of_days = |item: &&str| item.len() > 1 && item.contains('~');
+    if let Some(item) = fields[fields.len() - 3..].iter().copied().find(is_choice_of_days) {
+        let note = language.t("{} picks one value for this task. For all of them, write {}.");
+        notes.push(note.with(item).with(item.replace('~', "-")).into());
+    }
+    let read = |dialect| Some(line::parse(expression, dialect, Seed::default()).ok()?.fields);
+    // Most expressions have no day of the week, and are not read again.
+    if fields.len() == 6
+        && fields[5] != "*"
+        && let Some((linux, spring)) = read(Dialect::Linux).zip(read(Dialect::Spring))
+    {
+        if linux.day_rule() == DayRule::Either {
+            let note = language.t("It runs on days that match either day field. In Spring both must match: for that, set `dialect` to `spring`.");
+            notes.push(note.into());
+        } else if linux.day_of_week.bits != spring.day_of_week.bits {
+            let note = language.t("The step in the day of the week counts from Sunday. In Spring it counts from Monday: for that, set `dialect` to `spring`.");
+            notes.push(note.into());
+        }
+    }
+    notes
+}
+
+/// Whether a valid expression keeps to Vixie cron and the extensions that release 0.1.0 and the original API accept.
+pub fn is_classic(expression: &str) -> bool {
+    let fields = split_timezone(expression.trim_ascii()).1;
+    let is_foreign = fields.contains('(') || fields.starts_with("@every");
+    expression.is_ascii() && !is_foreign && !fields.split([' ', '\t', ',']).any(is_step_on_single)
+}
+
+impl Series {
+    /// Reads what the field `cron` may hold. An interval counts from `created_ms`.
+    pub fn parse(
+        expression: &str,
+        timezone: &str,
+        dialect: Dialect,
+        seed: Seed,
+        created_ms: u64,
+    ) -> Result<Self, CronError> {
+        let text = plain(expression);
+        let (own_zone, text) = split_timezone(text.trim_ascii());
+        let refuse = |problem| CronError::Interval {
+            text: text.to_owned(),
+            problem,
+        };
+        let clock = || LocalClock::new(own_zone.unwrap_or(timezone));
+        if let Some(interval) = argument_of("rate", text).or(text.strip_prefix("@every ")) {
+            let interval_ms = read_duration(interval.trim()).map_err(refuse)?;
+            if !(INTERVAL_MS_MIN..=CRON_MS_MAX / 100).contains(&interval_ms) || !interval_ms.is_multiple_of(1_000) {
+                return Err(refuse("must be whole seconds, from 1 second to 80 years"));
+            }
+            return clock().map(|_| Self::Every {
+                interval_ms,
+                anchor_ms: created_ms,
+            });
+        }
+        let Some(at) = argument_of("at", text) else {
+            return Cron::in_dialect(expression, timezone, dialect, seed).map(Self::Cron);
+        };
+        let at_ms = match (read_instant(at).map_err(refuse)?, clock()?) {
+            (Written::Absolute(at_ms), _) => at_ms,
+            (Written::Local(local_ms), clock) => clock.instant_ms(local_ms),
+        };
+        Ok(Self::Once {
+            at_ms: at_ms.next_multiple_of(1_000),
+        })
+    }
+}
+
+impl Cron {
+    /// Whether neither day field restricts it.
+    pub fn has_every_day(&self) -> bool {
+        let (dates, weekdays) = (self.fields.day_of_month, self.fields.day_of_week);
+        dates.bits == Field::DayOfMonth.full() && weekdays.bits == Field::DayOfWeek.full()
+    }
+}

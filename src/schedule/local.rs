@@ -1,0 +1,103 @@
+//! The wall clock of a time zone: reads local times, and shifts and writes instants by it.
+
+use jiff::fmt::strtime;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZoneDatabase};
+use jiff::{Span, Timestamp, Zoned};
+
+use crate::Cron;
+use crate::calendar::{CalendarVersion, Day};
+use crate::error::CronError;
+use crate::zone::{Zone, timestamp};
+use xcron_types::instant::rfc3339_ms;
+
+/// Such as `2027-01-05 01:00:00 +08:00 (Asia/Shanghai)`. Without a known zone, such as `2027-01-04 17:00:00 UTC`.
+pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
+    let Some(instant) = i64::try_from(ms)
+        .ok()
+        .and_then(|ms| Timestamp::from_millisecond(ms).ok())
+    else {
+        return rfc3339_ms(ms);
+    };
+    let zone = timezone.and_then(|name| TimeZoneDatabase::bundled().get(name).ok());
+    match zone.filter(|zone| zone.iana_name().is_some_and(|name| name != "UTC")) {
+        Some(zone) => instant
+            .to_zoned(zone)
+            .strftime("%Y-%m-%d %H:%M:%S %:z (%Q)")
+            .to_string(),
+        None => instant.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct LocalClock(Zone);
+
+/// A distance in time. Days and months keep the local time of day.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shift {
+    Seconds(i64),
+    Days(i64),
+    Months(i64),
+    BusinessDays(i64),
+}
+
+impl LocalClock {
+    pub fn new(timezone: &str) -> Result<Self, CronError> {
+        Zone::named(timezone).map(Self)
+    }
+
+    pub(super) fn of(line: &Cron) -> Self {
+        Self(line.zone.clone())
+    }
+
+    /// When the clock first shows this time. For a time that it skips: the end of the gap.
+    pub fn instant_ms(&self, local_ms: u64) -> u64 {
+        let local = (local_ms / 1_000).cast_signed();
+        let shown = Offset::UTC.to_datetime(timestamp(local));
+        let at_ms = match self.0.0.to_ambiguous_timestamp(shown).offset() {
+            AmbiguousOffset::Unambiguous { offset } | AmbiguousOffset::Fold { before: offset, .. } => {
+                local_ms.cast_signed() - i64::from(offset.seconds()) * 1_000
+            }
+            AmbiguousOffset::Gap { after, .. } => self.0.stretch(local - i64::from(after.seconds())).end * 1_000,
+        };
+        at_ms.max(0).unsigned_abs()
+    }
+
+    pub fn day(&self, at_ms: u64) -> Day {
+        Day::of(self.zoned(at_ms).date())
+    }
+
+    /// Writes the instant after these shifts, by a `strftime` format or as RFC 3339.
+    pub fn write(
+        &self,
+        at_ms: u64,
+        shifts: &[Shift],
+        calendar: Option<CalendarVersion<'_>>,
+        format: Option<&str>,
+    ) -> Result<String, String> {
+        let shift = |at: Zoned, shift: &Shift| {
+            let span = match *shift {
+                Shift::Seconds(count) => Span::new().try_seconds(count),
+                Shift::Days(count) => Span::new().try_days(count),
+                Shift::Months(count) => Span::new().try_months(count),
+                Shift::BusinessDays(count) => {
+                    let day = Day::of(at.date());
+                    Span::new().try_days(calendar.map_or(count, |calendar| calendar.shifted(day, count).0 - day.0))
+                }
+            };
+            at.checked_add(span?)
+        };
+        let at = shifts.iter().try_fold(self.zoned(at_ms), shift);
+        let rfc3339 = if self.0.name() == "UTC" {
+            "%Y-%m-%dT%H:%M:%S%.fZ"
+        } else {
+            "%Y-%m-%dT%H:%M:%S%.f%:z"
+        };
+        let written = at.and_then(|at| strtime::format(format.unwrap_or(rfc3339), &at));
+        written.map_err(|error| error.to_string())
+    }
+
+    fn zoned(&self, at_ms: u64) -> Zoned {
+        let instant = Timestamp::from_millisecond(at_ms.cast_signed()).unwrap_or(Timestamp::MAX);
+        instant.to_zoned(self.0.0.clone())
+    }
+}

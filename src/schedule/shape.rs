@@ -1,0 +1,246 @@
+//! Finds and counts the seconds that are in one of some shapes and in none of some others, without stepping through them.
+//!
+//! Time has four levels: the days of a window, the hours of a day, the minutes of an hour, the seconds of a minute. The units of a
+//! level are the bits of a word. Units that are excluded whole are removed at once. Units in which the same shapes take part in the
+//! same way have the same content, so only the first of them is looked into. Seconds are counted from the start of the window.
+
+use crate::field::Bits;
+use crate::steps;
+use crate::times::{DAY, HOUR, MINUTE};
+
+/// The days of a window. One bit of a word is left for a line whose days begin at another time.
+pub(super) const WINDOW_DAYS: i64 = 63;
+
+const LEVELS: usize = 4;
+const SECONDS: usize = LEVELS - 1;
+/// The length of a unit of each level, the number of its units, and all of them as bits.
+const LENGTH: [i64; LEVELS] = [DAY, HOUR, MINUTE, 1];
+const UNITS: [i64; LEVELS] = [WINDOW_DAYS, 24, 60, 60];
+const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), below(UNITS[3])];
+
+/// A set of seconds.
+#[derive(Clone, Copy)]
+enum Shape {
+    /// Every combination of some days, hours, minutes and seconds. From the level `whole_from` on, it has its units whole.
+    Fields {
+        bits: [Bits; LEVELS],
+        whole_from: usize,
+    },
+    /// `phase` and each multiple of `interval` from it. Units that are `periods` apart have the same content.
+    Every {
+        interval: i64,
+        phase: i64,
+        periods: [i64; LEVELS],
+    },
+    Span {
+        from: i64,
+        end: i64,
+    },
+}
+
+impl Shape {
+    /// Of the units of a level that begin at `start`: those that have a second of this shape, and some that it has whole.
+    fn units(&self, level: usize, start: i64) -> (Bits, Bits) {
+        let length = LENGTH[level];
+        match *self {
+            Self::Fields { bits, whole_from } => (bits[level], if level >= whole_from { bits[level] } else { 0 }),
+            Self::Every { interval, .. } if interval <= length => (ALL[level], 0),
+            Self::Every { interval, phase, .. } => {
+                let mut at = (phase - start).rem_euclid(interval);
+                if level == SECONDS {
+                    return (repeated(at, interval) & ALL[level], 0);
+                }
+                let mut touched = 0;
+                while at < length * UNITS[level] {
+                    touched |= 1 << (at / length);
+                    at += interval;
+                }
+                (touched, 0)
+            }
+            Self::Span { from, end } => {
+                let within = |second: i64| (second - start).clamp(0, length * UNITS[level]);
+                let (from, end) = (within(from), within(end));
+                let (down, up) = (
+                    |at: i64| below(at / length),
+                    |at: i64| below((at + length - 1) / length),
+                );
+                (up(end) & !down(from), down(end) & !up(from))
+            }
+        }
+    }
+
+    /// The units from `unit` on in which it has the same seconds as in that one. It has some there.
+    fn alike(&self, level: usize, unit: i64) -> Bits {
+        match self {
+            Self::Fields { bits, .. } => bits[level],
+            Self::Every { periods, .. } => repeated(unit, periods[level]),
+            Self::Span { .. } => 1 << unit,
+        }
+    }
+}
+
+/// Whether the seconds of a shape are due.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Due,
+    Excluded,
+}
+
+/// Due times, at least one.
+#[derive(Clone, Copy)]
+pub(super) struct Found {
+    pub(super) count: u64,
+    pub(super) first: i64,
+    pub(super) last: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    /// Only [`Found::first`] is right.
+    First,
+    All,
+}
+
+#[derive(Default)]
+pub(super) struct Shapes(Vec<(Shape, Role)>);
+
+/// A shape that takes part in the unit that is looked into: its place, and the smaller units that it touches.
+type Taking = (usize, Bits);
+
+impl Shapes {
+    pub(super) fn add_span(&mut self, role: Role, from: i64, end: i64) {
+        if from < end {
+            self.0.push((Shape::Span { from, end }, role));
+        }
+    }
+
+    pub(super) fn add_every(&mut self, interval: i64, phase: i64) {
+        let periods = LENGTH.map(|length| interval / common_divisor(interval, length));
+        let every = Shape::Every {
+            interval,
+            phase,
+            periods,
+        };
+        self.0.push((every, Role::Due));
+    }
+
+    /// Adds the seconds at which a clock that is `ahead` by less than a day shows one of these days, hours, minutes and seconds.
+    pub(super) fn add_fields(&mut self, role: Role, bits: [Bits; LEVELS], ahead: i64) {
+        self.add_shifted(role, bits, SECONDS, ahead);
+    }
+
+    /// Adds `ahead` as in written addition, from the seconds up. The units with a carry and those without are two shapes.
+    fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
+        if level == 0 || ahead == 0 {
+            bits[0] = (bits[0] >> ahead) & ALL[0];
+            let whole_from = (1..LEVELS).rfind(|level| bits[*level] != ALL[*level]).unwrap_or(0);
+            if !bits.contains(&0) {
+                self.0.push((Shape::Fields { bits, whole_from }, role));
+            }
+            return;
+        }
+        let (shown, digit, rest) = (bits[level], ahead % UNITS[level], ahead / UNITS[level]);
+        for (units, carry) in [(shown >> digit, 0), ((shown << (UNITS[level] - digit)) & ALL[level], 1)] {
+            if units != 0 {
+                bits[level] = units;
+                self.add_shifted(role, bits, level - 1, rest + carry);
+            }
+        }
+    }
+
+    /// `None` if nothing is due, or if the budget of steps is used up.
+    pub(super) fn find(&self, wanted: Wanted) -> Option<Found> {
+        let mut stack = (0..self.0.len()).map(|place| (place, 0)).collect();
+        self.look(&mut stack, 0, 0, 0, wanted)
+    }
+
+    /// Looks into the units of a level that begin at `start`. The shapes that take part are on the stack, from `bottom` on.
+    fn look(&self, stack: &mut Vec<Taking>, bottom: usize, level: usize, start: i64, wanted: Wanted) -> Option<Found> {
+        let top = stack.len();
+        let taking = (top - bottom) as u64;
+        steps::spend(taking)?;
+        let (mut due, mut excluded) = (0, 0);
+        for (place, touched) in &mut stack[bottom..] {
+            let (shape, role) = &self.0[*place];
+            let (some, whole) = shape.units(level, start);
+            *touched = some;
+            match role {
+                Role::Due => due |= some,
+                Role::Excluded => excluded |= whole,
+            }
+        }
+        let mut open: Bits = due & !excluded;
+        if level == SECONDS {
+            return Found::of(open, 1, Found::ONE);
+        }
+        let mut found: Option<Found> = None;
+        while open != 0 && (found.is_none() || wanted == Wanted::All) {
+            steps::spend(taking)?;
+            let (unit, mut alike) = (i64::from(open.trailing_zeros()), open);
+            for at in bottom..top {
+                let (place, touched) = stack[at];
+                if touched >> unit & 1 == 1 {
+                    alike &= self.0[place].0.alike(level, unit);
+                    stack.push((place, 0));
+                } else {
+                    alike &= !touched;
+                }
+            }
+            if let Some(each) = self.look(stack, top, level + 1, start + unit * LENGTH[level], wanted) {
+                let more = Found::of(alike, LENGTH[level], each)?;
+                found = Some(found.map_or(more, |found| found.and(more)));
+            }
+            stack.truncate(top);
+            open &= !alike;
+        }
+        found
+    }
+}
+
+impl Found {
+    const ONE: Self = Self {
+        count: 1,
+        first: 0,
+        last: 0,
+    };
+
+    /// The due times of these units, which all have the content `each`.
+    fn of(units: Bits, length: i64, each: Self) -> Option<Self> {
+        Some(Self {
+            last: i64::from(units.checked_ilog2()?) * length + each.last,
+            first: i64::from(units.trailing_zeros()) * length + each.first,
+            count: u64::from(units.count_ones()) * each.count,
+        })
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self {
+            count: self.count + other.count,
+            first: self.first.min(other.first),
+            last: self.last.max(other.last),
+        }
+    }
+}
+
+/// The units before `end`, which is at most 63.
+const fn below(end: i64) -> Bits {
+    (1 << end) - 1
+}
+
+/// The unit `first`, and every `period`-th after it.
+fn repeated(first: i64, period: i64) -> Bits {
+    let (mut bits, mut width) = (if first < 64 { 1 << first } else { 0 }, period);
+    while width < 64 {
+        bits |= bits << width;
+        width *= 2;
+    }
+    bits
+}
+
+fn common_divisor(one: i64, other: i64) -> i64 {
+    if other == 0 {
+        one
+    } else {
+        common_divisor(other, one % other)
+    }
+}

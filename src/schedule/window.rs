@@ -1,0 +1,110 @@
+//! Turns series and exclusions into shapes, for up to two months in which no clock changes.
+
+use crate::days::{Month, months};
+use crate::series::Series;
+use crate::shape::{Found, Role, Shapes, WINDOW_DAYS, Wanted};
+use crate::times::DAY;
+use crate::zone::{LAST_SECOND, Stretch};
+use crate::{Cron, OFFSETS_APART_MAX, steps};
+
+/// Steps for the calendar of a window, and for one crontab line in it.
+const WINDOW_STEPS: u64 = 60;
+const LINE_STEPS: u64 = 30;
+
+/// All instants are seconds since the Unix epoch.
+pub(super) struct Window {
+    /// The midnight from which the shapes count.
+    origin: i64,
+    from: i64,
+    end: i64,
+    months: Vec<Month>,
+    shapes: Shapes,
+}
+
+impl Window {
+    /// Begins at `from`, and ends at `end` or earlier. It has the days of the zone of `line`: lines of that zone need no shift.
+    pub(super) fn new(from: i64, end: i64, line: Option<&Cron>) -> Self {
+        steps::count(WINDOW_STEPS);
+        let offset = line.map_or(0, |line| line.zone.offset(from));
+        let day = (from + offset).div_euclid(DAY);
+        let (origin, margin) = (day * DAY - offset, OFFSETS_APART_MAX / DAY);
+        Self {
+            origin,
+            from,
+            end: end.min(origin + WINDOW_DAYS * DAY).min(LAST_SECOND + 1),
+            months: months(day - margin, day + WINDOW_DAYS + margin),
+            shapes: Shapes::default(),
+        }
+    }
+
+    pub(super) fn add(&mut self, series: &Series) {
+        let origin = self.origin;
+        match series {
+            Series::Cron(cron) => self.add_dues(cron),
+            Series::Every { interval_ms, anchor_ms } => {
+                let interval = second(*interval_ms).max(1);
+                self.shapes.add_every(interval, second(*anchor_ms) - origin);
+            }
+            Series::Once { at_ms } => self.add_span(Role::Due, second(*at_ms), second(*at_ms) + 1),
+        }
+    }
+
+    pub(super) fn exclude_line(&mut self, cron: &Cron) {
+        let stretch = self.stretch_of(cron);
+        self.add_line(Role::Excluded, cron, stretch);
+    }
+
+    pub(super) fn exclude_span(&mut self, from_ms: u64, end_ms: u64) {
+        self.add_span(Role::Excluded, second(from_ms), second(end_ms));
+    }
+
+    /// The due times, and the first second after the window.
+    pub(super) fn find(mut self, wanted: Wanted) -> (Option<Found>, i64) {
+        let origin = self.origin;
+        self.shapes.add_span(Role::Excluded, 0, self.from - origin);
+        self.shapes
+            .add_span(Role::Excluded, self.end - origin, WINDOW_DAYS * DAY);
+        let found = self.shapes.find(wanted).map(|found| Found {
+            first: origin + found.first,
+            last: origin + found.last,
+            ..found
+        });
+        (found, self.end)
+    }
+
+    fn add_dues(&mut self, cron: &Cron) {
+        let (from, stretch) = (self.from, self.stretch_of(cron));
+        if cron.is_due_for_gap(&stretch, from) {
+            self.add_span(Role::Due, from, from + 1);
+        }
+        match cron.start_of_first_pass(from) {
+            start if start > from => self.end = self.end.min(start),
+            _ => self.add_line(Role::Due, cron, stretch),
+        }
+    }
+
+    /// Ends the window where the clocks of the line change.
+    fn stretch_of(&mut self, cron: &Cron) -> Stretch {
+        steps::count(LINE_STEPS);
+        let stretch = cron.zone.stretch(self.from);
+        self.end = self.end.min(stretch.end);
+        stretch
+    }
+
+    fn add_line(&mut self, role: Role, cron: &Cron, stretch: Stretch) {
+        let (local, times) = (self.origin + stretch.offset, cron.pattern.times());
+        let days = cron.days_from(local.div_euclid(DAY), &self.months);
+        let bits = [days, times.hours, times.minutes, times.seconds];
+        self.shapes.add_fields(role, bits, local.rem_euclid(DAY));
+    }
+
+    fn add_span(&mut self, role: Role, from: i64, end: i64) {
+        let (from, end) = (from.max(self.from), end.min(self.end));
+        self.shapes.add_span(role, from - self.origin, end - self.origin);
+    }
+}
+
+/// The first whole second at this instant or after it.
+fn second(ms: u64) -> i64 {
+    i64::try_from(ms.div_ceil(1_000)).expect("a thousandth of any u64 fits")
+}
