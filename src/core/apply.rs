@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
 use crate::directory::Directory;
-use crate::features::runs::apply::OpenCounts;
+use crate::features::runs::HourCounts;
 use crate::flow::FlowTurns;
 use crate::op::{Op, Reply};
 use crate::stored::{RecordError, decode_state, decode_task};
@@ -130,7 +130,8 @@ pub struct Batch<'v, V> {
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
     rows: BTreeMap<AuxKey, auxiliary::TouchedRow>,
-    pub(crate) counts: OpenCounts,
+    /// The changed counts of runs, by namespace. They stay decoded until the end, so that an outcome costs only an addition.
+    pub(crate) counts: BTreeMap<String, Vec<HourCounts>>,
     /// `None` until it is read.
     is_recording: Option<bool>,
     /// Likewise.
@@ -150,7 +151,7 @@ impl<'v, V: View> Batch<'v, V> {
             touched: HashMap::default(),
             directory: None,
             rows: BTreeMap::new(),
-            counts: OpenCounts::default(),
+            counts: BTreeMap::new(),
             is_recording: None,
             is_tracking: None,
             alert_rules: None,

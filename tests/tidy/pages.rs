@@ -52,7 +52,7 @@ pub fn dead_links(pages: &[(String, String)], root: &std::path::Path) -> Vec<Str
     let mut dead = Vec::new();
     for (page, text) in pages {
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.contains("://")) {
+        for link in links.filter(|link| !link.contains("://") && !link.contains(' ')) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
             let mut path = root.join(page);
             if !file.is_empty() {

@@ -103,7 +103,7 @@ async fn a_caller_can_see_what_it_may_do() {
     let answer = as_caller(Ok(caller(Scope::Write, Some("billing"))), Method::GET, "/v1/whoami").await;
     assert_eq!(
         answer.text,
-        r#"{"name":"deploy","scope":"write","namespace":"billing"}"#
+        r#"{"name":"deploy","scope":"write","namespace":"billing","cluster":"000000000000000000000000000000c0"}"#
     );
     let answer = as_caller(Err(Unidentified::Unknown), Method::GET, "/v1/whoami").await;
     assert_eq!(answer.status, StatusCode::UNAUTHORIZED);

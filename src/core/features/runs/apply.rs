@@ -11,10 +11,6 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
-/// The counts that a batch has changed, by namespace. They stay decoded until its end, so that an outcome costs only an addition.
-#[derive(Default)]
-pub(crate) struct OpenCounts(BTreeMap<String, Vec<HourCounts>>);
-
 /// Whether a run gets a row. The others are the bulk of a burst: one-shots that are delivered, or deleted before their time.
 fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.verdict {
@@ -46,14 +42,14 @@ impl<V: View> Batch<'_, V> {
         };
         let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
         let (is_listed, hour) = (is_listed(state, outcome), outcome.at_ms / HOUR_MS);
-        let mut open = self.counts.0.get_mut(namespace).into_iter().flatten();
+        let mut open = self.counts.get_mut(namespace).into_iter().flatten();
         if let Some(counts) = open.find(|counts| counts.hour == hour) {
             counts.add(outcome);
         } else {
             let namespace = namespace.to_owned();
             let mut counts = self.read_counts(&namespace, hour)?;
             counts.add(outcome);
-            self.counts.0.entry(namespace).or_default().push(counts);
+            self.counts.entry(namespace).or_default().push(counts);
         }
         if is_listed { self.add_run(key, outcome) } else { Ok(()) }
     }
@@ -73,7 +69,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Writes the open counts into their rows.
     pub(crate) fn close_counts(&mut self) {
-        for (namespace, hours) in std::mem::take(&mut self.counts.0) {
+        for (namespace, hours) in std::mem::take(&mut self.counts) {
             for counts in hours {
                 let written = self.put_row(self.counts_key(&namespace, counts.hour), &counts);
                 assert!(written.is_ok(), "the batch has read this row before");

@@ -1691,6 +1691,8 @@ export interface components {
             match?: components["schemas"]["AlertMatch"];
             /** @description Unique in its namespace. */
             name: string;
+            /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
+            owner?: string;
             /** @description Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none. */
             unconfirmed_groups?: number[];
             /** @description The events that it reports. Default: `{"failed":{},"lost":true}`. */
@@ -2077,6 +2079,8 @@ export interface components {
             holidays: string[];
             /** @description The calendar's name, unique in its namespace. */
             name: string;
+            /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
+            owner?: string;
             /** @description After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a leader. */
             unconfirmed_groups?: number[];
             /**
@@ -2138,7 +2142,7 @@ export interface components {
         };
         /** @description The HTTP request that each run sends. */
         Callback: {
-            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion` or `success_if`. */
+            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `success_if` or `template`. */
             batch?: components["schemas"]["Batching"] | null;
             /** @description Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch merges an object into the stored one. */
             body?: unknown;
@@ -2181,7 +2185,7 @@ export interface components {
         };
         /** @description A merge patch of `callback`. Setting one kind of body removes the others. */
         CallbackPatch: {
-            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion` or `success_if`. */
+            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `success_if` or `template`. */
             batch?: components["schemas"]["BatchingPatch"] | null;
             /** @description Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch merges an object into the stored one. */
             body?: unknown;
@@ -2257,6 +2261,8 @@ export interface components {
             last_sent_at: string | null;
             /** @description Unique in its namespace. */
             name: string;
+            /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
+            owner?: string;
             /** @description For `email`: the password of `username`. */
             password?: string | null;
             /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. */
@@ -2936,6 +2942,8 @@ export interface components {
             learned?: components["schemas"]["LearnedLimits"] | null;
             /** @description The `flow` of its tasks, or the target of tasks that have none. */
             name: string;
+            /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
+            owner?: string;
             /** @description Null unless the flow is paused. */
             paused: components["schemas"]["FlowPause"] | null;
             /** @description Its rate limit, such as `100/s`. */
@@ -3049,8 +3057,10 @@ export interface components {
             /** @description Roughly how many outcomes it keeps, up to 10,000. Default: 1,000. */
             max_fires?: number | null;
         };
-        /** @description Who the caller is, and what it may do. */
+        /** @description The caller of a request, and the cluster that it has reached. */
         Identity: {
+            /** @description The cluster's id. */
+            cluster?: string | null;
             /** @description The token's name, or `anybody` without a token. */
             name: string;
             /** @description The namespace that the caller is restricted to. Null means all. */
@@ -5235,6 +5245,16 @@ export interface operations {
                  * @example default
                  */
                 namespace?: string;
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @example shop
+                 */
+                owner?: string;
             };
             header?: never;
             path: {
@@ -5689,10 +5709,15 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Only validate the calendar, and list the runs that would move, appear or vanish. Defaults to `false`.
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
                  * @example true
                  */
                 dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @example shop
+                 */
+                owner?: string;
             };
             header?: never;
             path: {
@@ -6040,10 +6065,15 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Only validate the channel, and compare it with the stored one. Defaults to `false`.
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
                  * @example true
                  */
                 dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @example shop
+                 */
+                owner?: string;
             };
             header?: never;
             path: {
@@ -7480,6 +7510,16 @@ export interface operations {
                  * @example false
                  */
                 imported?: boolean;
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @example shop
+                 */
+                owner?: string;
             };
             header?: never;
             path: {

@@ -188,7 +188,7 @@ class Callback(TypedDict):
 
     batch: NotRequired[Batching | None]
     """Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined
-    with `at_most_once`, `completion` or `success_if`."""
+    with `at_most_once`, `completion`, `success_if` or `template`."""
     body: NotRequired[Any]
     """Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no
     body. A patch merges an object into the stored one."""
@@ -236,7 +236,7 @@ class CallbackPatch(TypedDict):
 
     batch: NotRequired[BatchingPatch | None]
     """Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined
-    with `at_most_once`, `completion` or `success_if`."""
+    with `at_most_once`, `completion`, `success_if` or `template`."""
     body: NotRequired[Any]
     """Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no
     body. A patch merges an object into the stored one."""

@@ -152,6 +152,7 @@ Channel = TypedDict(
         "kind": ChannelKind,
         "last_sent_at": str | None,
         "name": str,
+        "owner": NotRequired[str],
         "password": NotRequired[str | None],
         "secret": NotRequired[str | None],
         "sign_with": NotRequired[str | None],
@@ -194,6 +195,8 @@ class Flow(TypedDict):
     """Only in a list with `activity=true`, for a target that has responded recently."""
     name: str
     """The `flow` of its tasks, or the target of tasks that have none."""
+    owner: NotRequired[str]
+    """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     paused: FlowPause | None
     """Null unless the flow is paused."""
     rate: str | None
@@ -220,6 +223,8 @@ class Alert(TypedDict):
     """The tasks that it watches. Default: all tasks of the namespace."""
     name: str
     """Unique in its namespace."""
+    owner: NotRequired[str]
+    """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]
     """Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted
     if there are none."""
@@ -282,6 +287,8 @@ class Calendar(TypedDict):
     """Dates that are not business days."""
     name: str
     """The calendar's name, unique in its namespace."""
+    owner: NotRequired[str]
+    """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]
     """After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a
     leader."""
