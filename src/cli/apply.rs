@@ -22,7 +22,9 @@ mod document;
 mod execute;
 pub(super) mod export;
 mod limits;
+mod losses;
 mod manifest;
+mod needs;
 mod planner;
 mod prune;
 mod report;
@@ -156,6 +158,7 @@ impl Sources {
         };
         let mut plan = planner::plan(&client, &items, options).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
+        losses::add_notes(&client, &items, &mut plan).await?;
         planner::add_runs(&client, &mut plan, now).await?;
         limits::check(
             &client,

@@ -262,7 +262,12 @@ impl Change {
         let waiting = (!unconfirmed_groups.is_empty()).then(|| {
             format!("the tasks of groups {unconfirmed_groups:?} follow the old calendar until their group has a leader")
         });
-        for warning in [warning, waiting].into_iter().flatten().chain(dates.doubts(&new)) {
+        for warning in [warning, waiting]
+            .into_iter()
+            .flatten()
+            .chain(dates.doubts(&new))
+            .chain(serde_json::from_slice::<xcron_types::widened::Notes>(&response.body)?.notes)
+        {
             complain(&format!("warning: {warning}"));
         }
         Ok(())

@@ -22,6 +22,7 @@ pub(crate) struct Stored {
     pub(crate) target: Option<String>,
     pub(crate) used_by: Vec<String>,
     pub(crate) warning: Option<String>,
+    pub(crate) notes: Vec<String>,
     pub(crate) unconfirmed_groups: Vec<u16>,
     pub(crate) effect: Option<CalendarEffect>,
     pub(crate) changed: Option<bool>,

@@ -2,8 +2,16 @@
 
 use std::process::ExitCode;
 
+use backfill::Backfill;
 use clap::{ArgGroup, Subcommand};
+use definition::DefinitionFlags;
+use failed::{Failed, Redrive};
+use history::History;
 use http::StatusCode;
+use ids::{Ids, for_each};
+use list::List;
+use selection::Selection;
+use update::Update;
 
 use crate::online::{Api, Online};
 use crate::output::Show;
@@ -13,6 +21,7 @@ use xcron_types::explain::ExplainQuery;
 use xcron_types::jobs::CancelRunRequest;
 use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
 use xcron_types::operations::BulkAction;
+use xcron_types::periods::RunPeriod;
 use xcron_types::task::NewTask;
 use xcron_types::tasks::{PauseRequest, TouchRequest};
 use xcron_types::text::escaped;
@@ -27,6 +36,7 @@ mod ids;
 mod lifecycle;
 mod list;
 pub(super) mod paging;
+mod periods;
 mod retry;
 pub(super) mod schedule;
 pub(super) mod selection;
@@ -34,19 +44,10 @@ mod update;
 mod wait;
 mod written;
 
-use backfill::Backfill;
-use definition::DefinitionFlags;
-use failed::{Failed, Redrive};
-use history::History;
-use ids::{Ids, for_each};
-use list::List;
-use selection::Selection;
-use update::Update;
-
 const EXAMPLES: &str = "\
 Examples:
   xcron task create --id hello --after 5s --to http://127.0.0.1:9000/hook --body '{\"n\":1}'
-  xcron task create --id clearing --cron '0 1 * * *' --tz Europe/Berlin --to http://127.0.0.1:9000/clear --body @body.json
+  xcron task create --id clearing --cron '0 1 * * *' --tz Europe/Berlin --period day --to http://127.0.0.1:9000/clear --body @body.json
   xcron task create --cron '0 9 * * *' --exclude '* * 25,26 12 *' --jitter 5m --to http://127.0.0.1:9000/report
   xcron task create --cron '0 1 1 * *' --tz Asia/Shanghai --calendar cn --on-holiday next --to http://127.0.0.1:9000/clear
   xcron task ls --due
@@ -55,6 +56,7 @@ Examples:
   xcron task show clearing
   xcron task explain clearing
   xcron task history clearing
+  xcron task periods clearing
   xcron task update clearing --cron '0 2 * * *' --reset on-result
   xcron task update clearing --replace-body '{\"night\":1}'
   xcron task pause hello clearing
@@ -98,6 +100,8 @@ enum Command {
     },
     /// List the past runs of a task, newest first
     History(History),
+    /// List the days, weeks or months of a task with --period, newest first
+    Periods(periods::Periods),
     /// Update a task; options that are not given keep their values
     #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
     Update(Box<Update>),
@@ -129,6 +133,8 @@ enum Command {
         /// Follow the run of one task, print its response or output, and exit with 1 unless it succeeds
         #[arg(long, conflicts_with_all = ["labels", "prefix", "status"])]
         wait: bool,
+        #[command(flatten)]
+        period: periods::RunFlags,
     },
     /// Reschedule the next run
     #[command(group(ArgGroup::new("when").required(true).args(["at", "after"])))]
@@ -152,7 +158,7 @@ enum Command {
         #[arg(long, value_name = "ID")]
         fire_id: Option<String>,
     },
-    /// Run a task again for each scheduled time in a past period
+    /// Run a task again for each scheduled time in a past range, or run the open periods that begin in it
     Backfill(Backfill),
     /// List the failed runs of all tasks, oldest first
     Failed(Failed),
@@ -168,6 +174,9 @@ enum Command {
         /// Why they need no retry, such as 'cleared by hand'
         #[arg(long)]
         note: String,
+        /// The period to close, such as 2027-03-02
+        #[arg(long, value_name = "LABEL", conflicts_with_all = ["since", "dry_run"])]
+        period: Option<String>,
     },
 }
 
@@ -212,6 +221,7 @@ impl Command {
                     .await
             }
             Self::History(history) => history.run(api, show).await,
+            Self::Periods(periods) => periods.run(api, show).await,
             Self::Update(update) => update.run(api, show).await,
             Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
             Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,
@@ -224,19 +234,12 @@ impl Command {
             }
             Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.resume_task(id)).await,
-            Self::Run { tasks, wait: true } => {
-                retry::warn_of_open(api, &tasks.ids).await;
-                wait::run(api, show, &tasks.ids).await
-            }
-            Self::Run { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Run, None).await,
-            Self::Run { tasks, .. } => {
-                retry::warn_of_open(api, &tasks.ids).await;
-                act(show, &tasks.ids, "queued a run of", |id| sdk.run_task(id)).await
-            }
+            Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request(), wait).await,
             Self::Touch { tasks, at, after } => {
                 let touch = async |id: &str| {
                     let at = schedule::in_zone_of(api, id, at).await?;
                     let response = sdk.touch_task(id, &TouchRequest { at, after }).raw().await?;
+                    written::report_notes(&response.body);
                     show.done(id, &response.body, &format!("rescheduled {id}"))
                 };
                 for_each(&tasks.ids, touch).await
@@ -253,9 +256,41 @@ impl Command {
             Self::Failed(failed) => failed.run(api, show).await,
             Self::Redrive(redrive) => redrive.run(api, show, None).await,
             Self::Retry(retry) => retry.run(api, show).await,
-            Self::Resolve { runs, note } => runs.run(api, show, Some(&note)).await,
+            Self::Resolve {
+                runs,
+                note,
+                period: Some(label),
+            } => {
+                act(show, &runs.run, &format!("resolved period {label} of"), |id| {
+                    sdk.resolve_period(id, &label, &note)
+                })
+                .await
+            }
+            Self::Resolve { runs, note, .. } => runs.run(api, show, Some(&note)).await,
         }
     }
+}
+
+async fn run_now(
+    api: &Api,
+    show: Show,
+    tasks: Selection,
+    period: Option<RunPeriod>,
+    waits: bool,
+) -> anyhow::Result<()> {
+    if tasks.is_filter() {
+        return tasks.apply(api, BulkAction::Run, None).await;
+    }
+    retry::warn_of_open(api, &tasks.ids).await;
+    if waits {
+        return wait::run(api, show, &tasks.ids, period).await;
+    }
+    let request = |id: &str| {
+        period
+            .as_ref()
+            .map_or_else(|| api.sdk().run_task(id), |period| api.sdk().run_period(id, period))
+    };
+    act(show, &tasks.ids, "queued a run of", request).await
 }
 
 /// Sends a write for each task, and reports each success as `verb ID`.
@@ -296,12 +331,13 @@ async fn explain(api: &Api, show: Show, id: &str, due: Option<ScheduleTime>, has
 impl Create {
     async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         if let Some(id) = self.id.as_ref().filter(|_| self.arming.is_set()) {
-            return self.arming.run(api, show, id, &self.definition.definition()?).await;
+            return self.arming.run(api, show, id, self.definition).await;
         }
+        let more = self.definition.more(&[])?;
         if self.dry_run {
-            return written::dry_run(show, api.sdk().create_task(&self.task()?)).await;
+            return written::dry_run(show, api.sdk().create_task(&self.task()?).with_fields(&more)).await;
         }
-        let response = api.sdk().create_task(&self.task()?).send().await?;
+        let response = api.sdk().create_task(&self.task()?).with_fields(&more).send().await?;
         let id = &response.value.id;
         if response.status != StatusCode::CREATED {
             let message = format!("{id} already exists");

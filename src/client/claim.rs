@@ -26,6 +26,7 @@ const STOPPING_MAX: Duration = Duration::from_mins(10);
 /// A cancelled job counts as stopping until every clone is dropped. So give one to each thread or task that the work starts.
 #[derive(Clone, Debug)]
 pub struct Claim {
+    pub(crate) period: Option<String>,
     fence: Option<u64>,
     is_cancelled: watch::Receiver<bool>,
 }
@@ -34,6 +35,7 @@ impl Claim {
     pub(crate) fn of_test_call() -> Self {
         Self {
             fence: None,
+            period: None,
             is_cancelled: watch::channel(false).1,
         }
     }
@@ -41,6 +43,11 @@ impl Claim {
     /// A fencing token, which rises with each claim of the task. `None` in a test call, and if the cluster cannot take claims yet.
     pub fn fence(&self) -> Option<u64> {
         self.fence
+    }
+
+    /// In [`Receiver::receive_job`](crate::Receiver::receive_job): the label of the run's period. It comes from a header, which is not signed.
+    pub fn period(&self) -> Option<&str> {
+        self.period.as_deref()
     }
 
     /// Whether xcron has told the job to stop.
@@ -86,7 +93,11 @@ impl Reporter {
         locked(&self.executions).insert(id.to_owned(), Arc::downgrade(&execution));
 
         let (cancelled, is_cancelled) = watch::channel(false);
-        let work = start(Claim { fence, is_cancelled });
+        let work = start(Claim {
+            period: None,
+            fence,
+            is_cancelled,
+        });
         let finished = tokio::select! {
             biased;
             finished = until_cancelled(work, &cancelled) => finished,

@@ -182,7 +182,9 @@ impl Receiver {
             return response(status_of(is_done), "");
         }
         let (reporter, (won, has_won)) = (reporter.clone(), oneshot::channel());
-        let start = move |claim| {
+        let period = header(headers, webhook::PERIOD).map(str::to_owned);
+        let start = move |mut claim: Claim| {
+            claim.period = period;
             let _ = won.send(());
             handle(run, claim)
         };

@@ -144,6 +144,20 @@ impl<T> Request<T> {
         self.header(CONTENT_TYPE, "application/json")
     }
 
+    /// Adds the fields of a struct to the body, which must be an object without them.
+    pub fn with_fields(self, fields: &impl Serialize) -> Self {
+        let more = serde_json::to_vec(fields).unwrap_or_default();
+        match (self.draft.message.body.strip_suffix(b"}"), more.strip_prefix(b"{")) {
+            (_, Some(b"}")) => self,
+            (Some(b"{"), Some(_)) => self.json(more),
+            (Some(start), Some(end)) => {
+                let json = [start, b",", end].concat();
+                self.json(json)
+            }
+            _ => self.fail("only an object can get more fields".to_owned()),
+        }
+    }
+
     /// Decodes the response as another type.
     pub fn decode_as<U: DeserializeOwned>(self) -> Request<U> {
         self.decode_with(|body| serde_json::from_slice(body))

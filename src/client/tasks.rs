@@ -17,12 +17,16 @@ use xcron_types::forecast::Forecast;
 use xcron_types::imports::{RaisedGenerations, TaskPosition};
 use xcron_types::json::Duration;
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
+use xcron_types::periods::{
+    BackfillRange, Backfilled, PeriodFields, PeriodList, PeriodQuery, ResolvePeriod, RunPeriod,
+};
 use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{
     BackfillRequest, BackfillResponse, BatchResponse, BatchResult, Filter, PauseRequest, Task, TaskCounts, TaskDeleted,
     TaskDeletion, TaskPage, TaskRevision, TouchRequest,
 };
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
+use xcron_types::widened::Widened;
 
 /// Single tasks.
 impl Client {
@@ -98,6 +102,24 @@ impl Client {
         self.task(Method::POST, id, "/run")
     }
 
+    /// Runs one period of a task with `period`.
+    pub fn run_period(&self, id: &str, run: &RunPeriod) -> Request<TaskRevision> {
+        self.run_task(id).body(run)
+    }
+
+    /// Lists the periods of a task with `period`, newest first.
+    pub fn list_periods(&self, id: &str, query: &PeriodQuery) -> Request<PeriodList> {
+        self.task(Method::GET, id, "/periods")
+            .query(query)
+            .repeat(Repeat::Always)
+    }
+
+    /// Closes a period without a run. The note says why.
+    pub fn resolve_period(&self, id: &str, label: &str, note: &str) -> Request<TaskRevision> {
+        self.task(Method::POST, id, &format!("/periods/{}/resolve", segment(label)))
+            .body(&ResolvePeriod { note: note.to_owned() })
+    }
+
     /// Skips the next run.
     pub fn skip_next(&self, id: &str) -> Request<TaskRevision> {
         self.task(Method::POST, id, "/skip-next")
@@ -110,6 +132,11 @@ impl Client {
 
     /// Queues the runs of a past time range. If the response has `next_from`, repeat the request from there.
     pub fn backfill(&self, id: &str, range: &BackfillRequest) -> Request<BackfillResponse> {
+        self.task(Method::POST, id, "/backfill").body(range)
+    }
+
+    /// The same with local dates, and with the periods that it runs.
+    pub fn backfill_range(&self, id: &str, range: &BackfillRange) -> Request<Widened<BackfillResponse, Backfilled>> {
         self.task(Method::POST, id, "/backfill").body(range)
     }
 
@@ -143,6 +170,11 @@ impl Request<TaskRevision> {
     /// Validates a create, replace or update, and explains its result without applying it. Nodes reject it on other actions.
     pub fn dry_run(self) -> Request<Explanation> {
         self.param("dry_run", true).read_only().decode_as()
+    }
+
+    /// Adds `period` and `needs` to a create, replace or update. To read them, decode a task as a `WithPeriod<Task>`.
+    pub fn with_period(self, fields: &PeriodFields) -> Self {
+        self.with_fields(fields)
     }
 
     /// Lets a replace take the id of a deleted task. Nodes reject it on other actions.

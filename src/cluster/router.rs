@@ -16,6 +16,7 @@ mod forecast;
 mod handlers;
 pub mod jobs;
 mod pages;
+mod periods;
 mod quotas;
 mod read;
 mod reads;
@@ -43,6 +44,7 @@ use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
+use xcron_types::periods::{PeriodList, PeriodQuery};
 
 pub use backups::{BackupCursor, BackupPage, BackupViews};
 pub use call::{Router, RouterParts};
@@ -52,6 +54,7 @@ pub use fires::{EndedFire, Fires};
 pub use flows::{Asked, FlowLedgers};
 pub use forecast::Outlook;
 pub use pages::{Cursor, Page, task_bytes};
+pub use periods::answer_as_parent;
 pub use quotas::Quotas;
 pub use replica::{ReplicaParts, Replicas};
 
@@ -179,6 +182,16 @@ pub trait Tasks: Send + Sync + 'static {
     /// `None` unless the task is deleted.
     fn deletion(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
         Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// A page of the periods of a task.
+    fn periods(&self, _id: TaskId, _query: PeriodQuery) -> BoxFuture<'_, CallResult<PeriodList>> {
+        Box::pin(std::future::ready(Ok(PeriodList::default())))
+    }
+
+    /// Refuses a write that gives its task an unknown parent, or makes a cycle. [`Self::write`] does this itself.
+    fn check_needs<'r>(&'r self, _request: &'r Request) -> BoxFuture<'r, CallResult<()>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// The number of groups that hold tasks.

@@ -139,6 +139,8 @@ pub struct Batch<'v, V> {
     /// Likewise.
     pub(crate) alert_rules: Option<std::sync::Arc<crate::features::alerts::rules::RuleSet>>,
     pub(crate) tally: Tally,
+    /// The task whose definition the present operation has written, if it has or had `period`.
+    defined: Option<TaskKey>,
     /// The log entry whose operations are applied next.
     pub log_index: u64,
 }
@@ -156,6 +158,7 @@ impl<'v, V: View> Batch<'v, V> {
             is_tracking: None,
             alert_rules: None,
             tally: Tally::default(),
+            defined: None,
             log_index: 0,
         }
     }
@@ -170,8 +173,14 @@ impl<'v, V: View> Batch<'v, V> {
         }
         let before = self.before(op)?;
         let reply = self.execute(op)?;
-        if let Some(before) = before {
-            self.track(op, &before)?;
+        let defined = self.defined.take();
+        if let Some(key) = defined {
+            self.define_ledger(key)?;
+        }
+        match (before, defined) {
+            (Some(before), _) => self.track(op, &before)?,
+            (None, Some(key)) => self.advance_ledger(key, op.bare(), usize::MAX)?,
+            (None, None) => {}
         }
         if let Some(key) = op.ends_fires_of() {
             self.after_outcomes(key)?;
@@ -200,6 +209,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Alert(op) => self.alert(op),
             Op::Runs(op) => self.runs(op),
             Op::Tracking(op) => self.tracking(op),
+            Op::Period(op) => self.period(op),
             Op::ChangeSchedule(replace, change) => self.change_schedule(replace, change),
             Op::Lifecycle(op) => self.lifecycle(op),
             Op::Calendar(op) => self.calendar(op),
@@ -245,6 +255,9 @@ impl<'v, V: View> Batch<'v, V> {
 
     /// Adds the state of a task from a backup.
     pub fn restore(&mut self, key: TaskKey, state: TaskState) -> Result<(), V::Error> {
+        if let Some(ledger) = &state.ledger {
+            self.note_restored(ledger)?;
+        }
         self.touch(key)?.0.after = Some(state);
         Ok(())
     }
@@ -297,13 +310,19 @@ impl<'v, V: View> Batch<'v, V> {
     fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let is_over = |state: &mut TaskState| state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-        let Some(TaskState { pages, details, .. }) = touched.after.take_if(is_over) else {
+        let Some(TaskState {
+            pages, details, ledger, ..
+        }) = touched.after.take_if(is_over)
+        else {
             return Ok(Reply::Changed);
         };
         touched
             .pages
             .extend((pages.first..pages.end).map(|number| (number, None)));
         (touched.task, touched.outcomes_seen) = (TaskChange::Drop, 0);
+        if let Some(ledger) = ledger {
+            self.drop_ledger(key, &ledger)?;
+        }
         for attempt in details {
             self.remove_row(attempt.row(key))?;
         }

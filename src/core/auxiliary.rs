@@ -51,11 +51,15 @@ pub enum AuxKind {
     Output,
     /// Their sum for a namespace.
     OutputUsage,
+    /// The details of a closed period.
+    ClosedPeriod,
+    /// Says that the group's ledgers come from a backup.
+    RestoredLedgers,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 19] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -73,6 +77,8 @@ impl AuxKind {
         Self::AlertInbox,
         Self::Output,
         Self::OutputUsage,
+        Self::ClosedPeriod,
+        Self::RestoredLedgers,
     ];
 }
 

@@ -136,6 +136,7 @@ impl BackupCheck {
                         | AuxKind::OutputUsage
                         | AuxKind::Calendar
                         | AuxKind::FlowTurns
+                        | AuxKind::RestoredLedgers
                 )
             };
             if matches!(row, BackupRow::Auxiliary(key, _) if is_derived(key.kind)) {

@@ -3,6 +3,7 @@
 //! Pure: the caller passes the task and the time.
 
 mod notes;
+mod periods;
 
 pub use notes::{notes, unlimited_flow, without_effect};
 
@@ -38,6 +39,7 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
         let batch = language.t("Its runs are delivered in batches of up to {}, together with those of other tasks.");
         told.push(batch.with(max).into());
     }
+    told.extend(periods::explain(view, now_ms, language));
     told.extend(pause(state, definition.schedule.is_periodic(), language));
     told.push(next(state, now_ms, language));
     told.extend(state.live.iter().map(|open| live(open, state, language)));
@@ -277,7 +279,9 @@ fn pause(state: &TaskState, is_periodic: bool, language: Language) -> Option<Str
     } else {
         format!(" ({})", pause.note)
     };
-    let effect = if is_periodic {
+    let effect = if state.ledger.is_some() {
+        language.t("Its periods wait until the pause ends.")
+    } else if is_periodic {
         language.t("Runs scheduled during the pause are skipped.")
     } else {
         language.t("The run waits until the pause ends.")
@@ -337,6 +341,7 @@ fn named(fire: FireKey, language: Language) -> Phrase<'static> {
         Trigger::Backfill => language.t("The backfill of {}"),
         Trigger::Redrive(_) => language.t("The redrive of the failed run of {}"),
         Trigger::Result => language.t("The result notification of {}"),
+        Trigger::Period(run) => return language.t("Period {}").with(run.label()),
     }
     .with(rfc3339_ms(fire.due_ms))
 }
@@ -396,9 +401,13 @@ fn outcome(outcome: &Outcome, language: Language) -> String {
             .t("{} runs starting at {}")
             .with(count)
             .with(rfc3339_ms(outcome.fire.due_ms)),
+        (Trigger::Period(run), count @ 2..) => language.t("{} periods starting with {}").with(count).with(run.label()),
         _ => named(outcome.fire, language),
     };
     let told = match outcome.verdict {
+        _ if matches!(outcome.reason, Reason::Missed | Reason::Restored) => {
+            return why(outcome.reason, language).with(fire).into();
+        }
         Verdict::Delivered => language.t("{}: delivered at {} after {} ({})."),
         Verdict::Failed => language.t("{}: failed at {} after {} ({})."),
         Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
@@ -434,6 +443,9 @@ fn why(reason: Reason, language: Language) -> Phrase<'static> {
         Reason::Grace => language.t("{}: skipped because it could not start within the grace period."),
         Reason::Unknown => language
             .t("{}: not sent again because its only attempt may have been delivered (no response was recorded)."),
+        Reason::NothingDue => language.t("{}: skipped because no period was due."),
+        Reason::Missed => language.t("{}: missed. It runs only if you retry it."),
+        Reason::Restored => language.t("{}: in doubt, because it may have run before the restore or import."),
         Reason::Deleted => language.t("{}: cancelled because the task was deleted."),
         Reason::Updated => language.t("{}: cancelled because the task was replaced."),
         Reason::Gone => language.t("{}: cancelled because the target ended the task (410 Gone)."),

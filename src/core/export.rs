@@ -18,10 +18,12 @@ pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::features::periods::form::exported_fields;
 use crate::form::show;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
+use xcron_types::periods::WithPeriod;
 use xcron_types::task::{NewTask, Progress, Schedule};
 use xcron_types::text::{escaped_json, is_control};
 
@@ -32,7 +34,7 @@ pub const LINE_V1: u32 = 1;
 pub struct Line<'a> {
     v: u32,
     /// `namespace` is left out if it is `default`.
-    task: NewTask,
+    task: WithPeriod<NewTask>,
     state: StateLine<'a>,
     /// The exact text of a JSON body with control characters. In `task`, [`text`] turns them into spaces and escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -186,11 +188,14 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let body = str::from_utf8(&stored.callback.body).ok();
     Ok(Line {
         v: LINE_V1,
-        task: NewTask {
-            id: Some(task.id.id().to_owned()),
-            namespace: task.id.other_namespace().map(str::to_owned),
-            ..definition.into()
-        },
+        task: WithPeriod::new(
+            NewTask {
+                id: Some(task.id.id().to_owned()),
+                namespace: task.id.other_namespace().map(str::to_owned),
+                ..definition.into()
+            },
+            exported_fields(stored, state),
+        ),
         state: StateLine {
             life: life.name(),
             revision: state.revision,

@@ -3,4 +3,5 @@
 pub mod alerts;
 pub mod calendars;
 pub mod jobs;
+pub mod periods;
 pub mod runs;

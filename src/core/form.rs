@@ -10,7 +10,7 @@ mod handling;
 pub mod headers;
 pub mod json;
 pub mod outset;
-mod range;
+pub(crate) mod range;
 pub mod read;
 pub mod rule;
 pub mod schedule;

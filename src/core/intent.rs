@@ -19,6 +19,7 @@ use crate::stored::as_record;
 use crate::task::Definition;
 use xcron_types::failures::OpenRuns;
 use xcron_types::id::{FireId, TaskId};
+use xcron_types::periods::RunPeriod;
 use xcron_types::tasks::Fired;
 
 /// A client's write, as the accepting node sends it to the task's leader: append-only.
@@ -80,6 +81,9 @@ pub enum Intent {
         due_ms: u64,
         restarts_since_ms: Option<u64>,
     },
+    RunPeriod(RunPeriod),
+    /// Close the period with this label, with a note.
+    ResolvePeriod(String, String),
 }
 
 impl Intent {
@@ -100,6 +104,7 @@ impl Intent {
                 Feature::newest([Feature::Lifecycle, definition.feature(), condition.feature()])
             }
             Self::Patch(patch, condition) => of_patch(patch).max(condition.feature()),
+            Self::RunPeriod(_) | Self::ResolvePeriod(..) => Feature::Periods,
             Self::Delete(condition) => condition.feature(),
             Self::Resolve(..) | Self::Position { .. } | Self::DeleteIfUnsent(_) => Feature::Tracking,
             Self::WithOpenRuns(intent, _) => intent.feature().max(Feature::Tracking),
@@ -160,7 +165,7 @@ pub enum When {
 pub struct Written {
     /// The revision of the task after the write.
     pub revision: u32,
-    /// The write has created the task.
+    /// The write has created the task. For a touch: the run now renders a new date.
     pub is_new: bool,
     /// The verdict of a delete. Release 0.1.0 reads these bytes, so nodes send it beside them.
     #[serde(skip)]

@@ -16,6 +16,7 @@ mod feature;
 mod fire;
 pub mod job;
 mod lifecycle;
+pub mod period;
 pub mod runs;
 pub mod tracking;
 
@@ -104,6 +105,7 @@ pub enum Op<'a> {
     Tracking(Box<tracking::TrackingOp>),
     /// Replaces a definition by one with another schedule. Its runs keep their ids.
     ChangeSchedule(#[serde(borrow)] Replace<'a>, Box<tracking::ScheduleChange>),
+    Period(Box<period::PeriodOp>),
 }
 
 impl<'a> Op<'a> {
@@ -159,7 +161,10 @@ impl<'a> Op<'a> {
 
     /// Whether the group keeps [`crate::task::tracking`] from this operation on.
     pub fn starts_tracking(&self) -> bool {
-        matches!(self.bare(), Self::Tracking(_) | Self::ChangeSchedule(..))
+        matches!(
+            self.bare(),
+            Self::Tracking(_) | Self::ChangeSchedule(..) | Self::Period(_)
+        )
     }
 
     /// The task of which this operation may end fires.
@@ -178,6 +183,7 @@ impl<'a> Op<'a> {
             Self::Tracking(op) => op.ends_fires_of(),
             Self::Lifecycle(op) => op.ends_fires_of(),
             Self::With(_, op) => op.ends_fires_of(),
+            Self::Period(op) => Some(op.key),
             Self::Resume(resume) => Some(resume.key),
             Self::SkipNext(skip) => Some(skip.key),
             Self::Lead { .. }

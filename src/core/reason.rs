@@ -171,6 +171,12 @@ pub enum Reason {
     HeartbeatLost,
     /// A client cancelled the run.
     Cancelled,
+    /// The due time has opened no period.
+    NothingDue,
+    /// The period was beyond `catch_up`, or has become a business day after its time.
+    Missed,
+    /// The period may have run in the cluster that this one was restored or imported from.
+    Restored,
 }
 
 impl Serialize for Reason {
@@ -236,6 +242,9 @@ impl Reason {
             Self::JobTimeout => "job_timeout",
             Self::HeartbeatLost => "heartbeat_lost",
             Self::Cancelled => "cancelled",
+            Self::NothingDue => "nothing_due",
+            Self::Missed => "missed",
+            Self::Restored => "restored",
         }
     }
 }

@@ -79,6 +79,8 @@ features! {
 /// Alert events that rules share, edits of single rules, messages that are given up, the quota on output, and measurements.
 Charging since THIRD,
     ResourceOwners since THIRD,
+    /// `period` and `needs`.
+    Periods since THIRD,
 }
 
 impl Feature {

@@ -103,6 +103,13 @@ pub fn periodic() -> u64 {
     9_808_653_934_513_325_415
 }
 
+/// Stand for labels of the tasks with `period`: all, those with an open period, those that wait for a parent, and those that their leader
+/// has yet to look at. They are stored, so they are frozen.
+pub const WITH_PERIOD: u64 = 1;
+pub const WITH_OPEN_PERIOD: u64 = 2;
+pub const BLOCKED: u64 = 3;
+pub const UNCHECKED: u64 = 4;
+
 /// The text by which ids are sorted: those of a namespace are together. `namespace`: `None` for `default`. It is stored, so it is
 /// frozen.
 pub fn id_text(namespace: Option<&str>, id: &str) -> String {
@@ -126,9 +133,19 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
     let places = (0..=u8::MAX).take(state.at_work().count());
     let jobs = places.flat_map(|place| [Some(state.lane(Trigger::Schedule)), None].map(|flow| Facet::job(flow, place)));
     let calendar = state.extract.calendar.filter(|_| state.life == Life::Pending);
+    let of_ledger = state.ledger.iter().flat_map(|ledger| {
+        let all = [
+            (!state.failed.is_empty(), WITH_OPEN_PERIOD),
+            (ledger.unmet().next().is_some(), BLOCKED),
+            (ledger.is_unchecked(), UNCHECKED),
+        ];
+        all.into_iter()
+            .filter_map(|(has, label)| has.then_some(Facet::Label(label)))
+    });
     let all = iter::once(Facet::target(state.target))
         .chain(labels)
         .chain(failed)
+        .chain(of_ledger)
         .chain(paused)
         .chain(pending)
         .chain(state.is_running().then_some(Facet::Running))

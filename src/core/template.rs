@@ -10,6 +10,7 @@ use std::fmt::Write;
 
 use placeholder::{Name, Piece, Values, pieces};
 
+use crate::features::periods::dates::entry_of;
 use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
 use xcron_schedule::{LocalClock, Shift, steps};
 use xcron_types::json::{Fault, Invalid};
@@ -44,10 +45,13 @@ pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
         .calendar
         .as_ref()
         .and_then(|used| used.attached.as_ref());
+    let period = entry_of(task, state, fire);
     let values = Values {
         task: task.id.id(),
+        period: period.as_ref().map(|entry| entry.run.label()).unwrap_or_default(),
+        span_ms: period.as_ref().map_or((0, 0), |entry| entry.span_ms),
         run: fire.id(task.id.key(), fixed.revision).to_string(),
-        due_ms: fire.due_ms,
+        due_ms: period.map_or(fire.due_ms, |entry| entry.due_ms),
         last_success_ms: last_success_ms.unwrap_or(start_ms).min(fire.due_ms),
         clock: clock_of(definition),
         calendar: calendar.map(|calendar| calendar.as_of(fixed.calendar_ms)),
@@ -70,10 +74,20 @@ pub fn has_placeholder(text: &str) -> bool {
 }
 
 pub fn uses_last_success(callback: &Callback) -> bool {
+    uses(callback, |found| found.name == Name::LastSuccess)
+}
+
+/// Whether it computes a date from the due time, with offsets that pass this test.
+pub(crate) fn uses_due_date(callback: &Callback, test: impl Fn(&[Shift]) -> bool) -> bool {
+    uses(callback, |found| {
+        found.name == Name::Due && (found.format.is_some() || !found.shifts.is_empty()) && test(&found.shifts)
+    })
+}
+
+fn uses(callback: &Callback, test: impl Fn(&placeholder::Placeholder<'_>) -> bool) -> bool {
     let mut is_used = false;
     rewritten(callback, |_, _, text| {
-        is_used |= pieces(text)
-            .any(|piece| matches!(piece, Piece::Placeholder(_, Ok(found)) if found.name == Name::LastSuccess));
+        is_used |= pieces(text).any(|piece| matches!(piece, Piece::Placeholder(_, Ok(found)) if test(&found)));
         String::new()
     });
     is_used
@@ -91,6 +105,8 @@ pub fn check(definition: &Definition) -> Result<(), Invalid> {
         task: "",
         run: String::new(),
         due_ms: SAMPLE_MS,
+        period: String::new(),
+        span_ms: (SAMPLE_MS, SAMPLE_MS),
         last_success_ms: SAMPLE_MS,
         clock: clock_of(definition),
         calendar: None,
@@ -116,6 +132,14 @@ pub fn check(definition: &Definition) -> Result<(), Invalid> {
                     }
                     _ if placeholder.name == Name::LastSuccess && definition.overlap == Overlap::Allow => {
                         "needs one run at a time: set `overlap` to \"queue_one\" or \"skip\""
+                    }
+                    _ if placeholder.name == Name::LastSuccess && definition.period.is_some() => {
+                        "cannot be combined with `period`: use period_start"
+                    }
+                    _ if matches!(placeholder.name, Name::Period | Name::PeriodStart | Name::PeriodEnd)
+                        && definition.period.is_none() =>
+                    {
+                        "needs `period`"
                     }
                     value if place == Place::Header && !value.is_ascii() => "must be ASCII in a header",
                     _ => return Ok(()),

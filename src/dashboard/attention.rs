@@ -20,6 +20,11 @@ const OVERDUE_MS: u64 = 15_000;
 
 /// The recurring tasks whose last run failed, and then the other failed runs that nobody has retried.
 pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> Vec<Finding> {
+    let periods = of_periods(v, failures);
+    let failing: Vec<&Task> = failing
+        .iter()
+        .filter(|task| periods.iter().all(|found| found.task.as_ref() != Some(&task.id)))
+        .collect();
     let named = &failing[..failing.len().min(EACH_MAX)];
     let of_task = |task: &Task| {
         let last = runs_of(task).into_iter().rfind(|run| run.verdict == Verdict::Failed);
@@ -41,7 +46,7 @@ pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> V
             ..Finding::new(Severity::Error, what.with(reason), v.t("See why"), Remedy::Page(path))
         }
     };
-    let mut found: Vec<Finding> = named.iter().map(of_task).collect();
+    let mut found: Vec<Finding> = named.iter().copied().map(of_task).collect();
     if failing.len() > named.len() {
         let all = Remedy::Page(v.to("/schedules?health=failing"));
         found.push(Finding::new(
@@ -51,7 +56,10 @@ pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> V
             all,
         ));
     }
-    let others = failures.groups(|fire| named.iter().all(|task| task.id != fire.task));
+    let others = failures.groups(|fire| {
+        periods.iter().all(|found| found.task.as_ref() != Some(&fire.task))
+            && named.iter().all(|task| task.id != fire.task)
+    });
     found.extend(others.iter().take(EACH_MAX).map(|group| {
         let (latest, reason) = (group.fires[0], v.reason(group.reason));
         let more = if failures.list.is_complete() { "" } else { "+" };
@@ -70,7 +78,41 @@ pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> V
             ..Finding::new(Severity::Error, what.with(reason), advice, Remedy::Page(path))
         }
     }));
-    found
+    periods.into_iter().chain(found).collect()
+}
+
+/// The open periods of each task. A later success does not close them.
+fn of_periods(v: &Visit, failures: &Failures) -> Vec<Finding> {
+    let mut open: Vec<_> = failures
+        .list
+        .entries
+        .iter()
+        .filter_map(|fire| Some((&fire.task, fire.outcome.period.as_deref()?)))
+        .collect();
+    open.sort_unstable();
+    let of_task = |own: &[(&String, &str)]| {
+        let labels: Vec<_> = own
+            .iter()
+            .take(EACH_MAX)
+            .map(|(_, label)| *label)
+            .chain((own.len() > EACH_MAX).then_some("…"))
+            .collect();
+        let (task, what) = (own[0].0, v.t("{} has open periods: {}"));
+        Finding {
+            quote: failures.quote(|run| run.task == *task),
+            task: Some(task.clone()),
+            ..Finding::new(
+                Severity::Error,
+                what.with(task).with(labels.join(", ")),
+                v.t("Review and retry"),
+                Remedy::Page(v.task(task, "")),
+            )
+        }
+    };
+    open.chunk_by(|one, next| one.0 == next.0)
+        .take(EACH_MAX)
+        .map(of_task)
+        .collect()
 }
 
 /// A failure stays open until its retry has succeeded.

@@ -12,6 +12,7 @@ use crate::format::{short, title_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::RenderedRequest;
 use xcron_types::language::Phrase;
+use xcron_types::periods::WithPeriod;
 use xcron_types::task::Method;
 use xcron_types::tasks::Task;
 
@@ -70,8 +71,13 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 
 async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Question<'a>, PageError> {
     let (id, fire_id) = name.split_once(' ').unwrap_or((name, ""));
-    let task = v.scoped(v.api.get_task(id)).await?;
+    let task = v.scoped(v.api.get_task(id)).decode_as::<WithPeriod<Task>>().await?;
     let (schedule, (title, effect, button)) = (&task.definition.schedule, wording(v, what, &task)?);
+    let effect = match (what, &task.fields.period) {
+        ("run", Some(_)) => v.t("This runs the oldest period that has failed or was missed."),
+        ("pause" | "skip-next", Some(_)) => v.t("No period is lost: a later due time catches up."),
+        _ => effect,
+    };
     let loses_page = what == "delete" && v.back().is_none_or(|back| back.starts_with("/tasks/"));
     let list = if schedule.is_recurring() {
         "/schedules"
@@ -85,7 +91,7 @@ async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Qu
         button,
         is_destructive: ["delete", "cancel-run"].contains(&what),
         action: v.task(id, ""),
-        run: if what == "run" {
+        run: if what == "run" && task.fields.period.is_none() {
             Some(ManualRun::of(v, &task).await?)
         } else {
             None
@@ -138,6 +144,12 @@ fn wording<'a>(v: &'a Visit, what: &str, task: &Task) -> Result<(Phrase<'a>, Phr
             let effect = v.t("Nothing is sent, and the run cannot be retried afterwards.");
             (v.t("Resolve this failure of {}?"), effect, v.t("Resolve"))
         }
+        ("resolve-period", _) => (
+            v.t("Resolve period {} of {}?")
+                .with(v.fields.get("what").rsplit(' ').next().unwrap_or_default()),
+            v.t("Nothing is sent. The period counts as done, and tasks that wait for it go on."),
+            v.t("Resolve"),
+        ),
         ("delete", _) => {
             let effect = v.t("The task stops running and its history is deleted. This cannot be undone.");
             (v.t("Delete {}?"), effect, v.t("Delete"))

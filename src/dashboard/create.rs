@@ -103,7 +103,9 @@ pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<Tes
     // Only placeholders need the schedule, which may not be typed yet.
     let has_placeholders = !form.get("template").is_empty();
     let is_wanted = |path: &str| {
-        path.starts_with("callback.") || path == "flow" || (has_placeholders && path.starts_with("schedule."))
+        path.starts_with("callback.")
+            || path == "flow"
+            || (has_placeholders && (path.starts_with("schedule.") || path.starts_with("period.")))
     };
     let request = with_id(&form.json(v, is_wanted)?, id);
     Ok(v.scoped(v.api.test_callback(&TestCallRequest::default()).json(request))

@@ -10,13 +10,20 @@ use crate::fields::{flag, quoted};
 use crate::visit::Visit;
 use xcron_types::json::merge::canonical;
 use xcron_types::json::{JsonMembers, RawJson};
-use xcron_types::task::{Definition, SuccessIf};
+use xcron_types::periods::WithPeriod;
+use xcron_types::task::SuccessIf;
 use xcron_types::text::{JSON_BLANKS, escaped_except};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 24] = [
+const FLAGS: [(&str, &str); 30] = [
     ("name", "name"),
     ("flow", "flow"),
+    ("period.unit", "period"),
+    ("period.offset", "period-offset"),
+    ("period.first", "first-period"),
+    ("period.catch_up", "catch-up"),
+    ("period.in_order", "in-order"),
+    ("needs.alert_after", "needs-alert-after"),
     ("overlap", "overlap"),
     ("schedule.cron", "cron"),
     ("schedule.timezone", "timezone"),
@@ -53,7 +60,11 @@ pub(crate) struct Difference {
 }
 
 impl DefinitionText {
-    pub(crate) fn of(definition: &Definition) -> Self {
+    pub(crate) fn of_task(task: &WithPeriod<xcron_types::tasks::Task>) -> Self {
+        Self::of(&WithPeriod::new(&task.definition, task.fields.clone()))
+    }
+
+    fn of(definition: &impl serde::Serialize) -> Self {
         Self(serde_json::to_string(definition).expect("a body that was read from JSON encodes"))
     }
 
@@ -206,6 +217,11 @@ fn flags(path: &str, json: &str) -> Option<String> {
     } else if path == "callback.secret_headers" {
         let names: Vec<String> = serde_json::from_str(json).ok()?;
         Some(names.iter().map(|name| flag("secret-header", name)).collect())
+    } else if path == "needs.tasks" {
+        Some(flag(
+            "needs",
+            &serde_json::from_str::<Vec<String>>(json).ok()?.join(","),
+        ))
     } else if path == "callback.body" {
         Some(flag("body", json))
     } else if path == "callback.success_if" {
@@ -273,7 +289,8 @@ mod tests {
 
     #[test]
     fn an_edit_leaves_the_fields_of_responses_and_jobs_alone() {
-        let stored = DefinitionText::of(&serde_json::from_str(JOB).expect("a definition"));
+        let stored =
+            DefinitionText::of(&serde_json::from_str::<xcron_types::task::Definition>(JOB).expect("a definition"));
         assert!(stored.0.contains(&JOB[1..JOB.len() - 1]), "{}", stored.0);
         let typed = DefinitionText::parse(&stored.indented().replace("5m", "6m")).expect("JSON");
         assert_eq!(

@@ -17,6 +17,7 @@ use crate::task_form::kind_of;
 use crate::times::zone_of;
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::merge::{canonical, merge};
+use xcron_types::periods::WithPeriod;
 use xcron_types::task::{Definition, DefinitionPatch};
 use xcron_types::tasks::Task;
 
@@ -33,10 +34,10 @@ fn is_text(v: &Visit) -> bool {
     v.fields.is("as", "json") || v.fields.given("text").is_some()
 }
 
-async fn stored_form(v: &Visit, task: &Task) -> Form {
+async fn stored_form(v: &Visit, task: &WithPeriod<Task>) -> Form {
     let (mut form, schedule) = (empty_form(v, Some(task)).await, &task.definition.schedule);
     form.fill(
-        DefinitionText::of(&task.definition).as_str(),
+        DefinitionText::of_task(task).as_str(),
         &v.times.in_zone(zone_of(schedule)),
     );
     form.suggest("kind", kind_of(schedule));
@@ -44,9 +45,9 @@ async fn stored_form(v: &Visit, task: &Task) -> Form {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.get_task(&v.id)).await?;
+    let task = v.scoped(v.api.get_task(&v.id)).decode_as::<WithPeriod<Task>>().await?;
     if is_text(&v) {
-        let stored = DefinitionText::of(&task.definition).indented();
+        let stored = DefinitionText::of_task(&task).indented();
         let text = v.fields.given("text").unwrap_or(&stored);
         return Ok(show(
             &v,
@@ -71,14 +72,14 @@ fn show(v: &Visit, task: &Task, page: &impl Template) -> axum::response::Respons
 }
 
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.get_task(&v.id)).await?;
+    let task = v.scoped(v.api.get_task(&v.id)).decode_as::<WithPeriod<Task>>().await?;
     let saved = || Ok(redirect(&v.task(&v.id, "?done=edit")));
     let parse = |text: &str| {
         DefinitionText::parse(text).map_err(|error| PageError::bad_request(v.t("Invalid JSON: {}").with(error)))
     };
     if is_text(&v) {
         let text = v.fields.get("text");
-        let Some(review) = save(&v, &task, &DefinitionText::of(&task.definition), &parse(text)?).await? else {
+        let Some(review) = save(&v, &task, &DefinitionText::of_task(&task), &parse(text)?).await? else {
             return saved();
         };
         return Ok(show(
@@ -113,7 +114,7 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
 /// Saves the change if the visitor has reviewed it, and otherwise returns its review.
 async fn save(
     v: &Visit,
-    task: &Task,
+    task: &WithPeriod<Task>,
     before: &DefinitionText,
     after: &DefinitionText,
 ) -> Result<Option<Review>, PageError> {
@@ -132,7 +133,7 @@ async fn save(
             after: body(after.as_str()).to_owned(),
         });
         // The form may lack some of the stored values.
-        let whole = merge(DefinitionText::of(&task.definition).as_str(), &patch);
+        let whole = merge(DefinitionText::of_task(task).as_str(), &patch);
         let whole = with_value(
             &merge(&whole, r#"{"callback":{"body":0}}"#),
             "callback.body",

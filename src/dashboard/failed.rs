@@ -12,7 +12,7 @@ use crate::fields::with_parameter;
 use crate::format::{excerpt, grouped};
 use crate::frame::redirect;
 use crate::list::{self, List};
-use crate::period::Period;
+use crate::time_range::TimeRange;
 use crate::visit::{PageResult, Visit};
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RefusedFire};
@@ -88,7 +88,7 @@ impl Failures {
 
     /// Those that the filters of this page select.
     pub(crate) async fn matching(v: &Visit, count: usize) -> Result<Self, PageError> {
-        let (is_own, period) = (v.section() == "/failed", Period::of(v)?);
+        let (is_own, period) = (v.section() == "/failed", TimeRange::of(v)?);
         let filter = FailedFilter {
             since: if is_own {
                 v.instant("since")?
@@ -156,7 +156,9 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 /// Retries each selected `fire`, and of each selected `group` the runs that had failed when the page was `shown`.
 pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     if v.fields.is("do", "all") {
-        let dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
+        let mut dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
+        // These must be chosen, because their work may be done.
+        dry_run.entries.retain(|fire| fire.outcome.reason != "restored");
         return Ok(v.show_in("/runs", v.t("Retry all failed runs"), &Confirm { v: &v, dry_run }));
     }
     let mut selected: Vec<_> = v.fields.all("fire").filter_map(|fire| fire.split_once(' ')).collect();
@@ -202,7 +204,7 @@ pub(crate) async fn of_task(v: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, 
 
 /// Whether it only counts failures that are too old to retry.
 pub(crate) fn is_count(failure: &TrackedOutcome) -> bool {
-    failure.verdict == Verdict::Failed && failure.attempts == 0
+    failure.verdict == Verdict::Failed && failure.attempts == 0 && failure.period.is_none()
 }
 
 /// Fails with the reason if a run was refused.

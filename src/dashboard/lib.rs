@@ -41,7 +41,7 @@ mod list;
 mod login;
 mod month;
 mod overview;
-mod period;
+mod periods;
 mod run;
 mod runs;
 mod search;
@@ -51,6 +51,7 @@ mod task_form;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod time_range;
 mod times;
 mod visit;
 

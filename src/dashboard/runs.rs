@@ -10,7 +10,7 @@ use crate::error::PageError;
 use crate::failed::{Failures, GROUPS_SHOWN, READ_MAX, ROWS_SHOWN};
 use crate::format::{elapsed, excerpt, grouped, percent};
 use crate::list::{self, List};
-use crate::period::Period;
+use crate::time_range::TimeRange;
 use crate::visit::{PageResult, Visit};
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter, RunStatus, Stats};
@@ -51,7 +51,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 
 impl Runs<'_> {
     async fn read(&mut self) -> Result<(), PageError> {
-        let (v, period) = (self.v, Period::of(self.v)?);
+        let (v, period) = (self.v, TimeRange::of(self.v)?);
         let given = v.fields.query(&["status", "verdict", "task", "label", "target"]);
         let given: RunFilter = query::parse(&given).map_err(PageError::bad_request)?;
         let is_first = v.fields.given("page_token").is_none();

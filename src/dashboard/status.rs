@@ -116,7 +116,7 @@ impl Visit {
             "other" => self.t("No response"),
             "not_allowed" => self.t("Target not allowed"),
             "gone" => self.t("Ended by the target"),
-            "misfire" => self.t("Missed"),
+            "misfire" | "missed" => self.t("Missed"),
             "overlap" => self.t("Previous run still in progress"),
             "unknown" => self.t("Result unknown"),
             "deleted" => self.t("Task deleted"),
@@ -130,6 +130,8 @@ impl Visit {
             "job_timeout" => self.t("Job timed out"),
             "heartbeat_lost" => self.t("Heartbeat lost"),
             "cancelled" => self.t("Cancelled on request"),
+            "nothing_due" => self.t("No period was due"),
+            "restored" => self.t("In doubt after a restore or an import"),
             other => return other.to_owned(),
         }
         .into()

@@ -14,16 +14,20 @@ use crate::failed;
 use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
+use crate::periods::{Periods, UNCLOSED_ROWS};
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::{ExplainQuery, Explanation};
 use xcron_types::failures::{ResolveRequest, TrackedOutcome};
-use xcron_types::fires::{Attempt, Fire, FireInProgress, ReportedStatus};
+use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::json::Timestamp;
+use xcron_types::periods::{RunPeriod, WithPeriod};
 use xcron_types::task::{Trigger, Verdict};
 use xcron_types::tasks::{Fired, PauseRequest, RunCounts, Task, TaskStatus};
 use xcron_types::tokens::Scope;
+
+type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 
 const HISTORY_ROWS: usize = 10;
 
@@ -33,7 +37,8 @@ struct TaskDetails<'a> {
     v: &'a Visit,
     times: Times,
     definition: DefinitionText,
-    task: Task,
+    task: WithPeriod<Task>,
+    periods: Option<Periods>,
     /// `None` if the task is a stale read, because its group has no leader.
     explanation: Option<Explanation>,
     in_progress: Vec<FireInProgress>,
@@ -93,12 +98,19 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         language: Some(v.locale.0.into()),
         due: v.instant("due")?,
     };
-    let task = v.scoped(v.api.get_task(&v.id)).param("describe", v.locale.tag());
-    let fires = v.scoped(v.api.list_fires(&v.id)).page_size(HISTORY_ROWS);
-    let fires = match v.fields.given("page_token") {
-        Some(token) => fires.param("page_token", token),
-        None => fires,
-    };
+    let task = v
+        .scoped(v.api.get_task(&v.id))
+        .param("describe", v.locale.tag())
+        .decode_as::<WithPeriod<Task>>();
+    let fires = v
+        .scoped(v.api.list_fires(&v.id))
+        .page_size(HISTORY_ROWS)
+        .decode_as::<FirePage<TrackedOutcome>>();
+    let fires = v
+        .fields
+        .given("page_token")
+        .into_iter()
+        .fold(fires, xcron_client::Request::page_token);
     let all = try_join3(
         task.clone().into_future().err_into::<PageError>(),
         v.scoped(v.api.explain_task(&v.id, &query)).into_future().err_into(),
@@ -122,13 +134,12 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         Err(error) => return Err(error),
     };
     let schedule = &task.definition.schedule;
+    let reading = (task.fields.period.is_some() && explanation.is_some()).then(|| Box::pin(Periods::read(&v, &task)));
+    let periods = optional(&v, reading).await;
     // The script leaves the month alone.
-    let has_month = schedule.is_recurring() && !schedule.manual && explanation.is_some() && !v.is_refresh;
-    let month = if has_month {
-        Month::read(&v, &task).await.map_err(|error| v.fail(error)).ok()
-    } else {
-        None
-    };
+    let has_month =
+        periods.is_none() && schedule.is_recurring() && !schedule.manual && explanation.is_some() && !v.is_refresh;
+    let month = optional(&v, has_month.then(|| Month::read(&v, &task))).await;
     let open = if explanation.is_some() {
         failed::of_task(&v, &v.id).await?
     } else {
@@ -136,16 +147,22 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     };
     let page = TaskDetails {
         open,
+        periods,
         v: &v,
         times: v.times.of(schedule),
         month,
-        definition: DefinitionText::of(&task.definition),
+        definition: DefinitionText::of_task(&task),
         task,
         explanation,
         in_progress,
         fires,
     };
     Ok(v.show_in(section_of(&page.task), title_of(&page.task), &page))
+}
+
+/// The page is worth showing without this part.
+async fn optional<T>(v: &Visit, part: Option<impl Future<Output = Result<T, PageError>>>) -> Option<T> {
+    part?.await.map_err(|error| v.fail(error)).ok()
 }
 
 /// What stands in the place of a deleted task.
@@ -182,6 +199,19 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
             );
             failed::accepted(&v.keyed(v.api.resolve_fires(&request)).await?.refused)?;
             return Ok(v.done(action, &v.task(&v.id, "")));
+        }
+        "retry" => {
+            let mut run = RunPeriod::default();
+            run.period = Some(v.fields.get("period").to_owned());
+            v.keyed(v.api.run_period(&v.id, &run)).raw().await?
+        }
+        "resolve-period" => {
+            v.keyed(
+                v.api
+                    .resolve_period(&v.id, v.fields.get("fire_id"), v.fields.get("note")),
+            )
+            .await?;
+            return Ok(v.done("resolve", &v.task(&v.id, "")));
         }
         "resume" => v.keyed(v.api.resume_task(&v.id)).raw().await?,
         "skip-next" => v.keyed(v.api.skip_next(&v.id)).raw().await?,

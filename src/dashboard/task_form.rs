@@ -25,6 +25,7 @@ pub(crate) fn form(v: &Visit, calendars: &[&str], is_new: bool) -> Form {
         Section::new(v.t("Schedule"), schedule(v, calendars)),
         Section::new(v.t("Callback"), callback(v)),
         Section::optional(v.t("Schedule options"), schedule_options(v)),
+        Section::optional(v.t("Periods and dependencies"), periods(v)),
         Section::optional(v.t("Request options"), request_options(v)),
         Section::optional(v.t("Responses"), responses(v)),
         Section::optional(v.t("Retries"), retries(v)),
@@ -92,6 +93,43 @@ fn schedule(v: &Visit, calendars: &[&str]) -> Vec<Field> {
             .options(calendars.iter().copied())
             .only(BY_CRON),
         on_holiday.only(BY_CRON),
+        period(v),
+    ]
+}
+
+fn period(v: &Visit) -> Field {
+    Field::new("period", "period.unit", Kind::Choice, v.t("Run once for each"))
+        .option("", v.t("Due time"))
+        .option("day", v.t("Day"))
+        .option("business_day", v.t("Business day"))
+        .option("week", v.t("Week"))
+        .option("month", v.t("Month"))
+        .help(v.t("No edit or outage repeats or drops a day, week or month."))
+        .only(RECURRING)
+}
+
+fn periods(v: &Visit) -> Vec<Field> {
+    vec![
+        Field::new("needs", "needs.tasks", Kind::List, v.t("Wait for these tasks"))
+            .help(v.t("Their IDs, separated by commas.")),
+        Field::new(
+            "alert_after",
+            "needs.alert_after",
+            Kind::Text,
+            v.t("Alert after waiting for"),
+        )
+        .example("1h"),
+        Field::new("offset", "period.offset", Kind::Number, v.t("Period offset"))
+            .example("-1")
+            .help(v.t("-1 is the previous period, and 0 the current one.")),
+        Field::new("first", "period.first", Kind::Text, v.t("First period")).example("2027-03-02"),
+        Field::new("catch_up", "period.catch_up", Kind::Number, v.t("Periods to catch up")).example("31"),
+        Field::new(
+            "in_order",
+            "period.in_order",
+            Kind::Flag,
+            v.t("A period waits until all earlier ones are done"),
+        ),
     ]
 }
 

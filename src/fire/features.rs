@@ -3,3 +3,4 @@
 pub mod alerts;
 pub mod calendars;
 pub mod jobs;
+pub mod periods;

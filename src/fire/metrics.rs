@@ -93,6 +93,10 @@ declare! {
         tasks_paused: Gauge = "tasks_paused";
         /// Long jobs that are running, in groups led by this node.
         jobs_running: Gauge = "jobs_running";
+        /// Periods that are failed or missed, in groups led by this node.
+        periods_open: Gauge = "periods_open";
+        /// Time since the oldest of these periods has ended, by its date in UTC.
+        periods_oldest: Gauge = "periods_oldest_open_seconds";
         /// Long jobs that failed, timed out or lost their heartbeat, by reason.
         job_failures: Counters = "job_failures", "reason";
     }

@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::dispatch::Dispatcher;
 use crate::features::calendars::has_pending_moves;
+use crate::features::periods::check_now;
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::apply::TimerKind;
@@ -80,6 +81,11 @@ impl TestClock {
         loop {
             let is_last = self.clock.wall_ms() >= end_ms;
             let next_ms = self.settle((&mut stuck, &mut silent), wait, is_last, &events).await?;
+            let (has_changed, alert_ms) = check_now(&self.groups, self.clock.wall_ms()).await?;
+            if has_changed {
+                continue;
+            }
+            let next_ms = next_ms.into_iter().chain(alert_ms).min();
             let Some(frozen) = self.clock.frozen().filter(|_| !is_last && !events.is_closed()) else {
                 let at = Timestamp::from_millis(self.clock.wall_ms());
                 drop(events.send(AdvanceEvent::Done { at }).await);

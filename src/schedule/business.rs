@@ -211,6 +211,20 @@ impl Business {
         self.lines.iter().filter_map(moved).max()
     }
 
+    /// The latest date, before any move, of the runs that are due at this instant.
+    pub fn unmoved_date(&self, due_ms: u64) -> Option<Day> {
+        let date = |(line, _): &(Cron, Cron)| {
+            let (day, second) = line.local(due_ms);
+            let chain = self.chain(line, day);
+            chain
+                .dates(day)
+                .filter(|date| chain.day(*date, second) == Some(day))
+                .max()
+        };
+        let is_moved = matches!(self.choice, DayChoice::Next | DayChoice::Previous);
+        self.lines.iter().filter(|_| is_moved).filter_map(date).max()
+    }
+
     /// If an expression matches this instant: its date, and the day on which that run is due.
     pub fn fate(&self, at_ms: u64) -> Option<(Day, Option<Day>)> {
         let (line, _) = self

@@ -16,6 +16,7 @@ mod missed;
 mod mixed;
 mod notes;
 mod pattern;
+pub mod period;
 mod seconds;
 mod seed;
 mod series;

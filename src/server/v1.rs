@@ -34,6 +34,7 @@ mod namespaces;
 mod operations;
 pub(crate) mod page_tokens;
 mod paging;
+mod periods;
 mod redrive;
 mod resource;
 mod runs;
@@ -50,6 +51,7 @@ pub(crate) fn routes() -> Routes {
     list::routes()
         .merge(tasks::routes())
         .merge(actions::routes())
+        .merge(periods::routes())
         .merge(jobs::routes())
         .merge(batch::routes())
         .merge(bulk::routes())

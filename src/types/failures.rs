@@ -35,6 +35,9 @@ pub struct TrackedOutcome {
     /// Why it is no longer open. A task keeps its latest 32 resolutions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolution: Option<FailureResolution>,
+    /// The label of its period, if its task has `period`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period: Option<String>,
 }
 
 impl From<Outcome> for TrackedOutcome {
@@ -46,6 +49,7 @@ impl From<Outcome> for TrackedOutcome {
             in_doubt: false,
             stopping: false,
             resolution: None,
+            period: None,
         }
     }
 }

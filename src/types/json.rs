@@ -11,7 +11,7 @@ mod error;
 pub mod invalid;
 pub mod merge;
 mod named;
-mod object;
+pub(crate) mod object;
 mod scalars;
 mod strict;
 #[cfg(test)]

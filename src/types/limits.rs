@@ -274,6 +274,15 @@ pub const WORKER_REMEMBERED_MAX: usize = 20_000;
 pub const WORKER_REMEMBERED_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// Most failed fires of a task that can be listed and sent again: the newest.
 pub const FAILED_KEPT: usize = 32;
+/// Periods of one task that are waiting, running or failed. Further ones become `missed`, which takes two bits each.
+pub const PERIODS_UNFINISHED_MAX: usize = 1_000;
+/// How far back a ledger may begin, in days: ten years.
+pub const PERIOD_FIRST_DAYS_MAX: i64 = 3_653;
+/// How long a ledger outlives its task, in milliseconds.
+pub const LEDGER_KEPT_MS: u64 = 90 * 24 * 60 * 60 * 1_000;
+/// The tasks that one task needs; and all that it needs directly or indirectly.
+pub const PARENTS_MAX: usize = 8;
+pub const ANCESTORS_MAX: usize = 256;
 /// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.
 pub const FAILED_MS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// If a group has more tasks than this with one target, a list for this target reads all tasks of the group, and a create writes

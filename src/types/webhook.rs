@@ -68,6 +68,12 @@ headers! {
 }
 
 headers! {
+    /// The name and description of the additional request header of a task with `period`.
+    PERIOD_HEADERS:
+    PERIOD "xcron-period" "The label of the run's period, such as `2027-03-02`. Only for a task with `period`.";
+}
+
+headers! {
     /// The name and description of the request header that marks a batch. Such a request has its own [`ID`], and lacks the headers
     /// that describe one run.
     BATCH_HEADERS:

@@ -175,6 +175,7 @@ pub(super) fn spec(task: &Task, created_ms: u64) -> StoredTask {
         id: TaskId::parse(&task.id).expect("a good id"),
         definition: Definition {
             outset: None,
+            period: None,
             owner: None,
             name: String::new(),
             labels: Vec::new(),

@@ -13,7 +13,7 @@ use xcron_types::json::RawJson;
 
 /// Stops at the first failure. Deletes come last, so that a renamed task never has a gap.
 pub(super) async fn run(client: &Client, steps: &[Step]) -> anyhow::Result<()> {
-    let stage = |step: &Step| (step.kind, step.action == Action::Delete);
+    let stage = |step: &Step| (step.kind, step.rank, step.action == Action::Delete);
     for steps in steps.chunk_by(|one, next| stage(one) == stage(next)) {
         // A namespace changes the directory one edit at a time.
         let at_once = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };

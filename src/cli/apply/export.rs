@@ -13,6 +13,7 @@ use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
 use xcron_core::directory::resource::RESOURCES;
 use xcron_core::task::{HIDDEN, secret};
+use xcron_types::periods::{TasksWithPeriod, WithPeriod};
 use xcron_types::task::Definition;
 use xcron_types::tasks::{Filter, StatusFilter};
 
@@ -53,27 +54,34 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
 }
 
 /// The pending tasks by id, and the number of those that are left out because they have `after`.
-async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, Definition)>, u64)> {
+async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, WithPeriod<Definition>)>, u64)> {
     let filter = Filter {
         status: Some(StatusFilter::Pending),
         owner: owner.map(str::to_owned),
         ..Filter::default()
     };
-    let (mut pages, mut tasks, mut countdowns) =
-        (client.list_tasks(&filter).page_size(1_000).pages(), Vec::new(), 0_u64);
+    let (mut pages, mut tasks, mut countdowns) = (
+        client
+            .list_tasks(&filter)
+            .page_size(1_000)
+            .decode_as::<TasksWithPeriod>()
+            .pages(),
+        Vec::new(),
+        0_u64,
+    );
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
             "cannot list all tasks: some groups have no leader"
         );
-        for task in page.value.tasks {
+        for WithPeriod { base: task, fields } in page.value.tasks {
             countdowns += u64::from(task.definition.schedule.after.is_some());
             tasks.extend(
                 task.definition
                     .schedule
                     .after
                     .is_none()
-                    .then(|| (task.id, for_git(task.definition))),
+                    .then(|| (task.id, WithPeriod::new(for_git(task.definition), fields))),
             );
         }
         anyhow::ensure!(

@@ -17,7 +17,8 @@ use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
-use xcron_types::json::{Invalid, RawJson, parse};
+use xcron_types::json::{Invalid, JsonMembers, RawJson, parse};
+use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::task::NewTask;
 use xcron_types::text_file::{self, Comments};
 
@@ -63,7 +64,7 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(super) enum Body {
     Resource(&'static ResourceKind, RawJson),
-    Task(Box<NewTask>),
+    Task(Box<WithPeriod<NewTask>>),
 }
 
 #[derive(Debug)]
@@ -292,6 +293,7 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
                 "would run again at each deploy: use `at`, or create this task from code",
             ),
             ("owner", task.owner.is_some(), "comes from --owner"),
+            ("ledger", task.fields.ledger.is_some(), "is only for 'xcron import'"),
         ];
         if let Some((field, _, why)) = refused.into_iter().find(|(_, is_set, _)| *is_set) {
             return Err(place.error(Some(field), format!("`{field}` {why}")));
@@ -309,7 +311,9 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
 fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
     Ok(match kind.resource() {
         Some(kind) => Body::Resource(kind, (kind.parse)(json)?),
-        None => Body::Task(parse(json)?),
+        None => Body::Task(Box::new(xcron_core::form::read::with_period(JsonMembers::parse(
+            json,
+        )?)?)),
     })
 }
 
@@ -389,10 +393,11 @@ pub(super) fn schema() -> serde_json::Value {
         channels: Vec<ChannelDefinition>,
         alerts: Vec<AlertRuleDefinition>,
     }
-    let mut schema = SchemaSettings::draft07()
-        .into_generator()
-        .into_root_schema_for::<File>()
-        .to_value();
+    let mut generator = SchemaSettings::draft07().into_generator();
+    generator.subschema_for::<NewTask>();
+    xcron_types::widened::widen::<PeriodFields>(&mut generator, &["NewTask"], &["period", "needs"]);
+    generator.definitions_mut().remove("ExportedLedger");
+    let mut schema = generator.into_root_schema_for::<File>().to_value();
     let named = [
         "CalendarDefinition",
         "FlowLimits",

@@ -15,6 +15,7 @@ use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::explain::{Explanation, TaskDiff};
 use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
+use xcron_types::periods::WithPeriod;
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, NewTask};
 use xcron_types::tasks::TaskRevision;
@@ -56,6 +57,9 @@ pub(super) struct Step {
     /// That of the stored task.
     #[serde(skip)]
     pub(super) revision: Option<u32>,
+    /// Tasks of a lower rank are written first.
+    #[serde(skip)]
+    pub(super) rank: usize,
     /// The new owner of a resource.
     #[serde(skip)]
     pub(super) owner: Option<String>,
@@ -122,6 +126,7 @@ struct Planner<'a> {
 
 pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
     let (planner, mut plan, mut errors) = (Planner { client, items, options }, Plan::default(), Vec::new());
+    let ranks = crate::apply::needs::ranks(client, items).await?;
     let compared = stream::iter(items).map(async |item| {
         let mut body = planner.body_of(item);
         (item, planner.compare(&item.name, &mut body).await, body)
@@ -162,6 +167,11 @@ pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) 
             changes,
             runs,
             body: Some(body),
+            rank: ranks
+                .get(&item.name)
+                .copied()
+                .filter(|_| item.kind == Kind::TASK)
+                .unwrap_or(0),
             owner,
             revision,
         });
@@ -170,6 +180,7 @@ pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) 
         return Err(refusal(&errors));
     }
 
+    plan.steps.sort_by_key(|step| (step.kind, step.rank));
     Ok(plan)
 }
 
@@ -201,12 +212,18 @@ fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
 pub(super) fn put(
     client: &Client,
     id: &str,
-    task: &NewTask,
+    task: &WithPeriod<NewTask>,
     is_new: bool,
 ) -> serde_json::Result<Request<TaskRevision>> {
     let paused = if is_new { task.paused.clone() } else { Patch::Keep };
-    let json = serde_json::to_string(&NewTask { paused, ..task.clone() })?;
-    Ok(client.replace_task(id, &Definition::default()).json(json))
+    let json = serde_json::to_string(&NewTask {
+        paused,
+        ..task.base.clone()
+    })?;
+    Ok(client
+        .replace_task(id, &Definition::default())
+        .json(json)
+        .with_period(&task.fields))
 }
 
 impl Planner<'_> {
@@ -243,7 +260,7 @@ impl Planner<'_> {
         }
         let mut comparison = Comparison {
             runs: preview.effect.map(runs::of_calendar).unwrap_or_default(),
-            notes: Vec::from_iter(preview.warning),
+            notes: preview.warning.into_iter().chain(preview.notes).collect(),
             owner: self.options.owner.map(str::to_owned),
             ..Comparison::default()
         };
@@ -279,7 +296,7 @@ impl Planner<'_> {
         Ok(comparison)
     }
 
-    async fn compare_task(&self, id: &str, task: &mut NewTask) -> Result<Comparison, Failure> {
+    async fn compare_task(&self, id: &str, task: &mut WithPeriod<NewTask>) -> Result<Comparison, Failure> {
         let is_in_file = task
             .schedule
             .calendar
@@ -393,8 +410,32 @@ impl Planner<'_> {
         })
     }
 
+    /// The node does not know the parents that come with this apply. `needs.rs` has checked them.
+    async fn dry_run(&self, id: &str, task: &WithPeriod<NewTask>) -> serde_json::Result<Result<Explanation, Error>> {
+        let first = self.rehearse(id, task).await?;
+        if !first.as_ref().is_err_and(|error| error.code() == Some(&Code::BadNeeds)) {
+            return Ok(first);
+        }
+        let mut alone = task.clone();
+        let needs = alone.fields.needs.take();
+        let mut second = self.rehearse(id, &alone).await?;
+        if let Ok(Explanation { diff: Some(diff), .. }) = &mut second {
+            let from = diff
+                .changes
+                .extract_if(.., |change| change.field.starts_with("needs"))
+                .last()
+                .and_then(|old| old.from);
+            diff.changes.push(FieldChange {
+                field: "needs".to_owned(),
+                from,
+                to: Some(RawJson::of(&needs)?),
+            });
+        }
+        Ok(second)
+    }
+
     /// `paused` counts only if the task is new.
-    async fn dry_run(&self, id: &str, task: &NewTask) -> serde_json::Result<Result<Explanation, Error>> {
+    async fn rehearse(&self, id: &str, task: &WithPeriod<NewTask>) -> serde_json::Result<Result<Explanation, Error>> {
         let first = put(self.client, id, task, false)?.revive().dry_run().await;
         if task.paused.is_keep() || !first.as_ref().is_ok_and(|explanation| explanation.diff.is_none()) {
             return Ok(first);
@@ -403,7 +444,7 @@ impl Planner<'_> {
     }
 
     /// The node cannot compare a task whose calendar comes with this apply. Apart from that, it has found the task valid.
-    async fn diff_before_calendar(&self, id: &str, task: &NewTask) -> Result<Option<TaskDiff>, Failure> {
+    async fn diff_before_calendar(&self, id: &str, task: &WithPeriod<NewTask>) -> Result<Option<TaskDiff>, Failure> {
         let Some(old) = found(self.client.get_task(id).await)? else {
             return Ok(None);
         };

@@ -104,6 +104,7 @@ fn delete(kind: Kind, name: String, revision: Option<u32>) -> Step {
         changes: Vec::new(),
         runs: Runs::default(),
         body: None,
+        rank: 0,
         revision,
         owner: None,
     }

@@ -14,7 +14,7 @@ use xcron_client::Client;
 use xcron_runtime::clock::Clock;
 use xcron_types::json::Timestamp;
 use xcron_types::task::{BatchItem, NewTask};
-use xcron_types::tasks::{BackfillRequest, PauseRequest};
+use xcron_types::tasks::{BackfillRequest, PauseRequest, TouchRequest};
 
 const ZONE: &str = "Asia/Shanghai";
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -58,6 +58,7 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     );
     client.backfill("clearing", &BackfillRequest { from, to }).await?;
     client.run_task("stock-sync").await?;
+    pipeline(&client, &services.ledger, now.date()).await?;
 
     let day = if now.hour() < 7 {
         now.date()
@@ -80,6 +81,53 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
         .map(|task| Ok(BatchItem::Create(new_task(&task)?)));
     client.batch(&tasks.collect::<anyhow::Result<Vec<_>>>()?).await?;
     tokio::spawn(take_orders(client, services.shop, first + ORDERS));
+    Ok(())
+}
+
+/// Two bank files, their clearing and the monthly statement, from the start of last month. One file of its last day is late.
+async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
+    let late = today.first_of_month().yesterday()?;
+    let daily = json!({"unit": "day", "first": late.first_of_month().to_string(), "catch_up": 100});
+    let monthly = json!({"unit": "month", "first": late.strftime("%Y-%m").to_string()});
+    let tasks = [
+        ("bank-a", "File of bank A", "30 1 * * *", &daily, None),
+        ("bank-b", "File of bank B", "30 1 * * *", &daily, None),
+        (
+            "card-clearing",
+            "Card clearing",
+            "0 2 * * *",
+            &daily,
+            Some(json!({"tasks": ["bank-a", "bank-b"]})),
+        ),
+        (
+            "card-statement",
+            "Card statement",
+            "0 2 1 * *",
+            &monthly,
+            Some(json!({"tasks": ["card-clearing"]})),
+        ),
+    ];
+    for (id, name, cron, period, needs) in tasks {
+        let task = json!({
+            "name": name, "labels": {"team": "cards"}, "schedule": {"cron": cron, "timezone": ZONE}, "period": period, "needs": needs,
+            "callback": {"url": format!("{ledger}/{id}?late={late}"), "template": true, "body": {"period": "{{period}}"}}, "retry": "none",
+        });
+        client
+            .replace_task(id, &xcron_types::task::Definition::default())
+            .json(task.to_string())
+            .revive()
+            .await?;
+        // Its first due time catches up, so nobody should have to wait for it.
+        client
+            .touch_task(
+                id,
+                &TouchRequest {
+                    at: None,
+                    after: Some(xcron_types::json::Duration::from_secs(0)),
+                },
+            )
+            .await?;
+    }
     Ok(())
 }
 

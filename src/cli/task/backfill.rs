@@ -1,4 +1,4 @@
-//! `xcron task backfill`: runs a task again for the scheduled times of a past period.
+//! `xcron task backfill`: runs a task again for the scheduled times of a past range.
 
 use std::time::Duration;
 
@@ -7,8 +7,7 @@ use crate::exit::Exit;
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::checked;
-use xcron_types::json::Timestamp;
-use xcron_types::tasks::BackfillRequest;
+use xcron_types::periods::{BackfillRange, DateOrTime, WithPeriod};
 
 /// How long to wait when the task's queue of runs is full.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
@@ -17,20 +16,29 @@ const BUSY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Backfill {
     /// Task id
     id: String,
-    /// Start of the period, inclusive, such as 2026-01-01T08:00:00Z
+    /// Start of the range, inclusive: 2026-01-01T08:00:00Z, or a date in the task's zone
     #[arg(long, value_name = "TIMESTAMP")]
-    from: Timestamp,
-    /// End of the period, exclusive
+    from: DateOrTime,
+    /// End of the range, exclusive
     #[arg(long, value_name = "TIMESTAMP")]
-    to: Timestamp,
+    to: DateOrTime,
+    /// Only say what would run
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl Backfill {
-    /// Repeats the request until the whole period is queued: the server takes a limited number of runs at a time.
+    /// Repeats the request until the whole range is queued: the server takes a limited number of runs at a time.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let (id, mut from, to, mut runs) = (checked(&self.id)?, self.from, self.to, 0);
         if api.refuse_curl().is_ok()
-            && let Ok(task) = api.lookup().get_task(id).await
+            && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
+            && let Ok(task) = api
+                .lookup()
+                .get_task(id)
+                .decode_as::<WithPeriod<xcron_types::tasks::Task>>()
+                .await
+            && task.fields.period.is_none()
         {
             let open = (task.running.iter().map(|run| run.due_at))
                 .chain(task.retrying.iter().map(|run| run.due_at))
@@ -42,24 +50,45 @@ impl Backfill {
             }
         }
         loop {
-            let response = api.sdk().backfill(id, &BackfillRequest { from, to }).send().await;
+            let request = api.sdk().backfill_range(id, &BackfillRange { from, to });
+            let response = if self.dry_run {
+                request.param("dry_run", true)
+            } else {
+                request
+            }
+            .send()
+            .await;
             let response = match response.map_err(anyhow::Error::from) {
                 Ok(response) => response,
                 Err(error) if Exit::of_error(&error) == Exit::Throttled => {
                     tokio::time::sleep(BUSY_DELAY).await;
                     continue;
                 }
-                Err(error) if runs > 0 => {
+                Err(error) if runs > 0 && !self.dry_run => {
+                    let DateOrTime::Time(from) = from else {
+                        return Err(error);
+                    };
                     return Err(error.context(format!("queued only the {runs} runs before {from}")));
                 }
                 Err(error) => return Err(error),
             };
             runs += response.value.fires;
             let Some(next) = response.value.next_from else {
-                let message = format!("{runs} runs queued: 'xcron task history {id}' shows their outcomes");
+                let periods = response
+                    .value
+                    .fields
+                    .periods
+                    .filter(|labels| !labels.is_empty())
+                    .map_or(String::new(), |labels| format!(" for {}", labels.join(", ")));
+                let message = if self.dry_run {
+                    format!("dry run: {runs} runs would be queued{periods}")
+                } else {
+                    format!("{runs} runs queued{periods}: 'xcron task history {id}' shows their outcomes")
+                };
+                crate::task::written::report_notes(&response.body);
                 return show.done(id, &response.body, &message);
             };
-            from = next;
+            from = DateOrTime::Time(next);
         }
     }
 }

@@ -9,6 +9,7 @@ use clap::ValueEnum;
 
 use crate::exit::usage;
 use crate::task::body;
+use crate::task::periods::PeriodFlags;
 use crate::task::schedule::ScheduleFlags;
 use xcron_types::json::{Duration, Patch, RawJson, is_default};
 use xcron_types::task::BatchingPatch;
@@ -23,6 +24,8 @@ pub(super) struct DefinitionFlags {
     schedule: ScheduleFlags,
     #[command(flatten)]
     callback: CallbackFlags,
+    #[command(flatten)]
+    period: PeriodFlags,
     /// Retry policy: `none`, `quick` (for seconds) or `patient` (for a day)
     #[arg(long, value_name = "PRESET")]
     retry: Option<RetryPreset>,
@@ -124,6 +127,8 @@ pub(super) enum Reset {
     Template,
     Calendar,
     Any,
+    Period,
+    Needs,
 }
 
 impl Reset {
@@ -148,6 +153,17 @@ impl DefinitionFlags {
     /// The definition of a new task: the patch, applied to nothing.
     pub(super) fn definition(self) -> anyhow::Result<Definition> {
         Ok(serde_json::from_str(&serde_json::to_string(&self.patch(&[])?)?)?)
+    }
+
+    /// The fields that the patch and the definition lack.
+    pub(super) fn more(&self, resets: &[Reset]) -> anyhow::Result<serde_json::Map<String, serde_json::Value>> {
+        let mut fields = self.period.fields();
+        for (reset, name) in [(Reset::Period, "period"), (Reset::Needs, "needs")] {
+            if reset.or(resets, fields.get(name))? == Patch::Reset {
+                fields.insert(name.to_owned(), serde_json::Value::Null);
+            }
+        }
+        Ok(fields)
     }
 
     /// The given flags as a merge patch.

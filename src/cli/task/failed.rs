@@ -14,7 +14,7 @@ use crate::{complain, print};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::common::Label;
 use xcron_types::failures::{ResolveRequest, TrackedOutcome};
-use xcron_types::fires::{FailedFilter, FailedFire, FailedVerdict, Fire, FireRef, RedriveRequest};
+use xcron_types::fires::{FailedFilter, FailedVerdict, Fire, FireRef, RedriveRequest};
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::limits::LIST_TASKS_MAX;
 use xcron_types::task::Verdict;
@@ -39,7 +39,7 @@ pub(super) struct Failed {
 pub(super) struct Redrive {
     /// A single run: its task id and its webhook-id, as 'xcron task failed' lists them
     #[arg(num_args = 1..=2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
-    run: Vec<String>,
+    pub(super) run: Vec<String>,
     #[command(flatten)]
     filter: FilterFlags,
     /// List the runs without retrying them
@@ -59,6 +59,8 @@ struct FilterFlags {
     #[arg(long, value_name = "URL")]
     target: Option<String>,
 }
+
+type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
 
 const FAILED: Table<FailedFire> = Table {
     columns: &[
@@ -108,7 +110,9 @@ const REDRIVEN: Table<FireRef> = Table {
 };
 
 fn reason(FailedFire { outcome, .. }: &FailedFire) -> String {
-    if outcome.dues > 1 {
+    if let Some(period) = &outcome.period {
+        format!("{} (period {period})", outcome.reason)
+    } else if outcome.dues > 1 {
         format!("{} and {} more", outcome.reason, outcome.dues - 1)
     } else {
         outcome.reason.clone()
@@ -140,16 +144,16 @@ impl Failed {
             target: self.filter.target,
         };
         let request = if self.open {
-            api.sdk().list_open_failures(&filter).decode_as()
+            api.sdk().list_open_failures(&filter)
         } else {
-            api.sdk().list_failed(&filter)
+            api.sdk().list_failed(&filter).decode_as()
         };
         let mut runs = Items::read(request, "fires", self.limit).await?;
         if !self.open {
             note_open(
                 api,
                 &filter,
-                |open| open.verdict != Verdict::Failed || open.attempts == 0,
+                |open| open.verdict != Verdict::Failed || (open.attempts == 0 && open.period.is_none()),
                 "has an open failure that only --open lists",
             )
             .await;
@@ -172,7 +176,9 @@ impl Failed {
             if !histories.contains_key(id) {
                 histories.insert(id.clone(), latest_runs(api, id).await);
             }
-            let found = histories[id].iter().find(|other| other.outcome == run.value.outcome);
+            let found = histories[id]
+                .iter()
+                .find(|other| other.outcome == run.value.outcome.outcome);
             let last = Vec::from_iter(found.and_then(|found| found.log.last()).cloned());
             if self.responses {
                 let (times, outcome) = (show.times(run.zone.as_deref()), &run.value.outcome);

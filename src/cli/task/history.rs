@@ -9,8 +9,8 @@ use crate::task::ids::checked;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
-use xcron_types::fires::{Attempt, Fire, FireInProgress};
-use xcron_types::task::Outcome;
+use xcron_types::failures::TrackedOutcome;
+use xcron_types::fires::{Attempt, FireInProgress, FirePage};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct History {
@@ -23,6 +23,8 @@ pub(super) struct History {
     #[arg(long)]
     responses: bool,
 }
+
+type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 
 /// A pipe gets all but the last.
 const COLUMNS: &[Column<Fire>] = &[
@@ -53,7 +55,12 @@ const WITH_RESPONSES: Table<Fire> = Table {
 impl History {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
-        let mut runs = Items::read(api.sdk().list_fires(id), "fires", self.limit).await?;
+        let mut runs = Items::read(
+            api.sdk().list_fires(id).decode_as::<FirePage<TrackedOutcome>>(),
+            "fires",
+            self.limit,
+        )
+        .await?;
         let in_progress = runs.beside::<FireInProgress>("in_progress")?;
         let zone = look_up_zone(api, show, id).await;
         for run in &mut runs.rows {
@@ -115,7 +122,7 @@ fn heading(run: &FireInProgress, times: &Times) -> String {
 
 /// Prints the outcomes in the JSON of a task, newest first.
 pub(super) fn print_latest(show: Show, task: &[u8], zone: Option<&str>) -> anyhow::Result<()> {
-    let run = |mut row: Row<Outcome>| {
+    let run = |mut row: Row<TrackedOutcome>| {
         row.zone = zone.map(str::to_owned);
         row.map(|outcome| Fire {
             outcome,
@@ -128,7 +135,11 @@ pub(super) fn print_latest(show: Show, task: &[u8], zone: Option<&str>) -> anyho
 
 /// One outcome can stand for several consecutive due times.
 fn due(run: &Fire, times: &Times) -> Vec<String> {
-    let due = times.format(run.outcome.due_at);
+    let due = run
+        .outcome
+        .period
+        .as_ref()
+        .map_or_else(|| times.format(run.outcome.due_at), |label| format!("for {label}"));
     match run.outcome.dues {
         0 | 1 => vec![due],
         dues => vec![format!("{due} and {} after it", dues - 1)],

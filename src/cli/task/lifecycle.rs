@@ -5,10 +5,10 @@ use http::StatusCode;
 use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
+use crate::task::definition::DefinitionFlags;
 use crate::task::ids::{checked, for_each};
 use crate::task::written;
 use xcron_types::json::Duration;
-use xcron_types::task::Definition;
 use xcron_types::tasks::Fired;
 
 #[derive(Debug, clap::Args)]
@@ -29,8 +29,12 @@ impl ArmingFlags {
         self.revive || self.restart
     }
 
-    pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: &Definition) -> anyhow::Result<()> {
-        let mut request = api.sdk().replace_task(checked(id)?, definition);
+    pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: DefinitionFlags) -> anyhow::Result<()> {
+        let more = definition.more(&[])?;
+        let mut request = api
+            .sdk()
+            .replace_task(checked(id)?, &definition.definition()?)
+            .with_fields(&more);
         if self.revive {
             request = request.revive();
         }

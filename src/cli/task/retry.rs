@@ -15,7 +15,7 @@ use xcron_types::tasks::StartedRun;
 pub(super) struct Retry {
     /// Task id
     id: String,
-    /// The run; needed if the task has several open failures, or its job may have done its work
+    /// The run, or its period; needed if the task has several open failures, or its job may have done its work
     #[arg(value_name = "WEBHOOK-ID")]
     fire_id: Option<String>,
     /// Follow the run, print its response or output, and exit with 1 unless it succeeds
@@ -24,27 +24,40 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let id = checked(&self.id)?;
+    /// The open failure that is meant, if it is listed, and its id.
+    async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<TrackedOutcome>, String)> {
         let failure = match &self.fire_id {
             Some(_) => open(api, id)
                 .await?
                 .into_iter()
-                .find(|open| open.fire_id == self.fire_id),
+                .find(|open| open.fire_id == self.fire_id || open.period == self.fire_id),
             None => Some(only_open(api, id, "retry").await?),
         };
-        let fire_id = self
-            .fire_id
-            .clone()
-            .or_else(|| failure.as_ref()?.fire_id.clone())
+        let fire_id = failure
+            .as_ref()
+            .and_then(|failure| failure.fire_id.clone())
+            .or(self.fire_id.clone())
             .unwrap_or_default();
+        if failure.is_none() && fire_id.contains('-') {
+            return Err(CliError::new(
+                Exit::Conflict,
+                format!("period {fire_id} is not among the oldest open ones of {id}"),
+            )
+            .next(format!(
+                "see 'xcron task periods {id}', and use 'xcron task run {id} --period {fire_id}'"
+            ))
+            .into());
+        }
         if let Some(failure) = failure
             .as_ref()
             .filter(|failure| failure.in_doubt && self.fire_id.is_none())
         {
             let error = CliError::new(
                 Exit::Conflict,
-                format!("the job due at {} may have done its work", failure.due_at),
+                failure.period.as_ref().map_or(
+                    format!("the job due at {} may have done its work", failure.due_at),
+                    |label| format!("the work of period {label} may have been done"),
+                ),
             );
             return Err(error
                 .next(format!(
@@ -52,6 +65,12 @@ impl Retry {
                 ))
                 .into());
         }
+        Ok((failure, fire_id))
+    }
+
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let id = checked(&self.id)?;
+        let (failure, fire_id) = self.choose(api, id).await?;
         let fires = Some(vec![FireRef {
             task: id.to_owned(),
             fire_id: fire_id.clone(),
@@ -72,8 +91,11 @@ impl Retry {
             };
             return Err(CliError::new(exit, refused.detail.clone()).into());
         }
+        let period = failure.as_ref().and_then(|failure| failure.period.clone());
         let due_at = failure.map(|failure| failure.due_at).unwrap_or_default();
-        let message = format!("retrying the run of {id} due at {due_at}");
+        let message = period.map_or(format!("retrying the run of {id} due at {due_at}"), |label| {
+            format!("retrying period {label} of {id}")
+        });
         if !self.wait {
             return show.done(id, &response.body, &message);
         }
@@ -120,7 +142,7 @@ pub(super) async fn only_open(api: &Api, id: &str, verb: &str) -> anyhow::Result
         complain(&format!(
             "{}  {}  {}",
             failure.fire_id.as_deref().unwrap_or_default(),
-            failure.due_at,
+            failure.period.clone().unwrap_or(failure.due_at.to_string()),
             failure.reason
         ));
     }
@@ -135,6 +157,7 @@ pub(super) async fn warn_of_open(api: &Api, ids: &[String]) {
     if let [id] = ids
         && api.refuse_curl().is_ok()
         && let Some(last) = open(api, id).await.unwrap_or_default().last()
+        && last.period.is_none()
     {
         complain(&format!(
             "note: the run due at {} stays an open failure; if this run does its work, close it with 'xcron task resolve {id}'",

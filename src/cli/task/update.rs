@@ -43,12 +43,13 @@ pub(super) struct Update {
 impl Update {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
+        let more = self.definition.more(&self.reset)?;
         let mut patch = self.definition.patch(&self.reset)?;
         if patch.schedule.is_keep() && schedule::RESETS.iter().any(|reset| self.reset.contains(reset)) {
             patch.schedule = Schedule::default().into();
         }
         let new_body = self.replace_body.as_deref().map(body::read).transpose()?;
-        if is_default(&patch) && new_body.is_none() {
+        if is_default(&patch) && more.is_empty() && new_body.is_none() {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
         }
         let callback = patch.callback.value();
@@ -62,7 +63,7 @@ impl Update {
             had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
             complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
         }
-        let mut request = api.sdk().update_task(id, &patch);
+        let mut request = api.sdk().update_task(id, &patch).with_fields(&more);
         if let Some(revision) = revision {
             request = request.if_match(revision);
         }

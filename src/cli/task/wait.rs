@@ -15,6 +15,8 @@ use crate::task::ids::checked;
 use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, Fire, ReportedStatus};
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
+use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod, WithPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::{Outcome, Trigger, Verdict};
 use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun, Task};
@@ -31,16 +33,22 @@ enum Look {
     Ended(Box<Fire>),
 }
 
-pub(super) async fn run(api: &Api, show: Show, ids: &[String]) -> anyhow::Result<()> {
+pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<RunPeriod>) -> anyhow::Result<()> {
     let [id] = ids else {
         return Err(usage("--wait needs exactly one task id"));
     };
     let id = checked(id)?;
     api.refuse_curl()?;
     let client = api.with_failover().await?;
-    let request = client
-        .run_task(id)
-        .json(serde_json::to_vec(&RunTaskRequest { identify: true })?);
+    let request = match period {
+        Some(mut period) => {
+            period.identify = true;
+            client.run_period(id, &period)
+        }
+        None => client
+            .run_task(id)
+            .json(serde_json::to_vec(&RunTaskRequest { identify: true })?),
+    };
     let started = request.decode_as::<RunTaskResponse>().await?.run.ok_or_else(|| {
         CliError::new(
             Exit::Unavailable,
@@ -93,14 +101,37 @@ async fn look_patiently(client: &Client, id: &str, started: Followed<'_>) -> any
 }
 
 async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<Look> {
-    let task = match client.get_task(id).await {
+    let task = match client.get_task(id).decode_as::<WithPeriod<Task>>().await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
         }
         task => task?,
     };
-    let state = state(&task, (started, trigger));
-    let is_own = |outcome: &Outcome| outcome.trigger == trigger && outcome.fire_id.as_ref() == Some(&started.fire_id);
+    let has_period = task.fields.period.is_some();
+    if has_period {
+        let mut query = PeriodQuery::default();
+        query.state = vec![PeriodState::Waiting, PeriodState::Running];
+        let unfinished = client
+            .list_periods(id, &query)
+            .page_size(PERIODS_UNFINISHED_MAX)
+            .await?
+            .periods;
+        if let Some(own) = unfinished
+            .iter()
+            .find(|period| period.fire_id.as_ref() == Some(&started.fire_id))
+        {
+            return Ok(Look::Open(format!(
+                "period {}: {} {}",
+                own.period,
+                own.state,
+                crate::task::periods::details(own)
+            )));
+        }
+    }
+    let state = state(&task, (started, trigger)).filter(|_| !has_period);
+    let is_own = |outcome: &Outcome| {
+        (has_period || outcome.trigger == trigger) && outcome.fire_id.as_ref() == Some(&started.fire_id)
+    };
     if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(is_own)) {
         return Ok(Look::Open(state));
     }

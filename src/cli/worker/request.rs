@@ -15,12 +15,13 @@ use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
 
 /// The headers that become variables. The list is fixed: a header such as `xcron-api` must not steer a command that calls xcron.
-const PASSED: [&str; 8] = [
+const PASSED: [&str; 9] = [
     webhook::ID,
     webhook::TASK_ID,
     webhook::NAMESPACE,
     webhook::DUE,
     webhook::TRIGGER,
+    webhook::PERIOD,
     webhook::ATTEMPT,
     webhook::RUN,
     webhook::GENERATION,

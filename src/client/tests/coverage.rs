@@ -41,7 +41,8 @@ async fn call_all(client: &Client) {
         backfill("X", &BackfillRequest { from, to }) explain_task("X", &any()) list_fires("X") preview_schedule(&any())
         list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
-        resolve_fires(&any()) get_request("X", None) get_deletion("X") position_task("X", &any()) raise_generations()
+        resolve_fires(&any()) get_request("X", None) get_deletion("X")
+        list_periods("X", &any()) resolve_period("X", "X", "") position_task("X", &any()) raise_generations()
         list_runs(&any()) stats(&any()) count_tasks(&any()) test_callback(&any()) list_alert_messages("X")
         list_calendars() get_calendar("X") put_calendar("X", &any()) delete_calendar("X") clock()
         list_flows() get_flow("X") put_flow("X", &any()) pause_flow("X", &any()) resume_flow("X")
@@ -61,7 +62,11 @@ async fn every_v1_operation_has_a_method() {
     let document: Document = serde_json::from_str(include_str!("../../../doc/openapi.json")).expect("valid");
     let mut operations = BTreeSet::new();
     for (path, methods) in document.paths.iter().filter(|(path, _)| path.starts_with("/v1/")) {
-        let path = path.replace("{id}", "X").replace("{token}", "X").replace("{name}", "X");
+        let path = path
+            .replace("{id}", "X")
+            .replace("{label}", "X")
+            .replace("{token}", "X")
+            .replace("{name}", "X");
         operations.extend(methods.keys().map(|method| format!("{} {path}", method.to_uppercase())));
     }
     let script = Script::new(std::iter::repeat_with(|| ok("")).take(200));

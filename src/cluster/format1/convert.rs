@@ -51,6 +51,7 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
 fn task(spec: &old::Spec) -> Task {
     let definition = Definition {
         outset: None,
+        period: None,
         owner: None,
         schedule: match spec.schedule.clone() {
             old::Schedule::Once { at_ms } => Schedule::Once { at_ms },

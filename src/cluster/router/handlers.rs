@@ -18,6 +18,7 @@ pub(super) const FEATURES: &[&[Handler]] = &[
     directory::requests::HANDLERS,
     flows::requests::HANDLERS,
     jobs::requests::HANDLERS,
+    crate::router::periods::HANDLERS,
     reads::HANDLERS,
     runs::requests::HANDLERS,
 ];

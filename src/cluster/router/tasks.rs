@@ -8,6 +8,7 @@ use crate::router::details::requests::{ReadDeletion, ReadUnreachable};
 use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
+use crate::router::periods::has_needs;
 use crate::router::reads::{self, ReadPageOf};
 use crate::router::rpc::GroupRequest;
 use crate::router::selection::{PageOf, shared_index};
@@ -22,6 +23,7 @@ use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, TaskId};
+use xcron_types::periods::{PeriodList, PeriodQuery};
 
 impl Tasks for Router {
     fn is_firing(&self) -> bool {
@@ -39,6 +41,9 @@ impl Tasks for Router {
 
     fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         Box::pin(async move {
+            if has_needs(&request) {
+                self.check_needs(&request).await?;
+            }
             let mut result = self.write(&request).await;
             if calendars::lacks_calendar(&result) {
                 Box::pin(self.check_unknown_calendars(&[request], std::slice::from_mut(&mut result))).await;
@@ -49,7 +54,12 @@ impl Tasks for Router {
 
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
-            let mut results = self.write_all(requests).await;
+            let checked = if requests.iter().any(has_needs) {
+                Box::pin(self.check_all_needs(requests)).await
+            } else {
+                Vec::new()
+            };
+            let mut results = self.write_all(requests, &checked).await;
             if results.iter().any(calendars::lacks_calendar) {
                 Box::pin(self.check_unknown_calendars(requests, &mut results)).await;
             }
@@ -146,6 +156,14 @@ impl Tasks for Router {
 
     fn deletion(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
         Box::pin(self.call(ReadDeletion(id)))
+    }
+
+    fn periods(&self, id: TaskId, query: PeriodQuery) -> BoxFuture<'_, CallResult<PeriodList>> {
+        Box::pin(self.periods(id, query))
+    }
+
+    fn check_needs<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, CallResult<()>> {
+        Box::pin(async { self.check_all_needs(std::slice::from_ref(request)).await.remove(0) })
     }
 
     fn group_count(&self) -> u16 {

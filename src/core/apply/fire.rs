@@ -270,7 +270,7 @@ fn outcome(fire: FireKey, settle: &Settle, verdict: Verdict) -> Outcome {
 pub(crate) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut Tally) {
     outcome.edits = outcome.revision - state.tracking.id_revision(outcome.revision);
     let FireKey { trigger, number, .. } = outcome.fire;
-    if trigger == Trigger::Schedule {
+    if trigger.is_scheduled() {
         *state.counts.of(outcome.verdict) += outcome.count;
     }
     tally.count(&outcome);
@@ -291,7 +291,7 @@ pub(crate) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut 
 /// Queues the call that tells the client of this outcome, if the task asks for it.
 fn queue_result(state: &mut TaskState, outcome: Outcome) {
     let is_told = (state.extract.on_result).is_some_and(|call| call.when.includes(outcome.verdict));
-    if !is_told || state.results.len() >= RESULTS_MAX {
+    if !is_told || outcome.reason == Reason::NothingDue || state.results.len() >= RESULTS_MAX {
         return;
     }
     let number = state.next_number();
@@ -325,7 +325,11 @@ pub(crate) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tall
     state.dues_past += u64::from(next.is_some());
     state.extract.stays_pending &= reason != Reason::Gone;
     // The target ends the task, but the client is still told of it.
-    let is_kept = |live: &LiveFire| reason == Reason::Gone && live.fire.trigger == Trigger::Result;
+    let is_kept = |live: &LiveFire| match live.fire.trigger {
+        Trigger::Result => reason == Reason::Gone,
+        Trigger::Period(_) => reason == Reason::Updated,
+        _ => false,
+    };
     cancel(state, is_kept, next, (at_ms, reason), tally);
 }
 
@@ -383,7 +387,14 @@ pub(crate) fn cancel(
 
 /// Marks the task as finished if nothing is due any more.
 pub(crate) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
-    if state.next_due_ms.is_none() && state.live.is_empty() && !state.extract.stays_pending {
+    if state.next_due_ms.is_none()
+        && state.live.is_empty()
+        && !state.extract.stays_pending
+        && state
+            .ledger
+            .as_ref()
+            .is_none_or(|ledger| ledger.oldest_unclosed().is_none())
+    {
         state.life = Life::Finished;
         state.expire_ms = Some(expire_ms);
         state.pause = None;

@@ -79,6 +79,8 @@ impl<V: View> Batch<'_, V> {
                 return Ok(Reply::Changed);
             };
             inherited = Some(old.clone());
+            // Its rows must stay.
+            old.ledger = None;
             self.expire(key, u64::MAX)?;
         }
         let reply = self.create(&start.create, start.delay_ms)?;
@@ -87,10 +89,16 @@ impl<V: View> Batch<'_, V> {
         };
         if let Some(old) = inherited {
             state.revision = old.revision.saturating_add(1);
+            if old.ledger.is_some() {
+                (state.ledger, state.manual_fires) = (old.ledger, old.manual_fires);
+            }
             (state.answered, state.lifecycle, state.jobs) = (old.answered, old.lifecycle, old.jobs);
             answered(state, start.create.stamp.unwrap_or_default());
         }
         state.lifecycle.set_series(start.series);
+        if state.ledger.is_some() {
+            self.defined = Some(key);
+        }
         Ok(reply)
     }
 

@@ -6,6 +6,7 @@ use crate::apply::write::{answered, is_done, pass, queue};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::reason::Reason;
+use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
 use crate::task::{FireKey, Life, TaskState, Trigger};
 use xcron_types::limits::REPLAYS_MAX;
@@ -67,6 +68,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
+        let has_period = state.ledger.is_some() || extract.labels.contains(&WITH_PERIOD);
         // The schedule stays over.
         extract.stays_pending = false;
         if extract.on_result.is_none() {
@@ -81,6 +83,7 @@ impl<V: View> Batch<'_, V> {
         touched.task = TaskChange::Put(amend.task.to_vec());
         touched.is_cancelled = true;
         tally.updated += 1;
+        self.defined = has_period.then_some(amend.key);
         Ok(Reply::Done)
     }
 

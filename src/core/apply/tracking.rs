@@ -150,9 +150,14 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
+        let has_ledger = state.ledger.is_some();
         if state.life == Life::Deleted {
             state.tracking = Tracking::default();
-            return Ok(());
+            return if has_ledger {
+                self.advance_ledger(before.key, op, before.outcomes)
+            } else {
+                Ok(())
+            };
         }
         track_schedule(state, op.bare(), before);
         track_jobs(state, op, before);
@@ -164,6 +169,9 @@ impl<V: View> Batch<'_, V> {
             if state.failed.iter().any(|failed| failed.run() == run) {
                 self.late_success(before.key, run, (settle.at_ms, settle.reason), settle.expire_ms)?;
             }
+        }
+        if has_ledger {
+            return self.advance_ledger(before.key, op.bare(), before.outcomes);
         }
         self.track_failures(before.key, &before.failed, before.outcomes)?;
         if let Some(state) = self

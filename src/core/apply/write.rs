@@ -5,10 +5,10 @@ use crate::apply::fire::{cancel_all, cancel_results, finish_if_done, put_back, s
 use crate::apply::{Batch, Tally, TaskChange, View};
 use crate::op::{Create, Delete, Passed, Pause, Replace, Reply, Resume, Run, Seen, Stamp, Touch};
 use crate::reason::Reason;
+use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
-use crate::task::PauseState as Paused;
-use crate::task::{Answered, FireKey, Life, LiveFire, Phase, TaskState, Trigger};
-use xcron_types::limits::{ANSWERED_KEPT, LIVE_FIRES_MAX};
+use crate::task::{Answered, FireKey, Life, LiveFire, PauseState as Paused, Phase, TaskState, Trigger};
+use xcron_types::limits::{ANSWERED_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
@@ -22,10 +22,12 @@ impl<V: View> Batch<'_, V> {
         if let Some(stamp) = create.stamp {
             answered(&mut state, stamp);
         }
+        let has_period = extract.labels.contains(&WITH_PERIOD);
         state.extract = extract;
         touched.after = Some(state);
         touched.task = TaskChange::Put(create.task.to_vec());
         tally.created += 1;
+        self.defined = has_period.then_some(create.key);
         Ok(Reply::Done)
     }
 
@@ -36,6 +38,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = touched.live(replace.revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
         };
+        let has_period = state.ledger.is_some() || extract.labels.contains(&WITH_PERIOD);
         let stays = replace.seen.is_some();
         let next_ms = replace.passed.map_or(state.next_due_ms, |passed| passed.next_due_ms);
         let is_other = stays && next_ms.is_some_and(|next_ms| next_ms != replace.due_ms);
@@ -61,7 +64,8 @@ impl<V: View> Batch<'_, V> {
                 state.next_due_ms = None;
             }
             cancel_all(state, replace.stamp.at_ms, Reason::Updated, tally);
-            (state.begun, state.carried) = (0, 0);
+            // The runs of periods go on.
+            (state.begun, state.carried) = (0, state.ledger.as_ref().map_or(0, |_| state.carried.saturating_add(1)));
         }
         state.revision = replace.revision;
         state.target = replace.target;
@@ -79,6 +83,7 @@ impl<V: View> Batch<'_, V> {
         touched.task = TaskChange::Put(replace.task.to_vec());
         touched.is_cancelled = true;
         tally.updated += 1;
+        self.defined = has_period.then_some(replace.key);
         Ok(Reply::Done)
     }
 
@@ -94,6 +99,10 @@ impl<V: View> Batch<'_, V> {
         state.life = Life::Deleted;
         state.failed = Vec::new();
         state.expire_ms = Some(delete.expire_ms);
+        if let Some(ledger) = &mut state.ledger {
+            ledger.reserved_ms = delete.expire_ms;
+            state.expire_ms = Some(delete.expire_ms.max(delete.at_ms + LEDGER_KEPT_MS));
+        }
         state.pause = None;
         touched.task = TaskChange::Drop;
         touched.is_cancelled = true;

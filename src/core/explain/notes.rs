@@ -60,6 +60,7 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
     if !callback.is_template() && texts.any(has_placeholder) {
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
+    notes.extend(crate::features::periods::notes::of_definition(task, language));
     notes.extend(
         task.flow
             .as_deref()

@@ -98,6 +98,7 @@ struct Outline {
     #[serde(default)]
     schedule: ScheduleOutline,
     misfire: Option<MisfireOutline>,
+    ledger: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
@@ -158,6 +159,11 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     } else {
         let loss = plan_periodic(&mut task, &outline, state, now_ms)?;
         plan.losses.extend(loss);
+    }
+    if outline.ledger.is_some() {
+        // They become periods in doubt.
+        plan.losses
+            .retain(|loss| !matches!(loss, Loss::OpenRuns | Loss::OpenFailures | Loss::MissedRun));
     }
     plan.task = Some(task).filter(|_| !plan.losses.contains(&Loss::EndedInPause));
     Ok(plan)

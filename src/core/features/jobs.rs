@@ -248,7 +248,7 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
     let is_meant = |live: &&LiveFire| match id {
         Some(id) => state.run(live.fire).id(key) == id,
         None => {
-            live.fire.trigger == Trigger::Backfill
+            xcron_types::task::Trigger::from(live.fire.trigger) == xcron_types::task::Trigger::Backfill
                 || matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. })
         }
     };

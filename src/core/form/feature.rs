@@ -4,6 +4,7 @@ use crate::form::{json, schedule};
 use crate::release::Feature;
 use crate::task::secret;
 use xcron_types::json::parse;
+use xcron_types::periods::PeriodFields;
 use xcron_types::task::{CallbackPatch, DefinitionPatch};
 
 /// The fields of a malformed patch do not count: a leader of any release refuses those that it cannot store.
@@ -28,6 +29,11 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
         schedule.map_or(Feature::Base, |(schedule, bounds)| schedule.feature(&bounds)),
         callback.value().map_or(Feature::Base, of_callback),
         Feature::Owners.used_if(!owner.is_keep()),
+        Feature::Periods.used_if(
+            PeriodFields::NAMES
+                .iter()
+                .any(|name| json::fields(patch.as_bytes()).contains_key(*name)),
+        ),
         Feature::SecretMarks.used_if(has_hidden_url(patch)),
     ])
 }

@@ -5,8 +5,10 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::features::periods::form::period_fields;
 use crate::form::handling::{show_completion, show_success_if};
 use crate::retry::RetryPolicy;
+use crate::task::PeriodRun;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
     OnResult, Outcome, Overlap, Schedule, TaskState, Verdicts, secret,
@@ -36,6 +38,7 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
         history,
         retention_ms,
         outset: _,
+        period: _,
     } = stored;
     Ok(api::Definition {
         name: (!name.is_empty()).then(|| name.clone()),
@@ -80,9 +83,9 @@ pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, s
             to: Some(secret.clone()),
         })
     };
-    Ok(diff::changes(&literal(old)?, &literal(new)?)?
-        .into_iter()
-        .map(show)
+    let all = diff::changes(&literal(old)?, &literal(new)?)?.into_iter().map(show);
+    Ok(all
+        .chain(diff::changes(&period_fields(old), &period_fields(new))?)
         .collect())
 }
 
@@ -274,8 +277,10 @@ pub fn outcome(outcome: &Outcome, task: TaskKey) -> api::Outcome {
 pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> TrackedOutcome {
     let resolution = state.tracking.resolution(ended.run()).filter(|_| ended.is_undone());
     let mut shown = TrackedOutcome::from(outcome(ended, task));
+    shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     shown.open = state.is_open_failure(ended);
-    shown.redriving = shown.open && state.failed.iter().all(|failed| failed.run() != ended.run());
+    shown.redriving =
+        shown.open && state.ledger.is_none() && state.failed.iter().all(|failed| failed.run() != ended.run());
     shown.in_doubt = ended.is_in_doubt() && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
     shown.stopping = ended.attempts > 0
         && state
@@ -296,6 +301,7 @@ pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> Tracke
         fire_id: Some(ended.run().id(task).to_string()),
         ..outcome(ended, task)
     });
+    shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     (shown.open, shown.redriving, shown.in_doubt) = (true, is_redriven, ended.is_in_doubt());
     shown
 }

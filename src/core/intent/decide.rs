@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use crate::apply::View;
 use crate::form::read;
 use crate::form::schedule::first_due;
-use crate::intent::{Condition, Intent, Rejection, Request, Written, first_due_of_new};
+use crate::intent::{Arming, Condition, Intent, Rejection, Request, Written, first_due_of_new};
 use crate::op::calendar::SeenCalendar;
 use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
 use crate::spent::unspent;
@@ -25,6 +25,7 @@ use xcron_types::tasks::Fired;
 
 mod arm;
 mod fired;
+mod period;
 mod schedule;
 mod terms;
 mod update;
@@ -92,7 +93,7 @@ pub fn decide_with<V: View>(
     if let Some(written) = state.as_ref().and_then(|state| decider.earlier_answer(state)) {
         return Ok(Decision::Already(written));
     }
-    let decision = match &state {
+    let mut decision = match &state {
         None => decider.without_task()?,
         Some(state) if state.life == Life::Deleted => decider.deleted(state)?,
         Some(state) => match decider.catch_up(state)? {
@@ -100,6 +101,9 @@ pub fn decide_with<V: View>(
             None => decider.with_task(state)?,
         },
     };
+    if let Decision::Propose(op, _) = &mut decision {
+        decider.fit_ledger(op, state.as_ref())?;
+    }
     Ok(decider.with_terms(decision))
 }
 
@@ -179,8 +183,20 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn deleted(&self, state: &TaskState) -> Decided<V> {
+        // The record of a task with `period` stays for its ledger, when its id is free again.
+        let reserved_ms = state.ledger.as_ref().map(|ledger| ledger.reserved_ms);
+        if reserved_ms.is_some_and(|until_ms| until_ms <= self.at.now_ms) {
+            return match self.request.intent.bare() {
+                Intent::Put(_, Condition::Revision(_)) | Intent::Arm(_, Condition::Revision(_), _) => {
+                    Err(Rejection::NotFound.into())
+                }
+                Intent::Create(new) | Intent::Put(new, _) => self.start(new, Arming::default(), Some(state.revision)),
+                Intent::Arm(new, _, arming) => self.start(new, *arming, Some(state.revision)),
+                _ => Err(Rejection::NotFound.into()),
+            };
+        }
         let reserved = |is_create| {
-            let until_ms = self.sends.and(state.expire_ms)?;
+            let until_ms = self.sends.and(reserved_ms.or(state.expire_ms))?;
             Some(Rejection::Reserved { until_ms, is_create })
         };
         match self.request.intent.bare() {

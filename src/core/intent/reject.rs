@@ -73,4 +73,12 @@ pub enum Rejection {
         "this entry only counts failures that are too old to redrive: backfill those that you need, then resolve it"
     )]
     OnlyCounted,
+    #[error("{0}")]
+    NothingToRun(String),
+    #[error("{0}")]
+    PeriodClosed(String),
+    #[error("{0}")]
+    PeriodConflict(String),
+    #[error("{0}")]
+    BadNeeds(String),
 }

@@ -67,6 +67,7 @@ impl Op<'_> {
                 | CalendarOp::Warn { .. } => Feature::Calendars,
             },
             Self::With(_, op) => op.feature().max(Feature::Calendars),
+            Self::Period(_) => Feature::Periods,
             Self::Turn(_) => Feature::FlowTurns,
             Self::ChangeSchedule(..) => Feature::Tracking,
             Self::Tracking(op) => match **op {

@@ -49,6 +49,7 @@ sections! {
     TEMPLATE = 29 in Templates,
     TEMPLATED = 30 in Templates,
     TRACKING = 31 in Tracking,
+    LEDGER = 32 in Periods,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,6 +105,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(TEMPLATE, extract.is_template.then_some(()));
     sections.put(TEMPLATED, unless_default(&state.templated));
     sections.put(TRACKING, unless_default(&state.tracking));
+    sections.put(LEDGER, state.ledger.as_ref());
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -131,6 +133,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
+        ledger: sections.get(WHAT, LEDGER)?,
         tracking: sections.get(WHAT, TRACKING)?.unwrap_or_default(),
         templated: sections.get(WHAT, TEMPLATED)?.unwrap_or_default(),
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),

@@ -62,6 +62,7 @@ sections! {
     /// Only between nodes.
     OUTSET = 32 in InitialState,
     OWNER = 33 in Owners,
+    PERIOD = 34 in Periods,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -178,6 +179,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             history,
             outset: _,
             owner: _,
+            period: _,
         } = definition;
         let Callback {
             url,
@@ -301,6 +303,7 @@ impl Definition {
             history: sections.get(WHAT, HISTORY)?.unwrap_or_default(),
             outset: sections.get(WHAT, OUTSET)?,
             owner: sections.get(WHAT, OWNER)?,
+            period: sections.get(WHAT, PERIOD)?,
         })
     }
 }
@@ -318,6 +321,7 @@ fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
     sections.put(CHOSEN_ZONES, definition.has_overridden_exclusion().then_some(()));
     sections.put(OUTSET, definition.outset.as_ref());
     sections.put(OWNER, definition.owner.as_ref());
+    sections.put(PERIOD, definition.period.as_ref());
 }
 
 #[inline]
@@ -455,6 +459,7 @@ pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
             .chain(is_periodic.then(secondary_index::periodic))
             .chain(calendar.map(CalendarId::label))
             .chain(owner.as_deref().map(secondary_index::owner))
+            .chain(sections.has(PERIOD).then_some(secondary_index::WITH_PERIOD))
             .chain(labels)
             .collect(),
         flow: flow.map(|flow| flow_of(namespace.unwrap_or_default(), &flow)),

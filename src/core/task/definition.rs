@@ -6,6 +6,7 @@ mod feature;
 
 use std::sync::Arc;
 
+use crate::features::periods::rule::PeriodRule;
 use crate::retry::RetryPolicy;
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
@@ -41,6 +42,7 @@ pub struct Definition {
     pub retention_ms: Option<u64>,
     /// Only in a request, for the case that it creates the task. It is not stored.
     pub outset: Option<Box<Outset>>,
+    pub period: Option<Box<PeriodRule>>,
 }
 
 impl Definition {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
+use xcron_schedule::period::Unit;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::task as api;
 
@@ -20,6 +21,41 @@ pub enum Trigger {
     Redrive(Origin),
     /// The outcome of another fire of the task, which `on_result` is told of.
     Result,
+    /// The task's ledger.
+    Period(PeriodRun),
+}
+
+/// One round of one period. Its id depends on nothing else, except the task's. Stored: frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PeriodRun {
+    pub(crate) unit: Unit,
+    pub(crate) index: u32,
+    /// 0 for the first.
+    pub(crate) round: u32,
+    pub(crate) by: StartedBy,
+}
+
+/// Stored: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum StartedBy {
+    Schedule,
+    Manual,
+    Backfill,
+    Redrive,
+}
+
+impl PeriodRun {
+    pub fn label(self) -> String {
+        self.unit.label(self.index)
+    }
+
+    pub(crate) fn fire(self, due_ms: u64, number: u32) -> FireKey {
+        FireKey {
+            due_ms,
+            trigger: Trigger::Period(self),
+            number,
+        }
+    }
 }
 
 /// The parts of a failed fire's id that its redrive does not share. Stored: append-only.
@@ -39,6 +75,7 @@ impl From<Trigger> for api::Trigger {
             Trigger::Backfill => Self::Backfill,
             Trigger::Redrive(_) => Self::Redrive,
             Trigger::Result => Self::Result,
+            Trigger::Period(run) => [Self::Schedule, Self::Manual, Self::Backfill, Self::Redrive][run.by as usize],
         }
     }
 }
@@ -47,6 +84,15 @@ impl Trigger {
     /// The name in the API and in the callback's headers.
     pub fn name(self) -> &'static str {
         api::Trigger::from(self).name()
+    }
+
+    pub fn period(self) -> Option<PeriodRun> {
+        if let Self::Period(run) = self { Some(run) } else { None }
+    }
+
+    /// Whether a due time has started it.
+    pub(crate) fn is_scheduled(self) -> bool {
+        api::Trigger::from(self) == api::Trigger::Schedule
     }
 
     /// Whether the fire delays no due time of the schedule.
@@ -110,7 +156,7 @@ impl FireKey {
     /// `revision` is the one in its id.
     pub fn run(&self, revision: u32) -> RunRef {
         RunRef {
-            due_ms: self.due_ms,
+            due_ms: self.trigger.period().map_or(self.due_ms, |_| 0),
             origin: self.origin(revision),
         }
     }
@@ -128,6 +174,12 @@ impl FireKey {
             Trigger::Backfill => Some((2, self.number)),
             Trigger::Result => Some((3, self.number)),
             Trigger::Redrive(origin) => return origin,
+            Trigger::Period(run) => {
+                return Origin {
+                    revision: run.round,
+                    beside: Some((3 + (run.unit as u8).max(1), run.index)),
+                };
+            }
         };
         Origin { revision, beside }
     }

@@ -110,12 +110,12 @@ impl Outcome {
 
     /// Whether its job may have done its work, or still be doing it.
     pub fn is_in_doubt(&self) -> bool {
-        self.has_reported_doubt || self.reason == Reason::HeartbeatLost
+        self.has_reported_doubt || matches!(self.reason, Reason::HeartbeatLost | Reason::Restored)
     }
 
     /// Whether it stands for the open failures that were too old or too many to keep.
     pub fn is_count(&self) -> bool {
-        self.verdict == Verdict::Failed && self.attempts == 0
+        self.verdict == Verdict::Failed && self.attempts == 0 && self.fire.trigger.period().is_none()
     }
 
     /// The HTTP status of the last attempt, if it had one.

@@ -1,6 +1,7 @@
 //! Decides whether a run may start. The due index and the dispatcher both ask here, for every trigger.
 
-use crate::task::fire::{FireKey, LiveFire, Phase, Trigger};
+use crate::features::periods::ledger::Ledger;
+use crate::task::fire::{FireKey, LiveFire, PeriodRun, Phase, Trigger};
 use crate::task::state::TaskState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +27,9 @@ impl TaskState {
     /// What becomes of a run when its time comes. `None` stands for the schedule's next due time.
     pub(crate) fn admission(&self, run: Option<&LiveFire>) -> Admission {
         let trigger = run.map_or(Trigger::Schedule, |live| live.fire.trigger);
+        if let Some(ledger) = self.ledger.as_ref().filter(|_| trigger != Trigger::Result) {
+            return self.period_admission(ledger, run, trigger);
+        }
         let (is_scheduled, holds_all) = (trigger == Trigger::Schedule, self.tracking.holds_all);
         let is_under_way = run.is_some_and(|live| live.is_claimed() || live.is_running());
         let is_queued = run.is_some_and(|live| matches!(live.phase, Phase::Queued { .. }));
@@ -45,6 +49,23 @@ impl TaskState {
             Admission::BehindRun
         } else if run.is_none() && (self.at_work().chain(self.scheduled()).next()).is_some() {
             Admission::Overlaps
+        } else {
+            Admission::Start
+        }
+    }
+
+    /// A due time only opens periods, so nothing but a pause holds it.
+    fn period_admission(&self, ledger: &Ledger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
+        let is_behind = |own: PeriodRun| {
+            run.is_some_and(|live| self.is_behind_job(live))
+                || ledger.doubt.is_some_and(|(index, _)| index != own.index)
+        };
+        if run.is_some_and(LiveFire::is_running) {
+            Admission::Start
+        } else if trigger.is_scheduled() && self.pause.is_some() {
+            Admission::Paused
+        } else if trigger.period().is_some_and(is_behind) {
+            Admission::BehindJob
         } else {
             Admission::Start
         }

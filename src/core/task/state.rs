@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::features::periods::ledger::Ledger;
 use crate::reason::Reason;
 use crate::target::Target;
 use crate::task::alerted::Alerted;
@@ -141,6 +142,8 @@ pub struct TaskState {
     pub calendar_ms: u64,
     pub templated: Templated,
     pub tracking: Tracking,
+    /// With `period`. It outlives a delete.
+    pub ledger: Option<Box<Ledger>>,
 }
 
 impl TaskState {
@@ -181,6 +184,7 @@ impl TaskState {
             calendar_ms: 0,
             templated: Templated::default(),
             tracking: Tracking::default(),
+            ledger: None,
         }
     }
 
@@ -230,7 +234,9 @@ impl TaskState {
 
     /// Number of fires that wait for an attempt, and could delay due times of the schedule.
     pub fn waiting(&self) -> usize {
-        let waits = |live: &&LiveFire| !live.is_claimed() && !live.fire.trigger.is_aside();
+        let waits = |live: &&LiveFire| {
+            !live.is_claimed() && !live.fire.trigger.is_aside() && live.fire.trigger.period().is_none()
+        };
         self.live.iter().filter(waits).count()
     }
 

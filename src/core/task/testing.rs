@@ -25,6 +25,7 @@ pub fn once(at_ms: u64, url: &str) -> Definition {
         delivery: Delivery::AtLeastOnce,
         retention_ms: None,
         outset: None,
+        period: None,
         owner: None,
         flow: None,
         history: HistoryLimit::default(),

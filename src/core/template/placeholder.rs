@@ -3,8 +3,7 @@
 use xcron_schedule::{CalendarVersion, LocalClock, Shift};
 use xcron_types::limits::{BUSINESS_DAYS_MAX, PLACEHOLDER_BYTES_MAX};
 
-const UNKNOWN: &str =
-    "is unknown: use task, run, due or last_success, as in {{due-1d:%Y-%m-%d}}; write {{{{ for a literal {{";
+const UNKNOWN: &str = "is unknown: use task, run, due, last_success, period, period_start or period_end, as in {{due-1d:%Y-%m-%d}}; write {{{{ for a literal {{";
 const BAD_OFFSET: &str = "has an invalid offset: write + or -, a number below 1000, and s, m, h, d, w, mo, y or bd";
 
 pub(super) enum Piece<'t> {
@@ -19,12 +18,15 @@ pub(super) enum Name {
     Run,
     Due,
     LastSuccess,
+    Period,
+    PeriodStart,
+    PeriodEnd,
 }
 
 pub(super) struct Placeholder<'t> {
     pub(super) name: Name,
     pub(super) shifts: Vec<Shift>,
-    format: Option<&'t str>,
+    pub(super) format: Option<&'t str>,
 }
 
 /// What the placeholders of one run stand for.
@@ -33,6 +35,8 @@ pub(super) struct Values<'v> {
     pub(super) run: String,
     pub(super) due_ms: u64,
     pub(super) last_success_ms: u64,
+    pub(super) period: String,
+    pub(super) span_ms: (u64, u64),
     pub(super) clock: LocalClock,
     pub(super) calendar: Option<CalendarVersion<'v>>,
 }
@@ -76,6 +80,9 @@ impl<'t> Placeholder<'t> {
             "task" if text.trim() == name => Name::Task,
             "run" if text.trim() == name => Name::Run,
             "due" => Name::Due,
+            "period" if text.trim() == name => Name::Period,
+            "period_start" => Name::PeriodStart,
+            "period_end" => Name::PeriodEnd,
             "last_success" => Name::LastSuccess,
             _ => return Err(UNKNOWN.to_owned()),
         };
@@ -106,6 +113,9 @@ impl<'t> Placeholder<'t> {
             Name::Task => return Ok(values.task.to_owned()),
             Name::Run => return Ok(values.run.clone()),
             Name::Due => values.due_ms,
+            Name::Period => return Ok(values.period.clone()),
+            Name::PeriodStart => values.span_ms.0,
+            Name::PeriodEnd => values.span_ms.1,
             Name::LastSuccess => values.last_success_ms,
         };
         match values.clock.write(at_ms, &self.shifts, values.calendar, self.format) {

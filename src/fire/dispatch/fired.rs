@@ -42,7 +42,7 @@ pub(super) struct Fired {
     pub(super) sign_with: Option<Arc<str>>,
     /// Where outcomes are told.
     pub(super) on_result: Option<Arc<str>>,
-    /// The whole task, if it has placeholders.
+    /// The whole task, if it has placeholders or `period`.
     pub(super) template: Option<Box<Task>>,
     pub(super) state: TaskState,
 }
@@ -51,7 +51,7 @@ impl Fired {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
     pub(super) fn requesting(mut self: Box<Self>, fire: FireKey) -> Box<Self> {
         if fire.trigger != Trigger::Result {
-            if let Some(task) = &self.template {
+            if let Some(task) = self.template.as_ref().filter(|_| self.state.extract.is_template) {
                 let callback = template::render(task, &self.state, fire);
                 // The content type comes after the task's own headers.
                 let typed = self.headers[callback.headers.len()..].iter().cloned();

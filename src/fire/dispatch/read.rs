@@ -8,7 +8,9 @@ use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, Rules, due_attempts, due_results};
-use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState};
+use xcron_core::features::periods::due::open_due;
+use xcron_core::features::periods::ledger::RestoredLedgers;
+use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
 
 /// What a task has to do now.
@@ -50,11 +52,8 @@ impl Dispatcher {
             Requeue
         })?;
         parts.metrics.prepared.add(was_prepared.into());
-        let template = stored
-            .definition
-            .callback
-            .is_template()
-            .then(|| Box::new(stored.clone()));
+        let template =
+            (stored.definition.callback.is_template() || state.ledger.is_some()).then(|| Box::new(stored.clone()));
         let definition = stored.definition;
         let (callback, reading) = (&definition.callback, Reading::of(&definition.callback, parts.capture));
         let typed =
@@ -82,6 +81,20 @@ impl Dispatcher {
         }))
     }
 
+    /// What happens instead of an attempt, if the task's ledger must change first.
+    async fn open_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
+        let later = Step::Done(Made::nothing(Then::Requeue));
+        let Ok(restored) = RestoredLedgers::read(group.store().as_ref()) else {
+            return Some(later);
+        };
+        let open = move |task: &Task, state: &TaskState| open_due(task, state, restored, now_ms);
+        let op = self
+            .searches()
+            .patiently(task.id.namespace(), (task.template.as_deref()?, &task.state), open)
+            .await?;
+        Some(group.propose_waiting(&op).await.map_or(later, |_| Step::Again))
+    }
+
     pub(super) async fn step(&self, group: &Group, fire: Queued, task: &Fired) -> Step {
         let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
             return Step::Done(Made::nothing(Then::Requeue));
@@ -107,6 +120,12 @@ impl Dispatcher {
         if !fire.is_result && task.state.pause.is_some() && Box::pin(self.resume(group, fire, task, now_ms)).await {
             return Step::Again;
         }
+        if !fire.is_result
+            && task.state.ledger.is_some()
+            && let Some(instead) = Box::pin(self.open_periods(group, task, now_ms)).await
+        {
+            return instead;
+        }
         let due = if fire.is_result {
             due_results(&task.state, now_ms)
         } else {
@@ -123,6 +142,10 @@ impl Dispatcher {
                 .map_or_else(|| put_back(fire, &task.state), Then::Defer);
             return Step::Done(Made::nothing(then));
         };
+        if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
+            // Only a period is ever sent.
+            return Step::Done(Made::nothing(Then::Requeue));
+        }
         if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {
             return Step::Done(Made::nothing(Then::Requeue));
         }

@@ -83,6 +83,9 @@ pub(super) fn own_headers(
         put(webhook::DUE, due);
     });
     put(webhook::TRIGGER, attempt.trigger.name());
+    if let Some(run) = attempt.trigger.period() {
+        put(webhook::PERIOD, &run.label());
+    }
     put(webhook::ATTEMPT, number.format(attempt.attempt));
     put(webhook::RUN, number.format(attempt.run));
     put(webhook::GENERATION, number.format(attempt.generation));

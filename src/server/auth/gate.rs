@@ -7,6 +7,7 @@ use url::form_urlencoded;
 
 use crate::auth::access::party::Party;
 use crate::auth::access::{Identified, Unidentified, admit};
+use crate::auth::audit::Change;
 use crate::auth::audit::Note;
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::{Context, Server};
@@ -32,7 +33,10 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     // Reads that need `admin` are audited too: an export contains the headers of callbacks.
     let scope = operation.scope;
     let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
-    if !(is_audited && audit.has_writes(scope)) {
+    let has_entry = is_audited && audit.has_writes(scope);
+    // Their handlers say whether a person has overridden a ledger, which is always recorded.
+    let may_override = ["runTask", "resolvePeriod"].contains(&operation.id);
+    if !has_entry && !may_override {
         return next(request).await;
     }
     let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
@@ -45,6 +49,13 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     };
     // Boxed, so that the future of a request without an entry, which is copied several times, stays small.
     let note = Box::pin(note(endpoint, context, &mut request)).await;
+    if !has_entry {
+        let response = Box::pin(next(request)).await;
+        if response.extensions().get::<Change>().is_none() {
+            return response;
+        }
+        return Box::pin(Trail::new(audit.clone(), clock.clone(), note).follow(trail::DONE, async { response })).await;
+    }
     let trail = Trail::new(audit.clone(), clock.clone(), note);
     Box::pin(trail.follow(success, next(request))).await
 }

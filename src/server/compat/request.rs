@@ -168,6 +168,7 @@ impl CreateFields<'_> {
         };
         let definition = Definition {
             outset: None,
+            period: None,
             owner: None,
             name: String::new(),
             labels: Vec::new(),

@@ -220,6 +220,10 @@ impl Words {
             Rejection::NotFailed | Rejection::Resolved(_) | Rejection::OnlyCounted => {
                 ApiError::new(Code::NotFailed, rejection.to_string())
             }
+            Rejection::NothingToRun(_) => ApiError::new(Code::NothingToRun, rejection.to_string()),
+            Rejection::PeriodClosed(_) => ApiError::new(Code::PeriodClosed, rejection.to_string()),
+            Rejection::PeriodConflict(_) => ApiError::new(Code::PeriodConflict, rejection.to_string()),
+            Rejection::BadNeeds(_) => ApiError::new(Code::BadNeeds, rejection.to_string()),
             Rejection::Invalid(invalid) => invalid.clone().into(),
             Rejection::Busy { .. } => ApiError::new(Code::TooManyRequests, rejection.to_string()).retry_after(BUSY_MS),
         }

@@ -84,6 +84,17 @@ impl<T: Input> Input for Result<T, ApiError> {
     }
 }
 
+impl<A: Input, B: Input> Input for (A, B) {
+    fn describe(signature: &mut Signature) {
+        A::describe(signature);
+        B::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok((A::extract(request).await?, B::extract(request).await?))
+    }
+}
+
 impl Input for Context {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(request.context.clone())
@@ -116,6 +127,9 @@ pub(crate) trait PathParameter: Sized + Send {
     /// A test sends it.
     const EXAMPLE: &str;
 
+    /// Which of the path's parameters it is.
+    const PLACE: usize = 0;
+
     /// `text` is percent-decoded.
     fn parse(text: String) -> Result<Self, ApiError>;
 }
@@ -125,13 +139,14 @@ impl<T: PathParameter> Input for Path<T> {
         signature.parameters.push(Parameter::Path {
             description: T::DESCRIPTION,
             example: T::EXAMPLE,
+            place: T::PLACE,
         });
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let text = axum::extract::Path::<String>::from_request_parts(&mut request.parts, &()).await;
+        let text = axum::extract::Path::<Vec<String>>::from_request_parts(&mut request.parts, &()).await;
         let text = text.map_err(|_| ApiError::malformed("the path must be percent-encoded UTF-8"))?;
-        T::parse(text.0).map(Self)
+        T::parse(text.0.into_iter().nth(T::PLACE).unwrap_or_default()).map(Self)
     }
 }
 

@@ -7,7 +7,7 @@ use xcron_types::problem::Code;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
     pub(crate) method: &'static str,
-    /// With at most one name in braces.
+    /// With the names of its parameters in braces.
     pub(crate) path: &'static str,
     /// Stable: it is a metric label, and a method name in generated clients.
     pub(crate) id: &'static str,
@@ -115,6 +115,8 @@ pub(crate) const DEFINITIONS: &[Code] = &[
     Code::NoPublicUrl,
     Code::UnknownCalendar,
     Code::BadTemplate,
+    Code::BadNeeds,
+    Code::PeriodConflict,
 ];
 
 pub(crate) const ALIVE_PATH: &str = "/healthz";

@@ -32,6 +32,7 @@ pub(crate) struct Signature {
 #[derive(Debug)]
 pub(crate) enum Parameter {
     Path {
+        place: usize,
         description: &'static str,
         example: &'static str,
     },

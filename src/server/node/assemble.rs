@@ -6,25 +6,24 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::node::Node;
 use crate::node::activity::ActivitySources;
 use crate::node::answers::Answers;
 use crate::node::disk_monitor::{trim, watch_disk};
 use crate::node::error::NodeError;
 use crate::node::flows::Homes;
-use crate::node::found;
 use crate::node::jobs::report_urls;
 use crate::node::known_peers::Memory;
 use crate::node::time::{trusted_clock, watch_time};
 use crate::node::world::World;
-use xcron_cluster::admin;
-use xcron_cluster::admin::{Cluster, Nodes, Routes};
+use crate::node::{Node, found};
+use xcron_cluster::admin::{self, Cluster, Nodes, Routes};
 use xcron_cluster::net::{self, Peers};
 use xcron_cluster::peer::{Call, NoPeers};
 use xcron_cluster::placement::{self, Placement};
 use xcron_cluster::raft::{self, Groups};
 use xcron_cluster::router::{self, DirectoryFollower, FlowLedgers, Quotas, Replicas, Router};
 use xcron_fire::dispatch::{self, Dispatcher};
+use xcron_fire::features::periods::{PeriodParts, keep_periods};
 use xcron_fire::firing::{self, Firing};
 use xcron_fire::flows::{FlowParts, keep_flows};
 use xcron_fire::queues::QueueLimits;
@@ -85,6 +84,7 @@ impl Node {
         watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
         let calendars = keep_calendars(&config, &groups, &directory, &dispatcher, &trusted_clock, &failure);
         watches.spawn(calendars);
+        watches.spawn(periods(&world, &groups, &router, &trusted_clock, &failure));
         let known = (directory.as_ref(), space, dispatcher.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
@@ -246,6 +246,22 @@ fn keep_calendars(
         retention_ms: config.retention_secs * 1_000,
         failure: failure.clone(),
     })
+}
+
+fn periods<P>(
+    world: &World<P>,
+    groups: &Groups,
+    router: &Arc<Router>,
+    trusted_clock: &TrustedClock,
+    failure: &Failure,
+) -> futures_util::future::BoxFuture<'static, ()> {
+    Box::pin(keep_periods(PeriodParts {
+        groups: groups.clone(),
+        router: router.clone(),
+        trusted_clock: trusted_clock.clone(),
+        metrics: world.metrics.fire.clone(),
+        failure: failure.clone(),
+    }))
 }
 
 /// How this node presents itself to its peers, and the way to them; `None` for a node alone.

@@ -15,7 +15,9 @@ use crate::openapi::normalize::{Normalize, without_null};
 use crate::openapi::renamed;
 use crate::openapi::webhooks::webhooks;
 use crate::routes;
+use xcron_types::periods::{Backfilled, PeriodFields};
 use xcron_types::problem::{self, Code, Problem, Retry};
+use xcron_types::widened::{Notes, widen};
 
 /// The tags, by the beginning of their paths.
 const TAGS: [(&str, &str); 7] = [
@@ -71,6 +73,17 @@ impl Schemas {
 
     /// A type that is both sent and received gets its request schema, which requires fewer fields, so clients have one type for it.
     fn into_components(mut self) -> Map<String, Value> {
+        for generator in [&mut self.requests, &mut self.responses] {
+            widen::<PeriodFields>(
+                generator,
+                &["Definition", "DefinitionPatch", "Task"],
+                &["period", "needs"],
+            );
+            widen::<PeriodFields>(generator, &["NewTask"], &PeriodFields::NAMES);
+            widen::<PeriodFields>(generator, &["TestCallRequest"], &["period"]);
+            widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
+            widen::<Notes>(generator, &["TaskRevision", "Calendar"], &["notes"]);
+        }
         let mut all = self.responses.take_definitions(true);
         for (name, schema) in self.requests.take_definitions(true) {
             let fields = |schema: &Value| {
@@ -83,6 +96,13 @@ impl Schemas {
                 "a request and a response have different schemas named {name}"
             );
             all.insert(name, schema);
+        }
+        for (field, name) in [("period", "Period"), ("needs", "Needs")] {
+            let mut patch = all[name].clone();
+            patch.as_object_mut().and_then(|patch| patch.remove("required"));
+            all.insert(format!("{name}Patch"), patch);
+            all["DefinitionPatch"]["properties"][field]["anyOf"][0]["$ref"] =
+                format!("#/components/schemas/{name}Patch").into();
         }
         renamed::add_to(&mut all);
         all
@@ -154,8 +174,12 @@ fn parameters(parameter: &Parameter, path: &str, generator: &mut SchemaGenerator
         object
     };
     match *parameter {
-        Parameter::Path { description, example } => {
-            let name = path.split(['{', '}']).nth(1).unwrap_or_default();
+        Parameter::Path {
+            place,
+            description,
+            example,
+        } => {
+            let name = path.split(['{', '}']).nth(2 * place + 1).unwrap_or_default();
             vec![object(
                 name,
                 "path",

@@ -143,10 +143,15 @@ pub(super) fn of(path: &str, method: &str, call: &Value) -> [String; 4] {
     let name = named
         .and_then(|parameter| parameter["example"].as_str())
         .unwrap_or_default();
-    let path = named.map_or_else(
-        || path.to_owned(),
-        |named| path.replace(&format!("{{{}}}", named["name"].as_str().unwrap_or_default()), name),
-    );
+    let in_path = named
+        .into_iter()
+        .chain(parameters.filter(|parameter| parameter["in"] == "path"));
+    let path = in_path.fold(path.to_owned(), |path, named| {
+        path.replace(
+            &format!("{{{}}}", named["name"].as_str().unwrap_or_default()),
+            named["example"].as_str().unwrap_or_default(),
+        )
+    });
     let examples = call["requestBody"]["content"]["application/json"]["examples"].as_object();
     let body = examples
         .and_then(|examples| examples.values().next())

@@ -15,7 +15,10 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
         .iter()
         .map(|header| parameter(header, header.0 != SIGNATURE));
     let parameters: Vec<_> = parameters.collect();
-    let of_jobs = JOB_HEADERS.iter().map(|header| parameter(header, false));
+    let of_jobs = JOB_HEADERS
+        .iter()
+        .chain(xcron_types::webhook::PERIOD_HEADERS.iter())
+        .map(|header| parameter(header, false));
     let of_callbacks: Vec<_> = parameters.iter().cloned().chain(of_jobs).collect();
     let headers = RESPONSE_HEADERS.iter().map(|(name, description)| {
         let header = json!({"description": description, "schema": {"type": "string"}});

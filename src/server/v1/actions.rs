@@ -7,8 +7,11 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
+use crate::auth::audit::Change;
 use crate::http::call::{random_key, show, write};
 use crate::http::error::Words;
+use crate::http::input::Query;
+use crate::http::output::Extended;
 use crate::http::search::searched;
 use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, Tagged, TaskInPath,
@@ -16,19 +19,24 @@ use crate::http::{
 };
 use crate::v1::explain::attach_calendar;
 use crate::v1::started_run;
-use crate::v1::writes::{RETRY_NEEDS_KEY, request_key, words, words_with};
+use crate::v1::writes::{RETRY_NEEDS_KEY, check_note, request_key, words, words_with};
 use crate::{ApiState, Shared};
-use xcron_cluster::router::Consistency;
-use xcron_core::intent::{Condition, Intent, When, dues_to_backfill};
+use xcron_cluster::router::{Consistency, Failed};
+use xcron_core::features::periods::notes;
+use xcron_core::features::periods::request::to_backfill;
+use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
+use xcron_core::task::TaskView;
+use xcron_schedule::Day;
 use xcron_types::id::TaskId;
 use xcron_types::imports::TaskPosition;
 use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{REPLAYS_MAX, REQUEST_BYTES_MAX};
+use xcron_types::periods::{BackfillRange, Backfilled, DateOrTime, RunPeriod};
 use xcron_types::problem::Code;
 use xcron_types::tasks::{
-    BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, RunTaskRequest, RunTaskResponse, TaskRevision,
-    TouchRequest,
+    BackfillResponse, EmptyRequest, PauseRequest, RunTaskResponse, TaskRevision, TouchRequest, WriteQuery,
 };
+use xcron_types::widened::{Notes, Widened};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -83,16 +91,26 @@ static RUN: Operation = Operation {
     id: "runTask",
     summary: "Run a task now",
     description: "The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` \
-                  to make the request safe to retry.",
-    problems: &[WRITES, ACTIONS],
+                  to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one.",
+    problems: &[
+        WRITES,
+        ACTIONS,
+        &[Code::NothingToRun, Code::PeriodClosed, Code::PeriodConflict],
+    ],
     examples: &[r#"{"identify":true}"#],
     ..Operation::post("/v1/tasks/{id}/run")
 };
 
 async fn run(
     State(api): Shared,
-    Action(mut target, request): Action<RunTaskRequest, false>,
-) -> Result<Tagged<Json<RunTaskResponse>>, ApiError> {
+    Action(mut target, request): Action<RunPeriod, false>,
+) -> Result<Extended<Tagged<Json<RunTaskResponse>>, Change>, ApiError> {
+    if request.note.is_some() || request.again == Some(true) || request.ignore_needs == Some(true) {
+        check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
+    }
+    let mut plain = RunPeriod::default();
+    plain.identify = request.identify;
+    let change = (request != plain).then(|| Change::of("run", &request));
     let words = target.words_if_repeatable("run");
     let mut stored_key = None;
     if request.identify {
@@ -100,12 +118,20 @@ async fn run(
         stored_key = request_key(target.key, "run", Condition::None, &target.body);
     }
     let (task, limit) = (target.id.clone(), target.limit);
-    let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", Intent::Run, words).await?;
+    let intent = if request == plain {
+        Intent::Run
+    } else {
+        Intent::RunPeriod(request)
+    };
+    let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", intent, words).await?;
     let run = match stored_key {
         Some(key) => started_run::find(&api, limit, task, key).await?,
         None => None,
     };
-    Ok(Tagged(revision, Json(RunTaskResponse { id, revision, run })))
+    Ok(Extended(
+        Tagged(revision, Json(RunTaskResponse { id, revision, run })),
+        change,
+    ))
 }
 
 static TOUCH: Operation = Operation {
@@ -117,7 +143,10 @@ static TOUCH: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/touch")
 };
 
-async fn touch(State(api): Shared, Action(target, request): Action<TouchRequest, true>) -> ActionResult {
+async fn touch(
+    State(api): Shared,
+    Action(target, request): Action<TouchRequest, true>,
+) -> Result<Tagged<Json<Widened<TaskRevision, Notes>>>, ApiError> {
     let when = match (request.at, request.after) {
         (Some(at), None) => When::At(at.as_millis()),
         (None, Some(after)) => When::After(after.as_millis()),
@@ -127,7 +156,23 @@ async fn touch(State(api): Shared, Action(target, request): Action<TouchRequest,
         instant: "at",
         ..words("rescheduled")
     };
-    target.apply(&api, "touched", Intent::Touch(when), words).await
+    let id = target.id.id().to_owned();
+    let Written { revision, is_new, .. } = target.write(&api, "touched", Intent::Touch(when), words).await?;
+    let note = || {
+        format!(
+            "The run now renders `due` from another day, so a date may be repeated or dropped. {}",
+            notes::ADVICE
+        )
+    };
+    Ok(Tagged(
+        revision,
+        Json(Widened::new(
+            TaskRevision { id, revision },
+            Notes {
+                notes: Vec::from_iter(is_new.then(note)),
+            },
+        )),
+    ))
 }
 
 static POSITION: Operation = Operation {
@@ -168,52 +213,83 @@ static BACKFILL: Operation = Operation {
     id: "backfill",
     summary: "Backfill past runs",
     description: "Queues one more run for each scheduled time in the range. If the range has more than one request can queue, \
-                  continue from `next_from`.",
-    problems: &[WRITES, ACTIONS],
+                  continue from `next_from`. A task with `period` runs only the failed and missed periods that begin in the range.",
+    problems: &[WRITES, ACTIONS, &[Code::PeriodConflict]],
     examples: &[r#"{"from":"2026-02-01T00:00:00Z","to":"2026-02-02T00:00:00Z"}"#],
     ..Operation::post("/v1/tasks/{id}/backfill")
 };
 
 async fn backfill(
     State(api): Shared,
-    Action(target, range): Action<BackfillRequest, true>,
-) -> Result<Tagged<Json<BackfillResponse>>, ApiError> {
-    if range.from >= range.to {
-        return Err(must_be("from", "before `to`").into());
+    Query(query): Query<WriteQuery>,
+    Action(target, range): Action<BackfillRange, true>,
+) -> Result<Tagged<Json<Widened<BackfillResponse, Backfilled>>>, ApiError> {
+    let unordered = || Err(must_be("from", "before `to`").into());
+    if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
+        return unordered();
     }
     let id = target.id.clone();
-    let view = show(&api, target.limit, id.clone(), Consistency::Linearizable, "id").await?;
-    if !view.task.definition.schedule.is_periodic() {
+    let TaskView { mut task, state } = show(&api, target.limit, id.clone(), Consistency::Linearizable, "id").await?;
+    if !task.definition.schedule.is_periodic() {
         let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
         return Err(ApiError::new(Code::BadSchedule, message));
     }
-    let (from_ms, to_ms) = (range.from.as_millis(), range.to.as_millis().min(api.clock.wall_ms()));
-    // The schedule has yet to run its next due time, however late that is.
-    let ahead_ms = view.state.next_due_ms.filter(|_| view.state.pause.is_none());
-    let to_ms = to_ms.min(ahead_ms.unwrap_or(to_ms));
-    let (mut task, mut revision) = (view.task, view.state.revision);
+    let [from_ms, mut to_ms] = [range.from, range.to].map(|end| match end {
+        DateOrTime::Time(time) => time.as_millis(),
+        DateOrTime::Date(date) => notes::clock_of(&task.definition).map_or(0, |clock| {
+            clock.instant_ms(Day::of(date.0).0.max(0).unsigned_abs() * 86_400_000)
+        }),
+    });
+    if from_ms >= to_ms {
+        return unordered();
+    }
     attach_calendar(&api, target.limit, id.namespace(), &mut task.definition.bounds).await?;
-    let search = move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));
-    let dues = searched(&api, id.namespace(), search).await?;
-    let next_ms = dues.get(REPLAYS_MAX).copied();
-    if !dues.is_empty() {
-        let (to_ms, words) = (next_ms.unwrap_or(to_ms), target.words_if_repeatable("backfilled"));
-        let intent = Intent::Backfill { from_ms, to_ms };
-        revision = target.apply(&api, "backfill", intent, words).await?.0;
+    let (mut more, mut revision, words) = (
+        Backfilled::default(),
+        state.revision,
+        target.words_if_repeatable("backfilled"),
+    );
+    let (fires, next_ms) = if state.ledger.is_some() {
+        let periods = to_backfill(&task, &state, from_ms..to_ms).map_err(|why| words.error(Failed::Rejected(why)))?;
+        (more.periods.insert(periods).len(), None)
+    } else {
+        // The schedule has yet to run its next due time, however late that is.
+        let ahead_ms = state.next_due_ms.filter(|_| state.pause.is_none());
+        to_ms = to_ms.min(api.clock.wall_ms()).min(ahead_ms.unwrap_or(to_ms));
+        let note = notes::of_backfill(&task.definition);
+        let search =
+            move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));
+        let dues = searched(&api, id.namespace(), search).await?;
+        more.notes.notes.extend(note.filter(|_| !dues.is_empty()));
+        (dues.len().min(REPLAYS_MAX), dues.get(REPLAYS_MAX).copied())
+    };
+    if fires > 0 && query.dry_run != Some(true) {
+        revision = target
+            .write(
+                &api,
+                "backfill",
+                Intent::Backfill {
+                    from_ms,
+                    to_ms: next_ms.unwrap_or(to_ms),
+                },
+                words,
+            )
+            .await?
+            .revision;
     }
     let response = BackfillResponse {
         id: id.id().to_owned(),
         revision,
-        fires: dues.len().min(REPLAYS_MAX),
+        fires,
         next_from: next_ms.map(Timestamp::from_millis),
     };
-    Ok(Tagged(revision, Json(response)))
+    Ok(Tagged(revision, Json(Widened::new(response, more))))
 }
 
 /// The request of an action: its task, and its body. An empty body counts as `{}`.
-struct Action<T, const NEEDS_BODY: bool>(ActionTarget, T);
+pub(super) struct Action<T, const NEEDS_BODY: bool>(pub(super) ActionTarget, pub(super) T);
 
-struct ActionTarget {
+pub(super) struct ActionTarget {
     id: TaskId,
     limit: Option<Duration>,
     key: Option<u128>,
@@ -248,11 +324,15 @@ impl ActionTarget {
     }
 
     /// `name` goes into the stored idempotency key.
-    async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> ActionResult {
+    async fn write(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> Result<Written, ApiError> {
         let key = request_key(self.key, name, Condition::None, &self.body);
         drop(self.body);
+        write(api, self.limit, key, self.id, intent, &words).await
+    }
+
+    pub(super) async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> ActionResult {
         let id = self.id.id().to_owned();
-        let revision = write(api, self.limit, key, self.id, intent, &words).await?.revision;
+        let revision = self.write(api, name, intent, words).await?.revision;
         Ok(Tagged(revision, Json(TaskRevision { id, revision })))
     }
 }

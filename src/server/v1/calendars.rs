@@ -17,6 +17,7 @@ use xcron_types::language::Language;
 use xcron_types::limits::CALENDAR_DELAY_MS;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
+use xcron_types::widened::{Notes, Widened};
 
 mod dry_run;
 
@@ -75,27 +76,38 @@ impl Served for xcron_schedule::Calendar {
     const NAME: &'static str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "cn";
     const NOT_FOUND: Code = Code::CalendarNotFound;
-    type Shown = Calendar;
+    type Shown = Widened<Calendar, Notes>;
 
-    fn shown(&self, call: &ResourceCall, name: &str) -> Calendar {
-        Calendar {
+    fn shown(&self, call: &ResourceCall, name: &str) -> Self::Shown {
+        let calendar = Calendar {
             name: name.to_owned(),
             definition: self.show(),
             updated_at: Some(Timestamp::from_millis(self.since_ms)),
             warning: expiry_warning(name, &self.days, call.api.clock.wall_ms(), Language::English),
             unconfirmed_groups: Vec::new(),
             effect: None,
-        }
+        };
+        Widened::new(calendar, Notes::default())
     }
 
-    async fn preview(&self, call: &ResourceCall, shown: &mut Calendar) -> Result<(), ApiError> {
+    async fn preview(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
         let effect = dry_run::effect(&call.api, &call.editor, &call.name, call.find().ok(), self.clone());
-        (shown.effect, shown.updated_at) = (Some(Box::pin(effect).await?), None);
+        let (effect, notes) = Box::pin(effect).await?;
+        (shown.effect, shown.updated_at, shown.fields.notes) = (Some(effect), None, notes);
         Ok(())
     }
 
-    async fn written(&self, call: &ResourceCall, shown: &mut Calendar) -> Result<(), ApiError> {
+    async fn written(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
         shown.unconfirmed_groups = spread(call).await?;
+        if let Some(old) = call.find::<Self>().ok().filter(|old| old.days != self.days) {
+            // The write is done, so a failed read is no error.
+            let read = within(
+                call.editor.limit,
+                Box::pin(dry_run::tasks(&call.api, &call.editor, &call.name, [old, self])),
+            )
+            .await;
+            shown.fields.notes = read.and_then(Result::ok).unwrap_or_default().2;
+        }
         if call.find::<Self>().is_ok_and(|old| old.days != self.days) && call.api.test_clock.is_none() {
             // Until the change has taken effect in the last group.
             tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;

@@ -25,6 +25,7 @@ use xcron_types::failures::TrackedOutcome;
 use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
 use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX};
+use xcron_types::periods::{PeriodFilter, WithPeriod};
 use xcron_types::problem::Code;
 use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter, TaskPage};
 
@@ -58,6 +59,7 @@ struct Filter {
     /// `true` for recurring tasks, `false` for one-shots.
     is_periodic: Option<bool>,
     has_failed: bool,
+    has_period: bool,
     target: Option<Target>,
     flow: Option<String>,
     id_prefix: String,
@@ -96,6 +98,9 @@ impl fmt::Debug for Filter {
         if let Some(search) = &self.search {
             text.field("search", search);
         }
+        if self.has_period {
+            text.field("has_period", &true);
+        }
         text.finish()
     }
 }
@@ -131,9 +136,12 @@ async fn list(
     namespace: Namespace,
     Query(filter): Query<tasks::Filter>,
     Query(page): Query<PageQuery>,
-    Query(details): Query<ListDetails>,
+    (Query(details), Query(periods)): (Query<ListDetails>, Query<PeriodFilter>),
 ) -> Result<Page<JsonBytes<TaskPage>>, ApiError> {
-    let filter = Filter::new(namespace, filter)?;
+    let filter = Filter {
+        has_period: periods.with_period == Some(true),
+        ..Filter::new(namespace, filter)?
+    };
     let tokens = PageTokens::new(&api, format!("{:x} {filter:?}", api.cluster.id()));
     let from = match page.token() {
         Some(token) => tokens.read(token, Position::read)?,
@@ -232,7 +240,7 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
 fn encode(
     mut page: StoredPage,
     tokens: &PageTokens<'_>,
-    mut show: impl FnMut(&TaskView) -> Result<tasks::Task<TrackedOutcome>, ApiError>,
+    mut show: impl FnMut(&TaskView) -> Result<WithPeriod<tasks::Task<TrackedOutcome>>, ApiError>,
 ) -> Result<(Vec<u8>, Option<String>), ApiError> {
     const START: &[u8] = br#"{"tasks":["#;
     let mut json = START.to_vec();
@@ -287,6 +295,7 @@ impl Filter {
             status: given.status,
             is_periodic: given.kind.map(|kind| kind == KindFilter::Periodic),
             has_failed: given.failed.is_some(),
+            has_period: false,
             target: target(&namespace, given.target.as_deref())?,
             flow: given.flow,
             owner: given.owner,
@@ -320,6 +329,7 @@ impl Filter {
             && self.health.is_none_or(|wanted| state.health() == wanted)
             && view.task.id.namespace() == self.namespace.as_str()
             && self.is_periodic.is_none_or(|wanted| schedule.is_periodic() == wanted)
+            && (!self.has_period || state.ledger.is_some())
             && (!self.has_failed || !state.failed.is_empty())
             && self.target.is_none_or(|target| target == state.target)
             && (self.flow.is_none() || self.flow == *flow)
@@ -371,6 +381,7 @@ impl Filter {
             .as_deref()
             .map(|name| Facet::Label(secondary_index::owner(name))))
             .or(label)
+            .or(self.has_period.then_some(Facet::Label(secondary_index::WITH_PERIOD)))
             .or(flow)
             .or(self.target.map(Facet::target))
             .or(periodic)

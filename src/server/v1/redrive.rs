@@ -9,15 +9,15 @@ use crate::http::call::{timed_out, within, write};
 use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::paging::{due_text, incomplete, read_due};
-use crate::v1::writes::{request_key, task_id, words};
+use crate::v1::writes::{check_note, request_key, task_id, words};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{DueCursor, FailedFire, Missing};
 use xcron_core::intent::{Condition, Intent};
+use xcron_core::reason::Reason;
 use xcron_types::failures::{ResolveRequest, ResolveResponse};
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RedriveResponse, RefusedFire};
 use xcron_types::id::{FireId, Namespace, TaskId};
-use xcron_types::json::must_be;
-use xcron_types::limits::{NOTE_CHARS_MAX, REDRIVES_MAX};
+use xcron_types::limits::REDRIVES_MAX;
 use xcron_types::problem::Code;
 
 /// The default of `limit`.
@@ -76,13 +76,7 @@ async fn resolve(
     Json(request): Json<ResolveRequest>,
 ) -> Result<Json<ResolveResponse>, ApiError> {
     let (request, note) = request.into_parts();
-    if note.trim().is_empty() || note.chars().count() > NOTE_CHARS_MAX {
-        return Err(must_be(
-            "note",
-            format_args!("1 to {NOTE_CHARS_MAX} characters that say why no redrive is needed"),
-        )
-        .into());
-    }
+    check_note(&note, "why no redrive is needed")?;
     Ok(Json(
         act(&api, (limit, key), namespace, request, Some(note)).await?.into(),
     ))
@@ -140,7 +134,7 @@ async fn act(
     Ok(response)
 }
 
-/// `has_counts`: also the counts of failures that are no longer kept.
+/// `has_counts`: also the counts of failures that are no longer kept, and the periods that a restore has put in doubt.
 async fn select(
     api: &ApiState,
     namespace: Namespace,
@@ -221,10 +215,11 @@ async fn by_filter(
     {
         let left = limit - found.fires.len();
         let page = api.tasks.failures_of(&wanted.namespace, from, before_ms, left).await;
-        let matching = page
-            .fires
-            .iter()
-            .filter(|fire| wanted.includes(fire) && !fire.is_redriven && (has_counts || !fire.outcome.is_count()));
+        let matching = page.fires.iter().filter(|fire| {
+            wanted.includes(fire)
+                && !fire.is_redriven
+                && (has_counts || !(fire.outcome.is_count() || fire.outcome.reason == Reason::Restored))
+        });
         found.fires.extend(matching.map(id));
         (found.missing, next) = (page.missing, page.next);
     }

@@ -42,7 +42,9 @@ pub(super) async fn find(
     let known = runs
         .clone()
         .find(|(fire, _)| state.tracking.manual_runs.contains(&(key, fire.number)));
-    Ok(known
+    let of_period = xcron_core::features::periods::list::started_by(state, key).map(|fire| (fire, 0));
+    Ok(of_period
+        .or(known)
         .or_else(|| started_by(key, &writes, runs.collect()))
         .map(|(fire, revision)| StartedRun {
             fire_id: fire.id(task, revision).to_string(),

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use arming::ArmingOptions;
 use axum::extract::State;
-use xcron_types::language::Language;
+use sizes::SizeLimits;
 
 use crate::auth::url_visibility::Sight;
 use crate::http::call::{self, random_id, random_key, write};
@@ -14,8 +15,6 @@ use crate::http::{
 use crate::v1::bursts::Note;
 use crate::v1::writes::{id_from_key, idle_notes, key_reused, location, request_key, words, words_with, write_notes};
 use crate::{ApiState, Shared};
-use arming::ArmingOptions;
-use sizes::SizeLimits;
 use xcron_cluster::router::Consistency;
 use xcron_core::form::read;
 use xcron_core::intent::{Condition, Intent, Written};
@@ -23,6 +22,8 @@ use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns, TrackedOutcome};
 use xcron_types::id::{Namespace, TaskId};
+use xcron_types::language::Language;
+use xcron_types::periods::WithPeriod;
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{ReadQuery, Task, TaskDeleted, TaskRevision, WriteQuery, WriteResponse};
@@ -82,9 +83,13 @@ async fn create(
     }
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
-    let (notes, burst) = (write_notes(&api, &id, &intent), Note::of(&api, &id, &intent));
+    let has_period = has_period(&intent);
+    let (mut notes, burst) = (write_notes(&api, &id, &intent), Note::of(&api, &id, &intent));
     let written = write(&api, limit, key, id.clone(), intent, &words).await;
     let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
+    if has_period && written.is_new && written.revision > 1 {
+        notes.extend(Box::pin(ledger_note(&api, limit, &id)).await);
+    }
     Ok(response(&id, written, [notes, burst.texts(&api, &id).await].concat()))
 }
 
@@ -104,7 +109,7 @@ async fn get(
     sight: Sight,
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
-) -> Result<Tagged<Json<Task<TrackedOutcome>>>, ApiError> {
+) -> Result<Tagged<Json<WithPeriod<Task<TrackedOutcome>>>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
     let task = view::described(&stored, sight, query.describe)?;
@@ -261,16 +266,36 @@ async fn change(
         .await;
     }
     let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
+    let has_period = has_period(&intent);
     // Restarts come in floods, and are for one-shots.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
+    if has_period && written.is_new && written.revision > 1 {
+        notes.extend(Box::pin(ledger_note(api, limit, &id)).await);
+    }
     if may_have_notes && !written.is_new && written.revision > 1 {
         let mut more = Box::pin(edit_notes(api, limit, &id, key)).await;
         more.retain(|note| !notes.contains(note));
         notes.append(&mut more);
     }
     Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
+}
+
+fn has_period(intent: &Intent) -> bool {
+    matches!(intent.bare(), Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) if new.period.is_some())
+}
+
+async fn ledger_note(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> Option<String> {
+    let next = call::show(api, limit, id.clone(), Consistency::Linearizable, "id")
+        .await
+        .ok()?
+        .state
+        .ledger?
+        .continues_at()?;
+    Some(format!(
+        "It continues the ledger of the deleted task with this id: closed periods stay closed, and the next to open is {next}."
+    ))
 }
 
 /// What the edit with this key has done to runs.

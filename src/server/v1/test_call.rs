@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use crate::auth::audit::Change;
 use crate::http::call::{random_id, show, within};
+use crate::http::output::JsonBytes;
 use crate::http::search::searched;
 use crate::http::{ApiError, Context, DEFINITIONS, Extended, Json, Operation, READS, Routes};
 use crate::v1::directory::fresh;
@@ -28,7 +29,9 @@ use xcron_core::{batch, template};
 use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Reading};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::Namespace;
+use xcron_types::json::{JsonMembers, from_members};
 use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};
+use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::{Capture, Definition, Schedule};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
@@ -108,8 +111,13 @@ async fn test(
     State(api): Shared,
     Context { limit, .. }: Context,
     namespace: Namespace,
-    Json(request): Json<TestCallRequest>,
+    body: JsonBytes<TestCallRequest>,
 ) -> Result<Extended<Json<TestCallResult>, Change>, ApiError> {
+    let mut members = JsonMembers::parse(&body.bytes)?;
+    let request = WithPeriod {
+        fields: PeriodFields::take(&mut members)?,
+        base: from_members(members)?,
+    };
     let _permit = api.test_calls.permit(&namespace, api.clock.as_ref())?;
     let view = Box::pin(tested_task(&api, limit, &namespace, request)).await?;
     let fire = FireKey {
@@ -178,7 +186,7 @@ async fn tested_task(
     api: &ApiState,
     limit: Option<Duration>,
     namespace: &Namespace,
-    request: TestCallRequest,
+    WithPeriod { base: request, fields }: WithPeriod<TestCallRequest>,
 ) -> Result<TaskView, ApiError> {
     let (id, now_ms) = (
         task_id("id", request.id.as_deref().unwrap_or("test"), namespace)?,
@@ -188,7 +196,7 @@ async fn tested_task(
         flow: request.flow,
         ..Definition::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback)
     };
-    let given = serde_json::to_vec(&given).expect("a body that was read from JSON encodes");
+    let given = serde_json::to_vec(&WithPeriod::new(given, fields)).expect("a body that was read from JSON encodes");
     let mut definition = read::whole(&given, namespace.as_str(), now_ms)?;
     api.jobs.check(&definition)?;
     let stored = match request.id {

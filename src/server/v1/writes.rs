@@ -1,20 +1,20 @@
 //! What the writes to tasks share: their idempotency keys, their ids, and the wording of their errors.
 
 use sha2::{Digest, Sha256};
-use xcron_core::flow::flow_key_of;
-use xcron_core::task::Definition;
 
 use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::error::Words;
 use crate::http::headers::key_of;
-use xcron_core::explain;
-use xcron_core::form;
+use xcron_core::flow::flow_key_of;
 use xcron_core::intent::{Condition, Intent};
+use xcron_core::task::Definition;
+use xcron_core::{explain, form};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::json::{JsonMembers, parse};
+use xcron_types::json::{Invalid, JsonMembers, must_be, parse};
 use xcron_types::language::Language;
+use xcron_types::limits::NOTE_CHARS_MAX;
 use xcron_types::problem::Code;
 
 /// The advice after an unknown result, for a write that is not idempotent by itself.
@@ -110,4 +110,15 @@ pub(super) fn location(collection: &str, id: impl std::fmt::Display, namespace: 
         xcron_types::id::DEFAULT => format!("/v1/{collection}/{id}"),
         _ => format!("/v1/{collection}/{id}?namespace={namespace}"),
     }
+}
+
+/// A person's note must say `what`.
+pub(super) fn check_note(note: &str, what: &str) -> Result<(), Invalid> {
+    if note.trim().is_empty() || note.chars().count() > NOTE_CHARS_MAX {
+        return Err(must_be(
+            "note",
+            format_args!("1 to {NOTE_CHARS_MAX} characters that say {what}"),
+        ));
+    }
+    Ok(())
 }

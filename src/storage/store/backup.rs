@@ -111,6 +111,8 @@ impl GroupStore {
                 BackupRow::State(key, bytes) => {
                     batch.restore(key, stored::decode_state(&bytes).map_err(unreadable)?)?;
                 }
+                // It is of an earlier restore.
+                BackupRow::Auxiliary(key, _) if key.kind == AuxKind::RestoredLedgers => {}
                 BackupRow::Auxiliary(key, bytes) => batch.restore_row(key, bytes)?,
                 BackupRow::Directory(bytes) => {
                     batch.restore_directory(stored::decode_directory(&bytes).map_err(unreadable)?);

@@ -145,6 +145,18 @@ codes! {
     AlreadySent: 409 "already_sent" "Callback may have been sent"
         "The delete had `if_unsent`, and the callback was or may have been sent. The task goes on with any retries."
         "Let the receiver decide, or delete the task without `if_unsent`.";
+    NothingToRun: 409 "nothing_to_run" "No period to run"
+        "The task has no open period, or the named one is waiting, is running or is not due yet."
+        "List its periods. One that no due time has reached needs `early`.";
+    PeriodClosed: 409 "period_closed" "Period is closed"
+        "The period has succeeded or was resolved, or lies before the first one."
+        "To do its work once more, pass `again` and a `note`.";
+    PeriodConflict: 409 "period_conflict" "Conflict with the task's periods"
+        "The request does not fit the task's ledger: for example, it changes `period.unit`."
+        "Do what `detail` says.";
+    BadNeeds: 422 "bad_needs" "Invalid parent"
+        "A task in `needs` does not exist in this namespace, has no `period`, or needs this task in turn."
+        "Create parents before their children, and without a cycle.";
     NodeAlone: 409 "node_alone" "No node can take over"
         "No other node can hold this node's groups."
         "Add a node first, or stop this one with a signal.";

@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response};
 use tokio::time::sleep;
+use xcron_types::webhook::PERIOD;
 
 use xcron_bench::receiver::{Receive, serve};
 use xcron_client::{Client, JobHeaders, Reporter};
@@ -70,12 +71,19 @@ impl Receive for Endpoint {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let (head, body) = request.into_parts();
         drop(Limited::new(body, BATCHED_BYTES_MAX).collect().await);
+        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let is_late = header(TRIGGER) == Some("schedule")
+            && header(PERIOD) == head.uri.query().and_then(|query| query.strip_prefix("late="));
         let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
             ("/clear", Ok(job)) => {
-                let trigger = head.headers.get(TRIGGER).and_then(|trigger| trigger.to_str().ok());
-                tokio::spawn(self.0.clone().clear(job, trigger.unwrap_or_default().to_owned()));
+                tokio::spawn(
+                    self.0
+                        .clone()
+                        .clear(job, header(TRIGGER).unwrap_or_default().to_owned()),
+                );
                 (202, r#"{"accepted": true}"#)
             }
+            ("/bank-b", _) if is_late => (404, r#"{"error": "the bank has not uploaded this file yet"}"#),
             ("/sync", _) => (500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#),
             _ => (200, r#"{"ok": true}"#),
         };

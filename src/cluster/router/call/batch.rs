@@ -23,13 +23,21 @@ struct Part {
 }
 
 impl Router {
-    pub(in crate::router) async fn write_all(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
+    /// A write that has an error at its place in `checked` gets that.
+    pub(in crate::router) async fn write_all(
+        &self,
+        requests: &[Request],
+        checked: &[CallResult<()>],
+    ) -> Vec<CallResult<Written>> {
         let end = self.0.clock.monotonic() + SEARCH;
         // The first round replaces each of them. An empty text needs no memory.
         let mut results = vec![Err(unavailable("")); requests.len()];
         let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
         for (place, request) in requests.iter().enumerate() {
-            match self.check_release(request) {
+            match self
+                .check_release(request)
+                .and(checked.get(place).cloned().unwrap_or(Ok(())))
+            {
                 Ok(()) => parts.entry(self.group_of(&request.id)).or_default().places.push(place),
                 Err(failed) => results[place] = Err(failed),
             }

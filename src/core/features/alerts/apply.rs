@@ -77,7 +77,7 @@ impl<V: View> Batch<'_, V> {
             } else {
                 Conditions::default()
             };
-            if has_ended_task && state.is_recurring() {
+            if (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored) {
                 // No further failure will come.
                 when.failed_after = when.failed_after.map(|_| 1);
             }
@@ -135,6 +135,32 @@ impl<V: View> Batch<'_, V> {
         self.raise(key, silent, Some(text), find).map(drop)
     }
 
+    /// Tells the rules that report failures that so many periods have waited too long for a parent.
+    pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
+        let rules = self.alert_rules()?;
+        let find = |rule: &GroupRule, state: &TaskState, _| {
+            Vec::from_iter(rule.when.failed_after.filter(|_| rule.matches(key, state)))
+        };
+        let Some(((task, found), state)) = self.findings(key, &rules, find)?.zip(self.state_mut(key)) else {
+            return Ok(());
+        };
+        let event = AlertEvent {
+            count,
+            excerpt: text.to_owned(),
+            ..event::describe(Finding::at_once(EventKind::Failed), at_ms, &task, state, None)
+        };
+        // So that they hear of the recovery.
+        state.alerted.edit(|marks| {
+            for (rule, _) in &found {
+                marks.rules.entry(*rule).or_default();
+            }
+        });
+        self.add_events(
+            task.id.namespace(),
+            found.into_iter().map(|(rule, _)| (rule, event.clone())).collect(),
+        )
+    }
+
     /// Writes an event about a run for each finding. Without `text` it quotes the receiver.
     fn raise(
         &mut self,
@@ -155,6 +181,11 @@ impl<V: View> Batch<'_, V> {
             .map(str::to_owned)
             .or(detail.as_ref().map(event::excerpt))
             .unwrap_or_default();
+        let excerpt = match (outcome.fire.trigger.period(), outcome.count) {
+            (Some(run), 1) => format!("Period {}. {excerpt}", run.label()).trim_end().to_owned(),
+            (Some(run), count) => format!("{count} periods, from {} on.", run.label()),
+            (None, _) => excerpt,
+        };
         let run = EventRun {
             id: outcome.run().id(key),
             fire: outcome.fire,
@@ -164,7 +195,8 @@ impl<V: View> Batch<'_, V> {
         let mut events = Vec::new();
         for &(rule, finding) in &found {
             let Some(state) = self.state_mut(key) else { break };
-            let is_counted = matches!(finding.kind, EventKind::Skipped | EventKind::Lost);
+            let is_counted = matches!(finding.kind, EventKind::Skipped | EventKind::Lost)
+                || (finding.kind == EventKind::Failed && outcome.fire.trigger.period().is_some());
             let event = AlertEvent {
                 count: if is_counted { outcome.count } else { 1 },
                 excerpt: excerpt.clone(),

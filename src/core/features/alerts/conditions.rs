@@ -41,6 +41,8 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     let is_prompt = || timings(state, outcome, 0).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
     match outcome.verdict {
         _ if outcome.fire.trigger == Trigger::Result => true,
+        // A later due time opens its periods.
+        Verdict::Skipped if state.ledger.is_some() => true,
         _ if !state.alerted.is_empty() => false,
         Verdict::Delivered => is_prompt(),
         Verdict::Cancelled => state.life == Life::Deleted || !(state.is_recurring() || is_lost(state, outcome)),
@@ -201,14 +203,15 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
     let fires = queued
         .map(|live| live.fire)
         .chain(state.next_due_ms.map(FireKey::scheduled));
-    fires.filter(|fire| state.pause.is_none() || fire.trigger != Trigger::Schedule)
+    fires.filter(|fire| state.pause.is_none() || !fire.trigger.is_scheduled())
 }
 
 /// Whether a recurring task should have succeeded by now. A monthly task under a rule for one day is not overdue between its runs:
 /// unless a run has ended without success, it gets the whole limit from its due time.
 fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
     let mut since = runs(state).take_while(|run| run.verdict != Verdict::Delivered);
-    let is_missed = |run: &Outcome| run.verdict != Verdict::Cancelled && run.reason != Reason::Asked;
+    let is_missed =
+        |run: &Outcome| run.verdict != Verdict::Cancelled && !matches!(run.reason, Reason::Asked | Reason::NothingDue);
     let has_missed = state.consecutive_failures() > 0 || since.any(is_missed);
     let live = state.live.iter().filter(|live| !live.fire.trigger.is_aside());
     let due_ms = live

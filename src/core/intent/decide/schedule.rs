@@ -3,6 +3,7 @@
 use std::iter::successors;
 
 use crate::apply::View;
+use crate::features::periods::notes;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange};
@@ -106,10 +107,17 @@ impl<V: View> Decider<'_, V> {
         });
         let open = state.live.iter().copied().chain(opened);
         let cancelled: Vec<_> = open.filter(|live| !edit.keeps(live)).map(|live| live.fire).collect();
+        let advised = |note: String| {
+            if notes::renders_date(definition) {
+                format!("{note} {}", notes::ADVICE)
+            } else {
+                note
+            }
+        };
         let notes = [
             edit.note_cancelled(&cancelled),
-            edit.note_twice(due_ms, opened_ms),
-            edit.note_dropped(next, due_ms),
+            edit.note_twice(due_ms, opened_ms).map(advised),
+            edit.note_dropped(next, due_ms).map(advised),
         ];
         let change = ScheduleChange {
             delay_ms: self.delay_ms(definition),

@@ -2,9 +2,10 @@
 //! definition.
 
 use crate::apply::View;
+use crate::features::periods::notes;
 use crate::form::invalid::malformed;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, written};
-use crate::intent::{Intent, Rejection, When, dues_to_backfill};
+use crate::intent::{Intent, Rejection, When, Written, dues_to_backfill};
 use crate::op::tracking::TrackingOp;
 use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
 use crate::reason::Reason;
@@ -28,6 +29,12 @@ impl<V: View> Decider<'_, V> {
             Intent::Delete(condition) => self.delete(*condition, state),
             Intent::Pause { until_ms, note } => self.pause(*until_ms, note, state),
             Intent::Resume => self.resume(state),
+            Intent::RunPeriod(_) | Intent::ResolvePeriod(..) => self.on_ledger(state),
+            Intent::Run | Intent::Redrive(_) | Intent::Resolve(..) | Intent::Backfill { .. }
+                if state.ledger.is_some() =>
+            {
+                self.on_ledger(state)
+            }
             Intent::Run => self.run(state),
             Intent::Position {
                 due_ms,
@@ -121,7 +128,20 @@ impl<V: View> Decider<'_, V> {
             Some((from_ms, count)) => Op::Tracking(Box::new(TrackingOp::Postpone { touch, from_ms, count })),
             None => Op::Touch(touch),
         };
-        Ok(Decision::Propose(op, written(state.revision)))
+        let task = (state.extract.is_template && state.is_recurring())
+            .then(|| self.task(state))
+            .transpose()?;
+        let clock = task
+            .filter(|task| notes::renders_date(&task.definition))
+            .and_then(|task| notes::clock_of(&task.definition));
+        let is_new = clock.is_some_and(|clock| clock.day(expected_ms) != clock.day(due_ms));
+        Ok(Decision::Propose(
+            op,
+            Written {
+                is_new,
+                ..written(state.revision)
+            },
+        ))
     }
 
     /// The first of the due times between two instants, and their number.

@@ -16,6 +16,7 @@ impl Definition {
             callback,
             owner,
             outset,
+            period,
             name: _,
             labels: _,
             misfire: _,
@@ -30,6 +31,7 @@ impl Definition {
             schedule.feature(bounds),
             callback.feature(),
             Feature::Owners.used_if(owner.is_some()),
+            Feature::Periods.used_if(period.is_some()),
             Feature::InitialState.used_if(outset.is_some()),
         ])
     }

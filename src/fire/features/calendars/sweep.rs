@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use crate::features::calendars::{Leader, seen};
 use xcron_core::apply::View;
 use xcron_core::features::calendars::{CalendarCopy, CalendarId, catch_up};
+use xcron_core::features::periods::due::review;
+use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::flow::parts_of;
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
 use xcron_core::task::{Task, TaskState};
@@ -76,6 +78,16 @@ async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Op
     let Some(task) = store.task(key)?.filter(is_same) else {
         return Ok(None);
     };
+    if state.ledger.is_some()
+        && let Some(op) = review(
+            &task,
+            &state,
+            RestoredLedgers::read(store.as_ref())?,
+            parts.trusted_clock.best_ms(),
+        )
+    {
+        leader.group.commit(op).await;
+    }
     let expire_ms = parts.trusted_clock.best_ms() + task.definition.retention_ms.unwrap_or(parts.retention_ms);
     // A schedule that this release cannot read is reported when it is due.
     let compute = move |task: &Task, state: &TaskState| catch_up(key, &task.timetable().ok()??, state, expire_ms);

@@ -29,12 +29,19 @@ MODULES = {
         TaskDeleted TaskPage TaskQuery TaskRevision TouchRequest""",
     "runs": """FailedPage FailedQuery FirePage RedriveRequest RedriveResponse ResolveRequest ResolveResponse RunPage
         RunQuery""",
+    "periods": "PeriodList PeriodQuery RunTaskRequest",
     "callbacks": "BatchedRun ReportRequest ReportResponse ResultNotification",
     "resources": """AlertDefinition AlertList CalendarDefinition CalendarList ChannelDefinition ChannelList ChannelTest
         FlowLimits FlowList PauseFlow Removed""",
 }
 # Operations whose query parameters become a type.
-QUERIES = {"listTasks": "TaskQuery", "listRuns": "RunQuery", "listFailed": "FailedQuery", "explain": "ExplainQuery"}
+QUERIES = {
+    "listTasks": "TaskQuery",
+    "listRuns": "RunQuery",
+    "listFailed": "FailedQuery",
+    "listPeriods": "PeriodQuery",
+    "explain": "ExplainQuery",
+}
 IMPORTS = """from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict"""

@@ -17,6 +17,8 @@ export interface Run<Body = unknown> {
   readonly generation: number;
   /** `undefined` in a batch. */
   readonly trigger: Schemas["Trigger"] | undefined;
+  /** The label of its period, such as `2027-03-02`, if the task has `period`. */
+  readonly period?: string;
   /** The JSON body, not checked against its type. `undefined` if the body is empty or not JSON. */
   readonly body: Body;
   /** The body as received. In a batch it is serialized again, which can round numbers. */
@@ -59,9 +61,10 @@ function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8
   const trigger = (headers.get("xcron-trigger") ?? undefined) as Run["trigger"];
   const due = new Date(String(fields.due));
   if (!isName(id) || !isName(task) || !isName(namespace) || !isCount(attempt) || !isCount(generation)) return undefined;
-  return Number.isNaN(due.getTime())
-    ? undefined
-    : { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest: id.startsWith(TEST_ID_PREFIX) };
+  if (Number.isNaN(due.getTime())) return undefined;
+  const period = headers.get("xcron-period");
+  const isTest = id.startsWith(TEST_ID_PREFIX);
+  return { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest, ...(period && { period }) };
 }
 
 /** Names are kept in the store, whose size a long one would defeat. */

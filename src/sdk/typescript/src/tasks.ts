@@ -133,6 +133,20 @@ export class Tasks {
     return pager(this.#sender, `${path(id)}/fires`, query, options, (page) => page.fires);
   }
 
+  /** The periods of a task with `period`, newest first. */
+  periods(
+    id: string,
+    query?: QueryOf<"listPeriods">,
+    options?: CallOptions,
+  ): Pager<Schemas["PeriodStatus"], Schemas["PeriodList"]> {
+    return pager(this.#sender, `${path(id)}/periods`, query, options, (page) => page.periods);
+  }
+
+  /** Closes a period without a run. The note says why. */
+  async resolvePeriod(id: string, period: string, note: string, options?: CallOptions): Promise<Revision> {
+    return this.#write("POST", `${path(id)}/periods/${segment(period)}/resolve`, { note }, options);
+  }
+
   /** Says in words what the task is waiting for, or what became of one due time. */
   async explain(id: string, query?: QueryOf<"explain">, options?: CallOptions): Promise<Schemas["Explanation"]> {
     return this.#sender.send("GET", `${path(id)}/explain`, { ...options, query });

@@ -73,12 +73,15 @@ impl Trail {
                 None => success,
             };
             deeds.push(Deed {
-                what: answer.extensions().get().map(|Change(what)| what.clone()),
                 result: result.to_owned(),
                 ..Deed::default()
             });
         }
-        for deed in &deeds {
+        for deed in &mut deeds {
+            deed.what = deed
+                .what
+                .take()
+                .or_else(|| answer.extensions().get().map(|Change(what)| what.clone()));
             self.record(status.as_u16(), deed);
         }
         answer

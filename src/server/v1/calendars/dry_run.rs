@@ -12,6 +12,7 @@ use crate::http::search::searched;
 use crate::v1::directory::Editor;
 use xcron_cluster::router::{Consistency, Cursor};
 use xcron_core::features::calendars::CalendarId;
+use xcron_core::features::periods::notes::of_calendar;
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{Life, Task};
 use xcron_schedule::{Calendar, Day, steps};
@@ -21,6 +22,7 @@ use xcron_types::limits::{CALENDAR_DRY_RUN_CHANGES_MAX, CALENDAR_DRY_RUN_TASKS_M
 
 /// After this time the dry run goes on with the tasks that it has.
 const READ_TIME: Duration = Duration::from_secs(2);
+const NOTES_MAX: usize = 20;
 
 pub(super) async fn effect(
     api: &ApiState,
@@ -28,12 +30,12 @@ pub(super) async fn effect(
     name: &str,
     old: Option<&Calendar>,
     new: Calendar,
-) -> Result<CalendarEffect, ApiError> {
+) -> Result<(CalendarEffect, Vec<String>), ApiError> {
     let Some(old) = old else {
-        return Ok(CalendarEffect::default());
+        return Ok(Default::default());
     };
-    let read = within(editor.limit, tasks(api, editor, name)).await;
-    let (tasks, has_more) =
+    let read = within(editor.limit, tasks(api, editor, name, [old, &new])).await;
+    let (tasks, has_more, notes) =
         read.ok_or_else(|| timed_out(editor.limit, "could not read the calendar's tasks", "retry"))??;
     let (tasks, versions, now_ms) = (Arc::new(tasks), [old.clone(), new].map(Arc::new), api.clock.wall_ms());
     let search = move || {
@@ -55,11 +57,17 @@ pub(super) async fn effect(
         effect.truncated |= !is_whole;
         Ok(effect)
     };
-    searched(api, editor.namespace.as_str(), search).await
+    Ok((searched(api, editor.namespace.as_str(), search).await?, notes))
 }
 
-/// Pending tasks that name the calendar, without their bodies, and whether there may be more.
-async fn tasks(api: &ApiState, editor: &Editor, name: &str) -> Result<(Vec<Task>, bool), ApiError> {
+/// Pending tasks that name the calendar, without their bodies, whether there may be more, and what the new version does to their past dates.
+pub(super) async fn tasks(
+    api: &ApiState,
+    editor: &Editor,
+    name: &str,
+    [old, new]: [&Calendar; 2],
+) -> Result<(Vec<Task>, bool, Vec<String>), ApiError> {
+    let mut notes = Vec::new();
     let id = CalendarId::of(editor.namespace.as_str(), name);
     let (began, mut tasks, mut next) = (api.clock.monotonic(), Vec::new(), Some(Cursor::default()));
     while let Some(from) =
@@ -76,6 +84,9 @@ async fn tasks(api: &ApiState, editor: &Editor, name: &str) -> Result<(Vec<Task>
             .await;
         let page = page.map_err(|failed| read_error(failed, "id"))?;
         for mut view in page.tasks {
+            if notes.len() < NOTES_MAX {
+                notes.extend(of_calendar(&view, &old.days, &new.days, api.clock.wall_ms()));
+            }
             view.task.definition.callback.body = Vec::new();
             tasks.extend(
                 (view.state.life == Life::Pending && view.state.extract.calendar == Some(id)).then_some(view.task),
@@ -85,7 +96,8 @@ async fn tasks(api: &ApiState, editor: &Editor, name: &str) -> Result<(Vec<Task>
     }
     let has_more = next.is_some() || tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
     tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
-    Ok((tasks, has_more))
+    notes.extend((notes.len() >= NOTES_MAX).then(|| "More tasks may be affected.".to_owned()));
+    Ok((tasks, has_more, notes))
 }
 
 fn changes(task: &Task, versions: &[Arc<Calendar>; 2], dates: &BTreeSet<Day>, now_ms: u64) -> Option<Vec<RunChange>> {

@@ -67,6 +67,7 @@ pub(super) async fn explain(
             None => return Err(read_error(Failed::Unknown, "id")),
         }
     }
+    check_needs(api, limit, &request).await?.map_err(rejected)?;
     let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
         fresh(api, limit).await?
     } else {
@@ -102,6 +103,20 @@ pub(super) async fn explain(
         .is_template()
         .then(|| rendered(&view, FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms))));
     Ok(Tagged(0, Upserted { body, location: None }))
+}
+
+async fn check_needs(
+    api: &ApiState,
+    limit: Option<Duration>,
+    request: &intent::Request,
+) -> Result<Result<(), Rejection>, ApiError> {
+    match within(limit, api.tasks.check_needs(request))
+        .await
+        .unwrap_or(Err(Failed::Unknown))
+    {
+        Err(Failed::Rejected(why)) => Ok(Err(why)),
+        checked => checked.map(Ok).map_err(|failed| read_error(failed, "id")),
+    }
 }
 
 fn check_size(api: &ApiState, TaskView { task, .. }: &TaskView) -> Result<(), Exceeded> {

@@ -3,12 +3,14 @@
 use crate::auth::url_visibility::Sight;
 use crate::http::ApiError;
 use xcron_core::explain;
+use xcron_core::features::periods::form::period_fields;
 use xcron_core::form::show;
 use xcron_core::task::{Life, LiveFire, Phase, TaskView};
 use xcron_schedule::Seed;
 use xcron_types::explain::TextLanguage;
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::json::Timestamp;
+use xcron_types::periods::WithPeriod;
 use xcron_types::problem::Code;
 use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskStatus};
 
@@ -64,7 +66,7 @@ pub(crate) fn described(
     stored: &TaskView,
     sight: Sight,
     language: Option<TextLanguage>,
-) -> Result<Task<TrackedOutcome>, ApiError> {
+) -> Result<WithPeriod<Task<TrackedOutcome>>, ApiError> {
     let (own, mut task) = (&stored.task, task(stored, sight)?);
     if let Some(language) = language {
         let (definition, seed) = (&own.definition, Seed::of(own.id.key()));
@@ -76,7 +78,7 @@ pub(crate) fn described(
             language.into(),
         );
     }
-    Ok(task)
+    Ok(WithPeriod::new(task, period_fields(&own.definition)))
 }
 
 fn queued(live: &LiveFire) -> Option<QueuedRun> {

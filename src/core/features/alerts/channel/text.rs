@@ -52,6 +52,8 @@ pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String 
     let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
     let has_outcome = event.run.filter(|run| run.reason.is_some());
     let run = match has_outcome {
+        // It may stand for several periods, which the task's page lists.
+        Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
         // The API shows no id for a run that was skipped.
         Some(run) if run.attempts == 0 && run.reason != Some(Reason::Updated) => format!("/runs/{}", run.fire.due_ms),
         Some(run) => format!("/runs/{}", run.id),

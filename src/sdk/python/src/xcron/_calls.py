@@ -195,6 +195,25 @@ def task_history(task_id: str, /, *, page_size: int | None = None) -> Pages[t.Fi
     return Pages(Call("GET", _path("tasks", task_id, "/fires"), READ, params={"page_size": page_size}), "fires")
 
 
+def list_periods(task_id: str, /, **query: Unpack[t.PeriodQuery]) -> Pages[t.PeriodStatus]:
+    """Iterates over the periods of a task, newest first."""
+    return Pages(Call("GET", _path("tasks", task_id, "/periods"), READ, params=query), "periods")
+
+
+def run_period(
+    task_id: str, /, *, idempotency_key: str | None = None, **run: Unpack[t.RunTaskRequest]
+) -> Call[t.RunTaskResponse]:
+    """Runs the named `period` of a task, or else its oldest open one."""
+    return _action(task_id, "run", idempotency_key, run)
+
+
+def resolve_period(
+    task_id: str, period: str, /, *, note: str, idempotency_key: str | None = None
+) -> Call[t.TaskRevision]:
+    """Closes a period without a run. The note says why."""
+    return _action(task_id, f"periods/{quote(period, safe='')}/resolve", idempotency_key, {"note": note})
+
+
 def explain_task(task_id: str, /, **query: Unpack[t.ExplainQuery]) -> Call[t.Explanation]:
     """Says in words what a task is waiting for, or what became of the time `due`."""
     return Call("GET", _path("tasks", task_id, "/explain"), READ, params=query)

@@ -33,6 +33,11 @@ class Run:
         """Whether this is a test call, which reaches only a handler with `test_calls=True`."""
         return self.id.startswith(TEST_ID_PREFIX)
 
+    @property
+    def period(self) -> str | None:
+        """The label of its period, such as `2027-03-02`, if the task has `period`."""
+        return self.headers.get("xcron-period")
+
     def json(self) -> Any:
         """The parsed body."""
         return json.loads(self.body)

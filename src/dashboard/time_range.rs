@@ -1,4 +1,4 @@
-//! The period of a list of runs: a preset in `last`, or `since` and `until`.
+//! The time range of a list of runs: a preset in `last`, or `since` and `until`.
 
 use crate::error::PageError;
 use crate::visit::Visit;
@@ -9,13 +9,13 @@ const MINUTE_MS: u64 = 60_000;
 /// A chart has at most about so many bars.
 const BARS_MAX: u64 = 64;
 
-pub(crate) struct Period {
+pub(crate) struct TimeRange {
     pub(crate) since: Timestamp,
     /// `None`: now.
     pub(crate) until: Option<Timestamp>,
 }
 
-impl Period {
+impl TimeRange {
     pub(crate) fn of(v: &Visit) -> Result<Self, PageError> {
         let last: Duration = (v.fields.given("last").unwrap_or("24h").parse())
             .map_err(|error| PageError::bad_request(format!("`last` {error}")))?;

@@ -1,0 +1,131 @@
+//! Says what each task that a plan deletes takes with it. A renamed task is a deleted one and a new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::TryStreamExt;
+
+use crate::apply::manifest::{Body, Item, Kind};
+use crate::apply::needs::parents;
+use crate::apply::planner::{Action, Plan};
+use xcron_client::Client;
+use xcron_core::features::periods::notes::ADVICE;
+use xcron_types::alerts::AlertRuleDefinition;
+use xcron_types::fires::FailedFilter;
+use xcron_types::periods::{PeriodQuery, TasksWithPeriod, WithPeriod};
+use xcron_types::tasks::{Filter, Task};
+
+/// Deleted tasks whose state is read.
+const TASKS_MAX: usize = 200;
+
+pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
+    let deletes = plan.steps.iter().filter(|step| step.action == Action::Delete);
+    let deleted: BTreeSet<_> = deletes.map(|step| (step.kind.word(), step.name.clone())).collect();
+    let tasks: Vec<_> = deleted
+        .iter()
+        .filter(|(word, _)| *word == Kind::TASK.word())
+        .map(|(_, id)| id)
+        .collect();
+    let mut has_periods = false;
+    for id in tasks.iter().take(TASKS_MAX) {
+        let task = client.get_task(id).decode_as::<WithPeriod<Task>>().await?;
+        has_periods |= task.fields.period.is_some();
+        plan.notes.extend(
+            of_state(client, &task)
+                .await?
+                .iter()
+                .map(|loss| format!("deleting task {id} {loss}")),
+        );
+    }
+    plan.notes.extend(
+        (tasks.len() > TASKS_MAX).then(|| format!("lost state is listed for the first {TASKS_MAX} deleted tasks only")),
+    );
+    if tasks.is_empty() {
+        return Ok(());
+    }
+    for ((word, user), named) in users(client, items, has_periods)
+        .await?
+        .iter()
+        .filter(|(user, _)| !deleted.contains(user))
+    {
+        let effect = if *word == "alert" {
+            "does not follow a rename"
+        } else {
+            "will wait for it"
+        };
+        let lost = named.iter().filter(|id| tasks.binary_search(id).is_ok());
+        plan.notes
+            .extend(lost.map(|id| format!("{word} {user} names the deleted task {id}, and {effect}")));
+    }
+    Ok(())
+}
+
+async fn of_state(client: &Client, task: &WithPeriod<Task>) -> anyhow::Result<Vec<String>> {
+    if task.fields.period.is_some() {
+        let list = client
+            .list_periods(&task.id, &PeriodQuery::default())
+            .page_size(1)
+            .await?;
+        let newest = list.periods.first().map_or("none", |newest| &newest.period);
+        return Ok(vec![format!(
+            "keeps its ledger for 90 days, for this id only (newest period: {newest}; failed or missed: {}). Under another id, set `period.first` to the first that is not done.",
+            list.open
+        )]);
+    }
+    // Release 0.2.0 cannot list those of one task.
+    let open = client
+        .list_open_failures(&FailedFilter::default())
+        .param("task", &task.id)
+        .await
+        .map_or(0, |page| page.fires.len());
+    let callback = &task.definition.callback;
+    let text = if callback.template == Some(true) && task.definition.schedule.is_recurring() {
+        serde_json::to_string(callback)?.replace(' ', "")
+    } else {
+        String::new()
+    };
+    let losses = [
+        (open > 0)
+            .then(|| format!("discards its failed runs that are still open ({open}): retry or resolve them first")),
+        text.contains("{{last_success")
+            .then(|| format!("discards its `last_success`, so the first window of a new task leaves a gap. {ADVICE}")),
+        (text.contains("{{due") && !text.contains("{{last_success"))
+            .then(|| format!("may drop or repeat a date if a new task takes its place. {ADVICE}")),
+    ];
+    Ok(losses.into_iter().flatten().collect())
+}
+
+/// The tasks that each alert rule and each task will name after the apply.
+async fn users(
+    client: &Client,
+    items: &[Item],
+    has_periods: bool,
+) -> anyhow::Result<BTreeMap<(&'static str, String), Vec<String>>> {
+    let rules = client.list_alerts().await?.alerts.into_iter();
+    let mut users: BTreeMap<_, _> = rules
+        .map(|rule| (("alert", rule.name), rule.definition.matches.tasks.unwrap_or_default()))
+        .collect();
+    let mut pages = client
+        .list_tasks(&Filter::default())
+        .param("with_period", true)
+        .page_size(1_000)
+        .decode_as::<TasksWithPeriod>()
+        .pages();
+    while has_periods && let Some(page) = pages.try_next().await? {
+        users.extend(
+            page.value
+                .tasks
+                .into_iter()
+                .filter_map(|task| Some((("task", task.base.id), task.fields.needs?.tasks))),
+        );
+    }
+    for item in items {
+        let named = match &item.body {
+            Body::Task(task) => parents(&task.fields),
+            Body::Resource(_, json) => serde_json::from_str(json.as_str())
+                .ok()
+                .and_then(|rule: AlertRuleDefinition| rule.matches.tasks),
+        };
+        users.insert((item.kind.word(), item.name.clone()), named.unwrap_or_default());
+    }
+    Ok(users)
+}

@@ -1,0 +1,49 @@
+//! The `needs` of the tasks in the files: refuses cycles and unknown parents, and puts parents before their children.
+
+use std::collections::BTreeMap;
+
+use crate::apply::manifest::{Body, Item, refusal};
+use crate::resource::found;
+use xcron_client::Client;
+use xcron_core::features::periods::form;
+use xcron_core::features::periods::needs::Ancestors;
+use xcron_types::periods::{PeriodFields, WithPeriod};
+use xcron_types::tasks::Task;
+
+/// `None` without `period`.
+pub(super) fn parents(fields: &PeriodFields) -> Option<Vec<String>> {
+    fields
+        .period
+        .as_ref()
+        .map(|_| fields.needs.clone().unwrap_or_default().tasks)
+}
+
+/// The number of ancestors of each task that has some. A parent has fewer than its child.
+pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
+    let tasks = items.iter().filter_map(|item| {
+        if let Body::Task(task) = &item.body {
+            Some((item, parents(&task.fields)))
+        } else {
+            None
+        }
+    });
+    let mut known: BTreeMap<_, _> = tasks
+        .clone()
+        .map(|(item, parents)| (item.name.clone(), parents))
+        .collect();
+    let mut ranks = BTreeMap::new();
+    // The node reports an invalid list.
+    for (item, own) in tasks.filter_map(|(item, own)| Some((item, form::parents(own?).ok()?))) {
+        let mut walk = Ancestors::new(&item.name, own.into_iter());
+        while let Some(name) = walk.wanted().cloned() {
+            if !known.contains_key(&name) {
+                let stored = found(client.get_task(&name).decode_as::<WithPeriod<Task>>().await)?;
+                known.insert(name.clone(), stored.and_then(|task| parents(&task.fields)));
+            }
+            walk.found(known[&name].clone())
+                .map_err(|why| refusal(&[item.error(Some("needs.tasks"), why)]))?;
+            *ranks.entry(item.name.clone()).or_default() += 1;
+        }
+    }
+    Ok(ranks)
+}

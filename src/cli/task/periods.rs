@@ -1,0 +1,150 @@
+//! `xcron task periods`, and the flags that define and run periods.
+
+use serde_json::{Map, Value, json};
+
+use crate::online::Api;
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional};
+use crate::task::ids::checked;
+use crate::task::paging::Items;
+use xcron_types::json::Duration;
+use xcron_types::language::Language;
+use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus, PeriodUnit, RunPeriod};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct PeriodFlags {
+    /// Run once for each `day`, `business_day`, `week` or `month`; the schedule only says when
+    #[arg(long, value_name = "UNIT", value_parser = |unit: &str| unit.replace('-', "_").parse::<PeriodUnit>())]
+    period: Option<PeriodUnit>,
+    /// Which period a due time is for: -1 (the default) is the previous one, and 0 the current one
+    #[arg(long, value_name = "OFFSET", allow_negative_numbers = true)]
+    period_offset: Option<i32>,
+    /// First period that is owed, such as 2027-03-02, 2027-W09 or 2027-03
+    #[arg(long, value_name = "LABEL")]
+    first_period: Option<String>,
+    /// How many periods one due time may start; older ones are missed [default: 31]
+    #[arg(long, value_name = "COUNT")]
+    catch_up: Option<u16>,
+    /// Make each period wait until all earlier ones are closed
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    in_order: Option<bool>,
+    /// Comma-separated tasks that must close the dates of a period before it starts
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    needs: Option<Vec<String>>,
+    /// Alert when a period has waited this long for them [default: 1h]
+    #[arg(long, value_name = "DURATION")]
+    needs_alert_after: Option<Duration>,
+}
+
+impl PeriodFlags {
+    /// `period` and `needs`, each with only what was given.
+    pub(super) fn fields(&self) -> Map<String, Value> {
+        let period = json!({"unit": self.period, "offset": self.period_offset, "first": self.first_period, "catch_up": self.catch_up, "in_order": self.in_order});
+        let needs = json!({"tasks": self.needs, "alert_after": self.needs_alert_after});
+        let given = |(name, mut object): (&str, Value)| {
+            object.as_object_mut()?.retain(|_, value| !value.is_null());
+            (object != json!({})).then(|| (name.to_owned(), object))
+        };
+        [("period", period), ("needs", needs)]
+            .into_iter()
+            .filter_map(given)
+            .collect()
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RunFlags {
+    /// For a task with periods: the one to run, such as 2027-03-02 [default: the oldest open one]
+    #[arg(long, value_name = "LABEL", conflicts_with_all = ["labels", "prefix", "status"])]
+    period: Option<String>,
+    /// Do the work of a closed period once more, under a new webhook-id
+    #[arg(long, requires_all = ["period", "note"])]
+    again: bool,
+    /// Run a period that is not due yet; its due time then leaves it out
+    #[arg(long, requires = "period")]
+    early: bool,
+    /// Do not wait for the tasks that it needs
+    #[arg(long, requires_all = ["period", "note"])]
+    ignore_needs: bool,
+    /// Why, for the list of periods and the audit log
+    #[arg(long, requires = "period")]
+    note: Option<String>,
+}
+
+impl RunFlags {
+    /// `None` unless a period is named.
+    pub(super) fn request(self) -> Option<RunPeriod> {
+        let mut run = RunPeriod::default();
+        (run.period, run.note) = (Some(self.period?), self.note);
+        [run.again, run.early, run.ignore_needs] = [self.again, self.early, self.ignore_needs].map(Some);
+        Some(run)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Periods {
+    /// Task id
+    id: String,
+    /// Comma-separated states to list: `waiting`, `running`, `failed`, `missed`, `succeeded`, `resolved`
+    #[arg(long, value_delimiter = ',')]
+    state: Vec<PeriodState>,
+    /// Start at this period or date instead of the newest
+    #[arg(long, value_name = "LABEL")]
+    until: Option<String>,
+    /// Maximum number of periods to list
+    #[arg(long, default_value_t = 31, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+const PERIODS: Table<PeriodStatus> = Table {
+    columns: &[
+        Column::id("period", |one| one.period.clone()),
+        Column::text("state", |one| one.state.to_string()),
+        Column::text("details", details),
+        Column::time("ended", |one: &PeriodStatus| optional(one.ended_at)).wide(),
+        Column::id("webhook-id", |one: &PeriodStatus| optional(one.fire_id.as_ref())).wide(),
+    ],
+    id: |one| one.period.clone(),
+    if_empty: "no periods: 'xcron task explain' shows the next run",
+};
+
+pub(super) fn details(period: &PeriodStatus) -> String {
+    let wait = period
+        .waits_for
+        .as_ref()
+        .map(|wait| format!("for {}", wait.phrase(Language::English)));
+    let parts = [
+        wait,
+        period.reason.clone(),
+        period.in_doubt.then(|| "may have done its work".to_owned()),
+        Some(period.note.clone()),
+    ];
+    parts
+        .into_iter()
+        .flatten()
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+impl Periods {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let (mut query, mut open) = (PeriodQuery::default(), 0);
+        (query.state, query.page_token) = (self.state, self.until);
+        let periods = Items::read_with(
+            api.sdk().list_periods(checked(&self.id)?, &query),
+            "periods",
+            self.limit,
+            |page| open = page.open,
+        )
+        .await?;
+        let unlisted = open.saturating_sub(periods.rows.iter().filter(|row| row.value.is_open()).count() as u64);
+        periods.print(show, &PERIODS)?;
+        if unlisted > 0 && query.state.is_empty() {
+            crate::complain(&format!(
+                "note: further open periods: {unlisted}; --state failed,missed lists them"
+            ));
+        }
+        Ok(())
+    }
+}

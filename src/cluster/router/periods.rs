@@ -1,0 +1,129 @@
+//! The requests for periods: a task's ledger, a child's question to its parent, and the check of new parents.
+
+use std::collections::{BTreeMap, btree_map};
+
+use crate::peer::BoxFuture;
+use crate::raft::Group;
+use crate::router::call::Router;
+use crate::router::read::look_up;
+use crate::router::reads::ReadTask;
+use crate::router::refusal::Refusal;
+use crate::router::rpc::{Route, requests};
+use crate::router::{CallResult, Failed};
+use xcron_core::apply::View;
+use xcron_core::features::periods::ledger::Unmet;
+use xcron_core::features::periods::list::list_periods;
+use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
+use xcron_core::intent::{Intent, Rejection, Request};
+use xcron_core::release::Feature;
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::json::JsonMembers;
+use xcron_types::periods::{PeriodList, PeriodQuery};
+
+requests! { |replicas, group|
+    /// The query and the page are JSON, so that they can get new fields.
+    ListPeriods(id: TaskId, query: String) -> String {
+        wire: ([30, 0], [22, 0], Feature::Periods),
+        to: (Route::Linearizable, id.key()),
+        serve: page(group, id, query, replicas.0.clock.wall_ms())?,
+    }
+    AskParent(question: Question) -> Option<Unmet> {
+        wire: ([30, 1], [22, 1], Feature::Periods),
+        to: (Route::Linearizable, question.parent),
+        serve: answer_as_parent(group.store(), question)?,
+    }
+}
+
+fn page(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
+    let view = look_up(group, id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
+    let query = serde_json::from_str(query).map_err(|_| rpc::undecodable())?;
+    let page = list_periods(&view, &query, now_ms, &|row| group.store().row(row).ok()?).map_err(Refusal::Rejected)?;
+    Ok(serde_json::to_string(&page).expect("plain structs always encode"))
+}
+
+pub fn answer_as_parent(store: &GroupStore, question: &Question) -> Result<Option<Unmet>, StoreError> {
+    let (task, state) = (store.task(question.parent)?, store.state(question.parent)?);
+    Ok(question.answer(task.as_ref().zip(state.as_ref())))
+}
+
+/// The parents that a write gives its task, if it gives it `period`.
+fn parents_in(request: &Request) -> Option<Vec<String>> {
+    match request.intent.bare() {
+        Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) => Some(new.period.as_ref()?.needs.clone()),
+        Intent::Patch(patch, _) => {
+            let patch = JsonMembers::parse(patch.as_bytes()).ok()?;
+            xcron_core::features::periods::form::parents(
+                serde_json::from_str(patch.object("needs").ok()?.get("tasks")?.get()).ok()?,
+            )
+            .ok()
+        }
+        _ => None,
+    }
+}
+
+/// An export has its tasks in any order, so those of an import are not checked.
+pub(super) fn has_needs(request: &Request) -> bool {
+    let is_imported = matches!(request.intent.bare(), Intent::Create(new) | Intent::Put(new, _) if new.period.as_ref().is_some_and(|rule| rule.is_imported()));
+    !is_imported && parents_in(request).is_some_and(|parents| !parents.is_empty())
+}
+
+impl Router {
+    pub(super) async fn periods(&self, id: TaskId, query: PeriodQuery) -> CallResult<PeriodList> {
+        let query = serde_json::to_string(&query).expect("plain structs always encode");
+        serde_json::from_str(&self.call(ListPeriods(id, query)).await?).map_err(|_| Failed::Unknown)
+    }
+
+    /// `None` if the parent's group has not responded.
+    pub fn ask_parent(&self, question: Question) -> BoxFuture<'_, Option<Option<Unmet>>> {
+        Box::pin(async { self.call(AskParent(question)).await.ok() })
+    }
+
+    /// The result for each write. They may name each other, and no task is read twice.
+    pub(super) async fn check_all_needs(&self, requests: &[Request]) -> Vec<CallResult<()>> {
+        let written = requests
+            .iter()
+            .filter_map(|request| Some((request.id.key(), Some(parents_in(request)?))));
+        let (mut known, mut results) = (written.collect(), Vec::new());
+        for request in requests {
+            results.push(if has_needs(request) {
+                self.check_parents(request, &mut known).await
+            } else {
+                Ok(())
+            });
+        }
+        results
+    }
+
+    async fn check_parents(
+        &self,
+        request: &Request,
+        known: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
+    ) -> CallResult<()> {
+        // A task whose parent was deleted can still be edited.
+        let old = if matches!(request.intent, Intent::Create(_)) {
+            None
+        } else {
+            self.parents_of(request.id.clone()).await?
+        };
+        let mut new = parents_in(request).unwrap_or_default();
+        new.retain(|parent| old.as_ref().is_none_or(|old| !old.contains(parent)));
+        let mut walk = Ancestors::new(request.id.id(), new.into_iter());
+        while let Some(id) = walk.wanted().and_then(|name| sibling(&request.id, name)) {
+            let parents = match known.entry(id.key()) {
+                btree_map::Entry::Occupied(known) => known.into_mut(),
+                btree_map::Entry::Vacant(place) => place.insert(self.parents_of(id).await?),
+            };
+            walk.found(parents.clone())
+                .map_err(|why| Failed::Rejected(Rejection::BadNeeds(why)))?;
+        }
+        Ok(())
+    }
+
+    async fn parents_of(&self, id: TaskId) -> CallResult<Option<Vec<String>>> {
+        Ok(self
+            .call(ReadTask(id))
+            .await?
+            .and_then(|sent| Some(sent.0.task.definition.period?.needs)))
+    }
+}

@@ -1,0 +1,171 @@
+//! Moves a ledger on after any operation on its task: takes in the outcomes of runs, and starts the next period.
+
+use crate::apply::Tally;
+use crate::apply::fire::{cancel, finish_if_done};
+use crate::apply::write::queue;
+use crate::features::periods::ledger::{ClosedPeriod, Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::reason::Reason;
+use crate::task::tracking::ExecutionStatus;
+use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
+use xcron_types::failures::ResolvedBy;
+use xcron_types::limits::{FAILED_KEPT, LEDGER_KEPT_MS, REPLAYS_MAX};
+
+/// `first` is the first outcome of the operation. Returns the periods that it has closed.
+pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
+    let Some(mut ledger) = state.ledger.take() else {
+        return Vec::new();
+    };
+    let (before, mut closed) = (ledger.clone(), Vec::new());
+    for place in first..state.outcomes.len() {
+        closed.extend(take_in(&mut ledger, state, state.outcomes[place]));
+    }
+    for entry in before.entries.values() {
+        if state
+            .tracking
+            .resolution(entry.fire().run(0))
+            .is_some_and(|known| known.by == ResolvedBy::LateSuccess)
+        {
+            closed.extend(close(&mut ledger, entry.run, at_ms));
+        }
+    }
+    // A restored cluster adopts jobs, and a report can put a failure in doubt.
+    let running = state.jobs.running().iter().map(|job| (job.fire, Stage::Live(job.fire)));
+    let doubted = state.failed.iter().filter(|failed| failed.has_reported_doubt);
+    for (fire, stage) in running.chain(doubted.map(|failed| (failed.fire, Stage::Failed(*failed)))) {
+        let entry = fire.trigger.period().and_then(|run| ledger.entries.get_mut(&run.index));
+        if let Some(entry) = entry.filter(|entry| entry.fire() == fire || stage == Stage::Live(fire)) {
+            entry.stage = stage;
+        }
+    }
+    let is_wanted = |live: &LiveFire| {
+        live.is_running()
+            || live.fire.trigger.period().is_none_or(|run| {
+                ledger
+                    .entries
+                    .get(&run.index)
+                    .is_some_and(|entry| entry.fire() == live.fire)
+            })
+    };
+    cancel(state, is_wanted, None, (at_ms, Reason::Cancelled), tally);
+    ledger.doubt = doubt(&ledger, state, at_ms);
+    if state.life != Life::Deleted {
+        start_next(&mut ledger, state, at_ms);
+        state.failed = ledger.open().take(FAILED_KEPT).collect();
+        state.failed.sort_by_key(|failed| failed.at_ms);
+    }
+    ledger.version = ledger.version.wrapping_add((ledger != before).into());
+    let has_work = ledger.oldest_unclosed().is_some() || state.next_due_ms.is_some();
+    state.ledger = Some(ledger);
+    match state.life {
+        Life::Finished if has_work => (state.life, state.expire_ms) = (Life::Pending, None),
+        Life::Pending => finish_if_done(state, at_ms + LEDGER_KEPT_MS),
+        Life::Finished | Life::Deleted => {}
+    }
+    closed
+}
+
+fn take_in(ledger: &mut Ledger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
+    let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
+    // The receiver has ended the task, or a client a backfill.
+    let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
+    for entry in ledger
+        .entries
+        .values_mut()
+        .filter(|entry| matches!(entry.stage, Stage::Waiting(_)))
+    {
+        if outcome.reason == Reason::Gone || (ends_backfill && entry.run.by == StartedBy::Backfill) {
+            entry.stage = Stage::Failed(unsent(entry.run, Reason::Cancelled, at_ms));
+        }
+    }
+    let Some(run) = run else {
+        // No later due time would open the periods of the schedule's last ones.
+        if matches!(outcome.reason, Reason::Paused | Reason::Asked)
+            && state.next_due_ms.is_none()
+            && state.life != Life::Deleted
+        {
+            (state.next_due_ms, state.is_touched) = (Some(at_ms.max(outcome.fire.due_ms) + 1), true);
+        }
+        return None;
+    };
+    if outcome.verdict == Verdict::Delivered {
+        if run.by == StartedBy::Redrive {
+            state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, "");
+        }
+        return close(ledger, run, at_ms);
+    }
+    let entry = ledger
+        .entries
+        .get_mut(&run.index)
+        .filter(|entry| entry.stage == Stage::Live(outcome.fire))?;
+    entry.stage = Stage::Failed(outcome);
+    None
+}
+
+/// Closes a period, unless another round of it has begun.
+pub(super) fn close(ledger: &mut Ledger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
+    if ledger.is_closed(run.index)
+        || ledger
+            .entries
+            .get(&run.index)
+            .is_some_and(|entry| entry.run.round != run.round)
+    {
+        return None;
+    }
+    ledger.set(run.index, Mark::Opened);
+    let (span_ms, note) = ledger
+        .entries
+        .remove(&run.index)
+        .map(|entry| (entry.span_ms, entry.note))
+        .unwrap_or_default();
+    Some(ClosedPeriod {
+        run,
+        span_ms,
+        at_ms,
+        note,
+    })
+}
+
+/// A silent job may still be at work, until its timeout. A retry has another fire, and so ends its hold.
+fn doubt(ledger: &Ledger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
+    let mut silent = state
+        .tracking
+        .executions
+        .iter()
+        .filter(|job| job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms);
+    silent.find_map(|job| {
+        let entry = ledger.entries.get(&job.fire.trigger.period()?.index)?;
+        (entry.fire() == job.fire).then_some((entry.run.index, job.deadline_ms))
+    })
+}
+
+/// Gives the oldest period that is ready a fire, unless another has its turn.
+fn start_next(ledger: &mut Ledger, state: &mut TaskState, at_ms: u64) {
+    let is_paused = state.pause.is_some();
+    let is_held = |run: PeriodRun| is_paused && run.by == StartedBy::Schedule;
+    let has_turn = |live: &LiveFire| {
+        matches!(live.phase, Phase::Queued { .. })
+            && live.at_ms() <= at_ms
+            && live.fire.trigger.period().is_some_and(|run| !is_held(run))
+    };
+    if state.live.len() >= REPLAYS_MAX
+        || state.live.iter().any(has_turn)
+        || state.at_work().next().is_some()
+        || ledger.doubt.is_some()
+    {
+        return;
+    }
+    let last = ledger.oldest_unclosed().filter(|_| ledger.in_order).unwrap_or(u32::MAX);
+    let ready = ledger
+        .entries
+        .range_mut(..=last)
+        .map(|(_, entry)| entry)
+        .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Met | Parents::Ignored)) && !is_held(entry.run));
+    let Some(entry) = ready.min_by_key(|entry| entry.not_before_ms.max(at_ms)) else {
+        return;
+    };
+    // Waiting counts neither as lateness nor toward `max_age`.
+    let fire = entry.run.fire(entry.not_before_ms.max(at_ms), state.next_number());
+    entry.stage = Stage::Live(fire);
+    queue(state, fire, fire.due_ms);
+}

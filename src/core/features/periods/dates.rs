@@ -1,0 +1,186 @@
+//! Which period a due time is for, and when a period begins and ends. Only leaders compute this: it needs time zones.
+
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::rule::PeriodRule;
+use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::task::{FireKey, PeriodRun, StartedBy, Task, TaskState};
+use xcron_schedule::period::Unit;
+use xcron_schedule::{CalendarVersion, Day, LocalClock, Timetable};
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
+
+/// Due times that are searched for the one that opens a period.
+const DUES_SEARCHED: usize = 64;
+
+pub struct Dates<'t> {
+    pub(super) rule: &'t PeriodRule,
+    pub(super) timetable: Option<Timetable>,
+    pub(super) clock: LocalClock,
+    created_ms: u64,
+    /// Only for business days.
+    calendar: Option<CalendarVersion<'t>>,
+}
+
+impl<'t> Dates<'t> {
+    /// `None` without `period`, or without the task's calendar.
+    pub fn of(task: &'t Task) -> Option<Self> {
+        let (definition, rule) = (&task.definition, task.definition.period.as_deref()?);
+        let calendar = definition
+            .bounds
+            .calendar
+            .as_ref()
+            .filter(|_| rule.unit == Unit::BusinessDay);
+        Some(Self {
+            rule,
+            created_ms: task.created_ms,
+            timetable: task.timetable().ok()?,
+            clock: LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?,
+            calendar: calendar.and_then(|used| Some(used.attached.as_ref()?.as_of(u64::MAX))),
+        })
+    }
+
+    /// False for a day off.
+    pub(super) fn exists(&self, index: u32) -> bool {
+        self.calendar.is_none_or(|calendar| calendar.has(Day(index.into())))
+    }
+
+    /// The period of a due time of the schedule.
+    pub(crate) fn own(&self, due_ms: u64) -> u32 {
+        let unmoved = self
+            .timetable
+            .as_ref()
+            .and_then(|table| table.business()?.unmoved_date(due_ms));
+        let (date, PeriodRule { unit, lag, .. }) = (unmoved.unwrap_or_else(|| self.clock.day(due_ms)), self.rule);
+        match (self.calendar, *lag) {
+            (Some(calendar), 0) => unit.index(calendar.shifted(Day(date.0 + 1), -1)),
+            (Some(calendar), lag) => unit.index(calendar.shifted(date, -i64::from(lag))),
+            (None, lag) => unit.index(date).saturating_sub(lag.into()),
+        }
+    }
+
+    /// The period of the first due time after this instant.
+    pub(crate) fn first_after(&self, at_ms: u64) -> u32 {
+        self.own(
+            self.timetable
+                .as_ref()
+                .and_then(|table| table.next_after(at_ms))
+                .unwrap_or(at_ms),
+        )
+    }
+
+    /// The schedule's last due time up to this instant, which a client may have chosen.
+    pub(super) fn last_due(&self, at_ms: u64) -> Option<u64> {
+        let table = self.timetable.as_ref()?;
+        if table.has(at_ms) {
+            Some(at_ms)
+        } else {
+            table.previous(at_ms)
+        }
+    }
+
+    /// The periods whose due times have passed without opening them, as during a pause.
+    pub(super) fn passed(&self, ledger: &Ledger, now_ms: u64) -> std::ops::Range<u32> {
+        let due_ms = self
+            .last_due(now_ms)
+            .filter(|due_ms| *due_ms > self.created_ms || ledger.next > ledger.first);
+        ledger.next..due_ms.map_or(0, |due_ms| self.own(due_ms) + 1)
+    }
+
+    /// The due time that opens this period if nothing is in the way.
+    pub(super) fn due_of(&self, index: u32) -> Option<u64> {
+        let table = self.timetable.as_ref()?;
+        let from_ms = self.start_ms(self.rule.unit.first_day(index + u32::from(self.rule.lag)));
+        let next_day = |due_ms: &u64| table.next_after(self.start_ms(Day(self.clock.day(*due_ms).0 + 1)) - 1);
+        std::iter::successors(table.next_after(from_ms.saturating_sub(1)), next_day)
+            .take(DUES_SEARCHED)
+            .find(|due_ms| self.own(*due_ms) >= index)
+    }
+
+    pub fn start_ms(&self, day: Day) -> u64 {
+        self.clock.instant_ms(day.0.max(0).unsigned_abs() * 86_400_000)
+    }
+
+    pub(super) fn end_ms(&self, index: u32) -> u64 {
+        self.start_ms(self.rule.unit.first_day(index + 1))
+    }
+
+    pub(super) fn unasked(&self) -> Stage {
+        Stage::Waiting(if self.rule.needs.is_empty() {
+            Parents::Met
+        } else {
+            Parents::Unasked
+        })
+    }
+
+    /// The first round of a period that is opened at `due_ms`.
+    pub(super) fn entry(&self, ledger: &Ledger, index: u32, due_ms: u64) -> Entry {
+        let is_period =
+            |index: &u32| self.exists(*index) || (*index >= ledger.first && ledger.mark(*index) != Mark::Unopened);
+        let previous = (index.saturating_sub(366)..index).rfind(is_period);
+        let (from, end_ms) = (
+            ledger.unit.first_day(previous.map_or(index, |previous| previous + 1)),
+            self.end_ms(index),
+        );
+        Entry {
+            run: ledger.first_round(index),
+            from,
+            span_ms: (self.start_ms(from), end_ms),
+            due_ms,
+            not_before_ms: if self.rule.lag == 0 { 0 } else { end_ms },
+            note: String::new(),
+            stage: self.unasked(),
+        }
+    }
+
+    /// The dates that have become business days behind the newest opened period.
+    pub(super) fn overlooked(&self, ledger: &Ledger) -> impl Iterator<Item = u32> {
+        let behind = self.calendar.map_or(0..0, |_| ledger.first..ledger.next);
+        behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.exists(*index))
+    }
+
+    /// What this due time of the schedule opens, starting no more than `most` periods.
+    pub(super) fn opened(&self, ledger: &Ledger, due_ms: Option<u64>, most: usize) -> Opened {
+        let mut opened = Opened {
+            missed: self.overlooked(ledger).collect(),
+            ..Opened::default()
+        };
+        let Some(due_ms) = due_ms else { return opened };
+        let reached = (ledger.next..=self.own(due_ms))
+            .filter(|index| self.exists(*index) || ledger.mark(*index) != Mark::Unopened);
+        let (is_new, mut end_ms) = (|index: &u32| ledger.mark(*index) == Mark::Unopened, ledger.end_ms);
+        let room = most.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
+        let mut surplus = reached.clone().filter(is_new).count().saturating_sub(room);
+        for index in reached {
+            let mut entry = self.entry(ledger, index, due_ms);
+            // It begins where the previous one has ended, also if that was in another time zone.
+            if end_ms != 0 {
+                entry.span_ms = (end_ms, entry.span_ms.1.max(end_ms));
+            }
+            end_ms = entry.span_ms.1;
+            opened.reached = Some((index + 1, end_ms));
+            if is_new(&index) && surplus > 0 {
+                surplus -= 1;
+                opened.missed.push(index);
+            } else if is_new(&index) {
+                opened.entries.push(entry);
+            }
+        }
+        opened
+    }
+}
+
+/// The period of a fire. For a test call or a preview, that of its due time.
+pub(crate) fn entry_of(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
+    let (run, ledger) = (fire.trigger.period(), state.ledger.as_deref());
+    let stored = run
+        .and_then(|run| ledger?.entries.get(&run.index))
+        .filter(|entry| entry.span_ms.1 != 0);
+    stored.cloned().or_else(|| {
+        let dates = Dates::of(task)?;
+        let index = run.map_or_else(|| dates.own(fire.due_ms), |run| run.index);
+        Some(dates.entry(
+            ledger.unwrap_or(&Ledger::new(dates.rule.unit, index)),
+            index,
+            fire.due_ms,
+        ))
+    })
+}

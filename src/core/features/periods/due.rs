@@ -1,0 +1,107 @@
+//! What a leader must write into a ledger before it sends anything for the task.
+
+use crate::apply::View;
+use crate::auxiliary::AuxRow;
+use crate::features::periods::dates::Dates;
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, RestoredLedgers, Stage, unsent};
+use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::op::{Op, Stamp};
+use crate::spent::unspent;
+use crate::task::{PeriodRun, StartedBy, Task, TaskState, Trigger};
+
+pub(super) fn op(task: &Task, ledger: &Ledger, stamp: Stamp, change: Change) -> Op<'static> {
+    Op::Period(Box::new(PeriodOp {
+        key: task.id.key(),
+        seen: (task.revision, ledger.version),
+        stamp,
+        change,
+    }))
+}
+
+impl RestoredLedgers {
+    pub fn read<V: View>(view: &V) -> Result<Self, V::Error> {
+        let decoded = view
+            .auxiliary(&Self::key([], view.home()))?
+            .map_or(Ok(Self::default()), |bytes| Self::decode(&bytes));
+        decoded.or_else(|error| view.unreadable(error).map_or(Ok(Self::default()), Err))
+    }
+}
+
+/// What does not wait for a due time: the doubts after a restore or an import, new business days, and the end of a hold.
+pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
+    let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
+    let change = if ledger.is_imported || ledger.epoch < restored.epoch {
+        let until_ms = restored.at_ms.filter(|_| !ledger.is_imported).unwrap_or(now_ms);
+        // A run that was brought forward stands for the due time that it replaces.
+        let until_ms = until_ms.max(if state.next_due_ms <= Some(until_ms) {
+            state.moved_from_ms
+        } else {
+            0
+        });
+        let due_ms = dates
+            .last_due(until_ms)
+            .filter(|due_ms| *due_ms > task.created_ms || ledger.next > ledger.first || ledger.is_imported);
+        Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
+    } else {
+        let opened = dates.opened(ledger, None, 0);
+        let is_needed = !opened.missed.is_empty() || ledger.doubt.is_some_and(|(_, until_ms)| until_ms <= now_ms);
+        is_needed.then_some(Change::Open(opened, None))?
+    };
+    Some(op(
+        task,
+        ledger,
+        Stamp {
+            request: 0,
+            at_ms: now_ms,
+        },
+        change,
+    ))
+}
+
+/// [`review`], or else the opening of the periods of the due times that have come.
+pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
+    if let first @ Some(_) = review(task, state, restored, now_ms) {
+        return first;
+    }
+    let (ledger, dates) = (
+        state.ledger.as_deref().filter(|_| state.pause.is_none())?,
+        Dates::of(task)?,
+    );
+    let most = dates.rule.catch_up.into();
+    let held = state
+        .live
+        .iter()
+        .find(|live| live.fire.trigger == Trigger::Schedule && live.at_ms() <= now_ms && !live.is_running());
+    let (opened, due_ms, advance, at_ms) = if let Some(held) = held {
+        (
+            dates.opened(ledger, dates.last_due(held.fire.due_ms), most),
+            held.fire.due_ms,
+            None,
+            now_ms,
+        )
+    } else {
+        let (due_ms, table) = (
+            state.next_due_ms.filter(|_| state.next_start_ms() <= Some(now_ms))?,
+            dates.timetable.as_ref()?,
+        );
+        // A run that was brought forward stands for the due time that it replaces.
+        let last_ms = due_ms.max(state.moved_from_ms);
+        let passed = table.missed(last_ms, (now_ms - state.delay_ms).max(last_ms));
+        let opened = dates.opened(ledger, dates.last_due(passed.latest_ms), most);
+        let next_ms = table.following(passed.latest_ms, state.begun + u64::from(!opened.entries.is_empty()));
+        // The first run is as late as its due time was.
+        let start_ms = state.delay_ms + if passed.skipped == 0 { due_ms } else { passed.latest_ms };
+        (
+            opened,
+            due_ms,
+            Some((passed.skipped + 1, unspent(table, state, next_ms))),
+            start_ms,
+        )
+    };
+    Some(op(
+        task,
+        ledger,
+        Stamp { request: 0, at_ms },
+        Change::Open(opened, Some(Tick { due_ms, advance })),
+    ))
+}

@@ -1,0 +1,195 @@
+//! Checks and shows `period`, `needs` and an exported ledger.
+
+use std::collections::BTreeSet;
+
+use crate::features::periods::apply::new_round;
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::rule::{InitialLedger, PeriodRule};
+use crate::form::range::{duration_within, integer_within};
+use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::reason::Reason;
+use crate::task::{Definition, Delivery, Misfire, Overlap, PeriodRun, Schedule, StartedBy, TaskState};
+use xcron_schedule::period::Unit;
+use xcron_types::id::TaskId;
+use xcron_types::json::{Duration, Invalid, Timestamp, malformed, must_be};
+use xcron_types::limits::{ALERT_CONDITION_MS_MAX, PARENTS_MAX, PERIODS_UNFINISHED_MAX};
+use xcron_types::periods::{ExportedLedger, Needs, Period, PeriodFields, PeriodUnit};
+
+const CATCH_UP: u16 = 31;
+const LAG_MAX: u8 = 31;
+const ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
+/// A century of days.
+const EXPORTED_MAX: usize = 36_600;
+
+pub(crate) fn read(
+    given: PeriodFields,
+    definition: &Definition,
+    now_ms: u64,
+) -> Result<Option<Box<PeriodRule>>, Invalid> {
+    let Some(period) = given.period else {
+        return match (given.needs, given.ledger) {
+            (None, None) => Ok(None),
+            (needs, _) => Err(malformed(format!(
+                "`{}` requires `period`",
+                needs.map_or("ledger", |_| "needs")
+            ))),
+        };
+    };
+    let unit = Unit::ALL[period.unit as usize];
+    let conflicts = [
+        (
+            !definition.schedule.is_periodic() || definition.schedule == Schedule::Manual,
+            "requires a recurring schedule",
+        ),
+        (
+            unit == Unit::BusinessDay && definition.bounds.calendar.is_none(),
+            "with `business_day` requires `schedule.calendar`",
+        ),
+        (
+            definition.misfire != Misfire::default(),
+            "cannot be combined with `misfire`: use `period.catch_up`",
+        ),
+        (
+            definition.overlap != Overlap::QueueOne,
+            "cannot be combined with `overlap`: its periods run one at a time",
+        ),
+        (
+            definition.callback.batch_max().is_some(),
+            "cannot be combined with `callback.batch`",
+        ),
+        (
+            definition.delivery == Delivery::AtMostOnce,
+            "cannot be combined with `at_most_once`",
+        ),
+    ];
+    if let Some((_, why)) = conflicts.iter().find(|(applies, _)| *applies) {
+        return Err(malformed(format!("`period` {why}")));
+    }
+    let lag = u8::try_from(-i64::from(period.offset.unwrap_or(-1)))
+        .ok()
+        .filter(|lag| *lag <= LAG_MAX);
+    Ok(Some(Box::new(PeriodRule {
+        unit,
+        lag: lag.ok_or_else(|| must_be("period.offset", format!("from -{LAG_MAX} to 0")))?,
+        first: period
+            .first
+            .map(|label| index(unit, "period.first", &label))
+            .transpose()?,
+        catch_up: integer_within("period.catch_up", period.catch_up, 1..=1_000)?.unwrap_or(CATCH_UP),
+        in_order: period.in_order,
+        alert_after_ms: duration_within(
+            "needs.alert_after",
+            given.needs.as_ref().and_then(|needs| needs.alert_after),
+            1_000..=ALERT_CONDITION_MS_MAX,
+        )?
+        .unwrap_or(ALERT_AFTER_MS),
+        needs: given.needs.map_or(Ok(Vec::new()), |needs| parents(needs.tasks))?,
+        initial: InitialLedger(given.ledger.map(|ledger| imported(unit, &ledger, now_ms)).transpose()?),
+    })))
+}
+
+/// Sorted, and each once.
+pub fn parents(ids: Vec<String>) -> Result<Vec<String>, Invalid> {
+    if !(1..=PARENTS_MAX).contains(&ids.len()) {
+        return Err(must_be("needs.tasks", format!("a list of 1 to {PARENTS_MAX} task ids")));
+    }
+    if let Some(error) = ids.iter().find_map(|id| TaskId::parse(id).err()) {
+        return Err(malformed(format!(
+            "`needs.tasks` names tasks of this namespace only, and an id {error}"
+        )));
+    }
+    Ok(BTreeSet::from_iter(ids).into_iter().collect())
+}
+
+fn index(unit: Unit, field: &str, label: &str) -> Result<u32, Invalid> {
+    unit.parse(label).map_err(|why| malformed(format!("`{field}` {why}")))
+}
+
+/// Without the defaults.
+pub fn period_fields(definition: &Definition) -> PeriodFields {
+    let Some(rule) = &definition.period else {
+        return PeriodFields::default();
+    };
+    let (mut period, mut needs) = (Period::new(PeriodUnit::ALL[rule.unit as usize].1), Needs::default());
+    period.offset = (rule.lag != 1).then_some(-i32::from(rule.lag));
+    period.first = rule.first.map(|first| rule.unit.label(first));
+    (period.catch_up, period.in_order) = ((rule.catch_up != CATCH_UP).then_some(rule.catch_up), rule.in_order);
+    needs.tasks.clone_from(&rule.needs);
+    needs.alert_after = (rule.alert_after_ms != ALERT_AFTER_MS).then(|| Duration::from_millis(rule.alert_after_ms));
+    PeriodFields::new(Some(period), (!rule.needs.is_empty()).then_some(needs))
+}
+
+pub(crate) fn exported_fields(definition: &Definition, state: &TaskState) -> PeriodFields {
+    let mut fields = period_fields(definition);
+    fields.ledger = state.ledger.as_deref().map(exported);
+    fields
+}
+
+fn exported(ledger: &Ledger) -> ExportedLedger {
+    let letter = |index| match ledger.entries.get(&index) {
+        Some(entry) if entry.run.round == 0 => 'u',
+        Some(_) => 'a',
+        None => ['-', 's', 'r', 'm'][ledger.mark(index) as usize],
+    };
+    let mut exported = ExportedLedger::default();
+    (exported.first, exported.next) = (ledger.unit.label(ledger.first), ledger.unit.label(ledger.next));
+    exported.end = (ledger.end_ms != 0).then(|| Timestamp::from_millis(ledger.end_ms));
+    exported.states = ledger
+        .marked()
+        .map(letter)
+        .collect::<String>()
+        .trim_end_matches('-')
+        .into();
+    exported
+}
+
+fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Ledger>, Invalid> {
+    let mut ledger = Box::new(Ledger::new(unit, index(unit, "ledger.first", &given.first)?));
+    (ledger.next, ledger.end_ms, ledger.is_imported) = (
+        index(unit, "ledger.next", &given.next)?,
+        given.end.map_or(0, Timestamp::as_millis),
+        true,
+    );
+    let reached = ledger
+        .next
+        .checked_sub(ledger.first)
+        .and_then(|count| given.states.get(..count as usize));
+    let is_whole = reached.is_some_and(|reached| unit == Unit::BusinessDay || !reached.contains('-'));
+    if !is_whole
+        || given.states.len() > EXPORTED_MAX
+        || given.states.matches(['u', 'a']).count() > PERIODS_UNFINISHED_MAX
+    {
+        return Err(must_be(
+            "ledger.states",
+            "as an export has written it, with a letter for each period before `next`",
+        ));
+    }
+    for (index, letter) in (ledger.first..).zip(given.states.chars()) {
+        match letter {
+            '-' => {}
+            's' => ledger.set(index, Mark::Opened),
+            'r' => ledger.set(index, Mark::Resolved),
+            'm' => {
+                ledger.set(index, Mark::Missed);
+                ledger.missed_ms = now_ms;
+            }
+            'u' | 'a' => {
+                let run = PeriodRun {
+                    round: if letter == 'u' { 0 } else { new_round([0, 0, now_ms]) },
+                    ..ledger.first_round(index)
+                };
+                ledger.insert(Entry {
+                    run,
+                    from: unit.first_day(index),
+                    span_ms: (0, 0),
+                    due_ms: now_ms,
+                    not_before_ms: 0,
+                    note: String::new(),
+                    stage: Stage::Failed(unsent(run, Reason::Restored, now_ms)),
+                });
+            }
+            _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
+        }
+    }
+    Ok(ledger)
+}

@@ -1,0 +1,274 @@
+//! Which periods of a task are done. All types in here are stored: frozen. Instants are in milliseconds since the Unix epoch.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::reason::Reason;
+use crate::task::{FireKey, Outcome, PeriodRun, StartedBy, Verdict};
+use xcron_schedule::Day;
+use xcron_schedule::period::Unit;
+use xcron_types::id::TaskKey;
+
+/// Closed periods keep their details in a ring of so many rows: 400 business days, with their days off.
+pub(crate) const DETAIL_ROWS: u32 = 640;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ledger {
+    pub(crate) unit: Unit,
+    /// Earlier periods count as closed.
+    pub(crate) first: u32,
+    /// The first period that no due time has reached, and the end of the one before it; 0 if that is not known.
+    pub(crate) next: u32,
+    pub(crate) end_ms: u64,
+    /// A [`Mark`] of two bits for each period from `first` on.
+    marks: Vec<u8>,
+    /// The periods that are waiting, running or failed, by their numbers.
+    pub(crate) entries: BTreeMap<u32, Entry>,
+    /// When periods were last marked as missed.
+    pub(crate) missed_ms: u64,
+    /// A period whose job is in doubt, and until when it holds the others.
+    pub(crate) doubt: Option<(u32, u64)>,
+    pub(crate) in_order: bool,
+    /// Raised by each change.
+    pub(crate) version: u32,
+    /// The latest [`RestoredLedgers::epoch`] for which its periods were put in doubt.
+    pub(crate) epoch: u32,
+    /// It comes from an export, and its periods have yet to be put in doubt.
+    pub(crate) is_imported: bool,
+    /// Until when the id of its deleted task is, or was, reserved. 0 if it has had only one task.
+    pub(crate) reserved_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mark {
+    Unopened,
+    /// It has succeeded, unless it has an [`Entry`].
+    Opened,
+    Resolved,
+    Missed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) run: PeriodRun,
+    /// Its first date. A business day has the days off before it.
+    pub(crate) from: Day,
+    /// Its start and its end. Both are 0 for an imported one.
+    pub(crate) span_ms: (u64, u64),
+    /// The due time or the request that has opened it.
+    pub(crate) due_ms: u64,
+    pub(crate) not_before_ms: u64,
+    pub(crate) note: String,
+    pub(crate) stage: Stage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    Waiting(Parents),
+    Live(FireKey),
+    Failed(Outcome),
+}
+
+/// What is known of the parents of a waiting period.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Parents {
+    Unasked,
+    Met,
+    /// A person has said not to wait for them.
+    Ignored,
+    Unmet {
+        task: String,
+        unmet: Unmet,
+        is_overdue: bool,
+    },
+}
+
+/// Why a parent holds a period. Also sent between nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unmet {
+    /// The label of its oldest period that is needed and not closed. `None`: it is deleted, is unreachable or has no `period`.
+    pub(crate) period: Option<String>,
+    /// When that is or was due; 0 if that is long ago, or never.
+    pub(crate) due_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClosedPeriod {
+    pub(crate) run: PeriodRun,
+    pub(crate) span_ms: (u64, u64),
+    pub(crate) at_ms: u64,
+    pub(crate) note: String,
+}
+
+impl AuxRow for ClosedPeriod {
+    const KIND: AuxKind = AuxKind::ClosedPeriod;
+}
+
+impl ClosedPeriod {
+    pub(crate) fn row(task: TaskKey, index: u32) -> AuxKey {
+        Self::key([&task.0[..], &(index % DETAIL_ROWS).to_be_bytes()].concat(), task)
+    }
+}
+
+/// A restore must leave the rows of tasks as they are, so it writes this row, and leaders then put each ledger in doubt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredLedgers {
+    /// Above that of every restored ledger; 0 without a restore.
+    pub epoch: u32,
+    /// When a leader first found it. The old cluster may have run until then.
+    pub(crate) at_ms: Option<u64>,
+}
+
+impl AuxRow for RestoredLedgers {
+    const KIND: AuxKind = AuxKind::RestoredLedgers;
+}
+
+impl Ledger {
+    pub(crate) fn new(unit: Unit, first: u32) -> Self {
+        Self {
+            unit,
+            first,
+            next: first,
+            end_ms: 0,
+            marks: Vec::new(),
+            entries: BTreeMap::new(),
+            missed_ms: 0,
+            doubt: None,
+            in_order: false,
+            version: 0,
+            epoch: 0,
+            is_imported: false,
+            reserved_ms: 0,
+        }
+    }
+
+    pub(crate) fn mark(&self, index: u32) -> Mark {
+        let Some(place) = index.checked_sub(self.first) else {
+            return Mark::Opened;
+        };
+        let bits = self
+            .marks
+            .get(place as usize / 4)
+            .map_or(0, |byte| byte >> (place % 4 * 2));
+        [Mark::Unopened, Mark::Opened, Mark::Resolved, Mark::Missed][usize::from(bits & 3)]
+    }
+
+    pub(crate) fn set(&mut self, index: u32, mark: Mark) {
+        let Some(place) = index.checked_sub(self.first) else {
+            return;
+        };
+        let (at, shift) = (place as usize / 4, place % 4 * 2);
+        self.marks.resize(self.marks.len().max(at + 1), 0);
+        self.marks[at] = self.marks[at] & !(3 << shift) | (mark as u8) << shift;
+    }
+
+    /// No period outside this range has a mark of its own.
+    pub(crate) fn marked(&self) -> Range<u32> {
+        self.first
+            ..self
+                .next
+                .max(self.first + 4 * u32::try_from(self.marks.len()).unwrap_or(0))
+    }
+
+    pub(crate) fn insert(&mut self, entry: Entry) {
+        self.set(entry.run.index, Mark::Opened);
+        self.entries.insert(entry.run.index, entry);
+    }
+
+    pub(crate) fn is_closed(&self, index: u32) -> bool {
+        matches!(self.mark(index), Mark::Opened | Mark::Resolved) && !self.entries.contains_key(&index)
+    }
+
+    pub(crate) fn missed(&self) -> impl DoubleEndedIterator<Item = u32> {
+        let marked = if self.missed_ms == 0 { 0..0 } else { self.marked() };
+        marked.filter(|index| self.mark(*index) == Mark::Missed)
+    }
+
+    /// The failures of the open periods: the failed ones, then the missed ones.
+    pub fn open(&self) -> impl Iterator<Item = Outcome> {
+        let missed = self
+            .missed()
+            .map(|index| unsent(self.first_round(index), Reason::Missed, self.missed_ms));
+        self.entries.values().filter_map(Entry::failure).chain(missed)
+    }
+
+    /// The oldest period that was opened and is not closed.
+    pub(crate) fn oldest_unclosed(&self) -> Option<u32> {
+        self.missed().take(1).chain(self.entries.keys().next().copied()).min()
+    }
+
+    /// The end of the oldest open period, in UTC.
+    pub fn oldest_open_ms(&self) -> Option<u64> {
+        let index = self
+            .open()
+            .filter_map(|failed| failed.fire.trigger.period())
+            .map(|run| run.index)
+            .min()?;
+        Some(self.unit.first_day(index + 1).0.unsigned_abs() * 86_400_000)
+    }
+
+    /// The periods that wait for a parent.
+    pub(crate) fn unmet(&self) -> impl Iterator<Item = &Entry> {
+        self.entries
+            .values()
+            .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Unasked | Parents::Unmet { .. })))
+    }
+
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.is_imported
+            || self
+                .unmet()
+                .any(|entry| entry.stage == Stage::Waiting(Parents::Unasked))
+    }
+
+    pub(crate) fn first_round(&self, index: u32) -> PeriodRun {
+        PeriodRun {
+            unit: self.unit,
+            index,
+            round: 0,
+            by: StartedBy::Schedule,
+        }
+    }
+
+    /// The first period that no due time has reached, if a deleted task has left this ledger.
+    pub fn continues_at(&self) -> Option<String> {
+        (self.reserved_ms != 0).then(|| self.unit.label(self.next))
+    }
+}
+
+impl Entry {
+    pub(crate) fn failure(&self) -> Option<Outcome> {
+        if let Stage::Failed(outcome) = self.stage {
+            Some(outcome)
+        } else {
+            None
+        }
+    }
+
+    /// That of its latest run.
+    pub(crate) fn fire(&self) -> FireKey {
+        match self.stage {
+            Stage::Waiting(_) => self.run.fire(self.due_ms, 0),
+            Stage::Live(fire) | Stage::Failed(Outcome { fire, .. }) => fire,
+        }
+    }
+}
+
+/// The failure of a period that has had no attempt.
+pub(crate) fn unsent(run: PeriodRun, reason: Reason, at_ms: u64) -> Outcome {
+    Outcome {
+        fire: run.fire(at_ms, 0),
+        revision: 1,
+        count: 1,
+        attempts: 0,
+        verdict: Verdict::Failed,
+        reason,
+        is_sent: false,
+        at_ms,
+        edits: 0,
+        has_reported_doubt: false,
+    }
+}

@@ -1,0 +1,183 @@
+//! `needs`: what a child asks its parents, what they answer, and which parents a task may have. Parents store nothing.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use crate::features::periods::dates::Dates;
+use crate::features::periods::due::op;
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, Unmet, unsent};
+use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::op::{Op, Stamp};
+use crate::task::{PeriodRun, StartedBy, Task, TaskState};
+use xcron_schedule::{Day, steps};
+use xcron_types::id::{Namespace, TaskId, TaskKey};
+use xcron_types::limits::ANCESTORS_MAX;
+
+/// Whether a parent has closed its periods from one date on and before another. Sent between nodes: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Question {
+    pub parent: TaskKey,
+    from: Day,
+    to: Day,
+}
+
+/// `None`: it has.
+pub type Answers = BTreeMap<Question, Option<Unmet>>;
+
+impl Question {
+    pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
+        let Some((ledger, dates)) = parent.and_then(|(task, state)| state.ledger.as_deref().zip(Dates::of(task)))
+        else {
+            return Some(Unmet::default());
+        };
+        let mut shared = ledger.unit.index(self.from).max(ledger.first)..=ledger.unit.index(Day(self.to.0 - 1));
+        let index = shared.find(|index| {
+            !ledger.is_closed(*index) && (ledger.mark(*index) != Mark::Unopened || dates.exists(*index))
+        })?;
+        let due_ms = ledger
+            .entries
+            .get(&index)
+            .map(|entry| entry.due_ms.max(entry.not_before_ms));
+        Some(Unmet {
+            period: Some(ledger.unit.label(index)),
+            due_ms: due_ms.or_else(|| steps::quickly(|| dates.due_of(index))?).unwrap_or(0),
+        })
+    }
+}
+
+/// What follows for a child from the answers so far.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Judged {
+    /// Without their answers, the rest is incomplete.
+    pub unanswered: BTreeSet<Question>,
+    pub op: Option<Op<'static>>,
+    /// It must be judged again when one of these has another answer, or at `alert_ms`.
+    pub blocked_by: BTreeSet<Question>,
+    pub alert_ms: Option<u64>,
+}
+
+pub fn judge(task: &Task, state: &TaskState, answers: &Answers, now_ms: u64) -> Judged {
+    let (mut judged, mut changed) = (Judged::default(), Vec::new());
+    let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
+        return judged;
+    };
+    let parents: Vec<_> = rule
+        .needs
+        .iter()
+        .filter_map(|name| Some((name, sibling(&task.id, name)?.key())))
+        .collect();
+    for entry in ledger.unmet() {
+        let (mut first, to) = (
+            None::<(u64, &String, &Unmet)>,
+            ledger.unit.first_day(entry.run.index + 1),
+        );
+        for &(name, parent) in &parents {
+            let question = Question {
+                parent,
+                from: entry.from,
+                to,
+            };
+            match answers.get(&question) {
+                None => drop(judged.unanswered.insert(question)),
+                Some(None) => {}
+                Some(Some(unmet)) => {
+                    judged.blocked_by.insert(question);
+                    first = first
+                        .filter(|(due_ms, ..)| *due_ms <= unmet.due_ms)
+                        .or(Some((unmet.due_ms, name, unmet)));
+                }
+            }
+        }
+        let now = first.map_or(Parents::Met, |(due_ms, task, unmet)| {
+            let alert_ms = due_ms.max(entry.due_ms).max(entry.not_before_ms) + rule.alert_after_ms;
+            judged.alert_ms = judged
+                .alert_ms
+                .into_iter()
+                .chain((alert_ms > now_ms).then_some(alert_ms))
+                .min();
+            Parents::Unmet {
+                task: task.clone(),
+                unmet: unmet.clone(),
+                is_overdue: alert_ms <= now_ms,
+            }
+        });
+        changed.extend((entry.stage != Stage::Waiting(now.clone())).then_some((entry.run.index, now)));
+    }
+    let is_news = !changed.is_empty() && judged.unanswered.is_empty();
+    judged.op = is_news.then(|| {
+        op(
+            task,
+            ledger,
+            Stamp {
+                request: 0,
+                at_ms: now_ms,
+            },
+            Change::Parents(changed),
+        )
+    });
+    judged
+}
+
+/// A parent is always in its child's namespace.
+pub fn sibling(child: &TaskId, name: &str) -> Option<TaskId> {
+    Some(
+        TaskId::parse(name)
+            .ok()?
+            .within(&Namespace::parse(child.namespace()).ok()?),
+    )
+}
+
+/// Walks through the ancestors of a task, to refuse an unknown parent or a cycle.
+#[derive(Debug)]
+pub struct Ancestors {
+    child: String,
+    /// The way from the child to each task that is yet to be read.
+    paths: VecDeque<Vec<String>>,
+    seen: BTreeSet<String>,
+}
+
+impl Ancestors {
+    pub fn new(child: &str, parents: impl Iterator<Item = String>) -> Self {
+        let seen: BTreeSet<String> = parents.collect();
+        Self {
+            child: child.to_owned(),
+            paths: seen.iter().map(|parent| vec![parent.clone()]).collect(),
+            seen,
+        }
+    }
+
+    /// The next task to read.
+    pub fn wanted(&self) -> Option<&String> {
+        self.paths.front()?.last()
+    }
+
+    /// Takes the parents of that task: `None` if it does not exist or has no `period`.
+    pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {
+        let path = self.paths.pop_front().unwrap_or_default();
+        if path.last() == Some(&self.child) {
+            return Err(format!(
+                "`needs.tasks` makes a cycle: {} needs {}",
+                self.child,
+                path.join(", which needs ")
+            ));
+        }
+        if let ([parent], None) = (&path[..], &parents) {
+            return Err(format!(
+                "`needs.tasks`: this namespace has no task {parent:?} with `period`; create that first"
+            ));
+        }
+        for parent in parents
+            .into_iter()
+            .flatten()
+            .filter(|parent| self.seen.insert(parent.clone()))
+        {
+            self.paths.push_back([&path[..], &[parent]].concat());
+        }
+        if self.seen.len() > ANCESTORS_MAX {
+            return Err(format!("`needs.tasks` leads to more than {ANCESTORS_MAX} tasks"));
+        }
+        Ok(())
+    }
+}

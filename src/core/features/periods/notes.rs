@@ -1,0 +1,102 @@
+//! Notes for writes that may repeat or drop a date, mostly of tasks that compute it from `{{due}}` and have no `period`.
+
+use crate::features::periods::ledger::Mark;
+use crate::task::{Definition, TaskView};
+use crate::template::{uses_due_date, uses_last_success};
+use xcron_schedule::period::Unit;
+use xcron_schedule::{BusinessDays, Day, DayChoice, LocalClock, Shift};
+use xcron_types::language::Language;
+
+pub const ADVICE: &str = "With `period`, each date runs exactly once.";
+/// How far back a change of a calendar is taken to matter to offsets in business days.
+const RECENT_DAYS: i64 = 14;
+const DATES_NAMED: usize = 5;
+
+fn is_unguarded(task: &Definition) -> bool {
+    task.callback.is_template() && task.period.is_none() && task.schedule.is_periodic()
+}
+
+/// Whether the date of its work depends on when it runs.
+pub(crate) fn renders_date(task: &Definition) -> bool {
+    is_unguarded(task) && uses_due_date(&task.callback, |_| true)
+}
+
+pub fn clock_of(task: &Definition) -> Option<LocalClock> {
+    LocalClock::new(task.timezone().unwrap_or("UTC")).ok()
+}
+
+pub(crate) fn of_definition(task: &Definition, language: Language) -> Option<String> {
+    let choice = task.bounds.calendar.as_ref().filter(|_| renders_date(task))?.choice;
+    let has = |wanted: fn(&Shift) -> bool| uses_due_date(&task.callback, |shifts| shifts.iter().any(wanted));
+    let is_daily = task
+        .schedule
+        .lines()
+        .all(|(line, _)| line.trim_end().ends_with(['*', '?']));
+    let note = match choice {
+        DayChoice::Next | DayChoice::Previous => language.t("A run that the calendar moves renders `due` from its new day, so a date or a month can be repeated or dropped. With `period`, each runs exactly once."),
+        DayChoice::Same if has(|shift| matches!(shift, Shift::Days(_))) || (!is_daily && has(|shift| matches!(shift, Shift::BusinessDays(_)))) => {
+            language.t("The task does not run on every day that its offset from `due` counts, so a date can be dropped. With `period`, each runs exactly once.")
+        }
+        _ => return None,
+    };
+    Some(note.into())
+}
+
+pub fn of_backfill(task: &Definition) -> Option<String> {
+    if is_unguarded(task) && uses_last_success(&task.callback) {
+        return Some(format!(
+            "A backfill does not move `last_success`, so the window of a scheduled run may include these times too. {ADVICE}"
+        ));
+    }
+    renders_date(task)
+        .then(|| format!("A backfill sends each date under a new webhook-id, even if it is done. {ADVICE}"))
+}
+
+/// What a new version of its calendar does to the task's past dates.
+pub fn of_calendar(
+    TaskView { task, state }: &TaskView,
+    old: &BusinessDays,
+    new: &BusinessDays,
+    now_ms: u64,
+) -> Vec<String> {
+    let note = |days: Vec<Day>, what: &str| {
+        let named: Vec<_> = days.iter().take(DATES_NAMED).map(Day::to_string).collect();
+        let more = if days.len() > DATES_NAMED { ", ..." } else { "" };
+        (!days.is_empty()).then(|| format!("Task {}, {}{more}: {what}", task.id.id(), named.join(", ")))
+    };
+    let differs = |day: &Day| old.has(*day) != new.has(*day);
+    if let Some(ledger) = state.ledger.as_ref().filter(|ledger| ledger.unit == Unit::BusinessDay) {
+        let changed = (ledger.first..ledger.next)
+            .map(|index| (Day(index.into()), ledger.mark(index)))
+            .filter(|(day, _)| differs(day));
+        let matters = |(day, mark)| {
+            (if new.has(day) {
+                matches!(mark, Mark::Unopened | Mark::Missed)
+            } else {
+                mark != Mark::Unopened
+            })
+            .then_some(day)
+        };
+        let (missed, kept) = changed.filter_map(matters).partition(|day| new.has(*day));
+        let notes = [
+            note(
+                missed,
+                "its due time has passed, so the period is missed until you run or resolve it.",
+            ),
+            note(kept, "the period has been opened, and stays although it is a day off."),
+        ];
+        return notes.into_iter().flatten().collect();
+    }
+    let today = clock_of(&task.definition)
+        .filter(|_| renders_date(&task.definition) && state.dues_past > 0)
+        .map(|clock| clock.day(now_ms).0);
+    let recent = today
+        .into_iter()
+        .flat_map(|today| today - RECENT_DAYS..=today)
+        .map(Day)
+        .filter(differs);
+    Vec::from_iter(note(
+        recent.collect(),
+        &format!("this day has begun, so the task may repeat or drop a date that it renders from `due`. {ADVICE}"),
+    ))
+}

@@ -1,0 +1,211 @@
+//! Decides what a client asks of a ledger: to run, retry, backfill or resolve periods.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use crate::features::periods::dates::Dates;
+use crate::features::periods::due::op;
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::intent::{Intent, Rejection};
+use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::op::{Op, Stamp};
+use crate::reason::Reason;
+use crate::task::{PeriodRun, StartedBy, Task, TaskState};
+use xcron_schedule::Day;
+use xcron_types::id::FireId;
+use xcron_types::json::malformed;
+use xcron_types::limits::{PERIODS_UNFINISHED_MAX, TOUCH_BEFORE_MS};
+use xcron_types::periods::RunPeriod;
+
+/// How far ahead of today a period may be run.
+const EARLY_DAYS_MAX: i64 = 366;
+
+struct Asked<'a> {
+    ledger: &'a Ledger,
+    dates: Dates<'a>,
+    state: &'a TaskState,
+    now_ms: u64,
+}
+
+/// `None` if there is nothing to do.
+pub(crate) fn decide(
+    intent: &Intent,
+    task: &Task,
+    state: &TaskState,
+    stamp: Stamp,
+) -> Result<Option<Op<'static>>, Rejection> {
+    let asked = Asked::new(task, state, stamp.at_ms)?;
+    let ledger = asked.ledger;
+    let index_of = |id: &FireId| {
+        let failed = ledger.open().find(|failed| failed.run().id(task.id.key()) == *id);
+        failed
+            .and_then(|failed| failed.fire.trigger.period())
+            .map(|run| run.index)
+            .ok_or(Rejection::NotFailed)
+    };
+    let change = match intent {
+        Intent::RunPeriod(run) => Change::Start(vec![asked.run(run)?]),
+        Intent::Redrive(id) => Change::Start(vec![asked.entry(index_of(id)?, StartedBy::Redrive)]),
+        Intent::Backfill { from_ms, to_ms } => Change::Start(
+            asked
+                .backfill(*from_ms..*to_ms)
+                .map(|index| asked.entry(index, StartedBy::Backfill))
+                .collect(),
+        ),
+        Intent::Resolve(id, note) => asked.resolve(index_of(id)?, note)?,
+        Intent::ResolvePeriod(label, note) => asked.resolve(asked.parse(label)?, note)?,
+        _ => Change::Start(vec![asked.run(&RunPeriod::default())?]),
+    };
+    if let Change::Start(entries) = &change {
+        let new = entries
+            .iter()
+            .filter(|entry| !ledger.entries.contains_key(&entry.run.index));
+        if ledger.entries.len() + new.count() > PERIODS_UNFINISHED_MAX {
+            return Err(Rejection::PeriodConflict(format!(
+                "a task has at most {PERIODS_UNFINISHED_MAX} periods that are waiting, running or failed: start fewer"
+            )));
+        } else if entries.is_empty() {
+            return Ok(None);
+        }
+    }
+    Ok(Some(op(task, ledger, stamp, change)))
+}
+
+/// The labels of the periods that a backfill would run.
+pub fn to_backfill(task: &Task, state: &TaskState, span_ms: Range<u64>) -> Result<Vec<String>, Rejection> {
+    let asked = Asked::new(task, state, 0)?;
+    Ok(asked
+        .backfill(span_ms)
+        .map(|index| asked.ledger.unit.label(index))
+        .collect())
+}
+
+pub(super) fn no_period() -> Rejection {
+    Rejection::PeriodConflict("the task has no `period`".to_owned())
+}
+
+impl<'a> Asked<'a> {
+    fn new(task: &'a Task, state: &'a TaskState, now_ms: u64) -> Result<Self, Rejection> {
+        let (ledger, dates) = state.ledger.as_deref().zip(Dates::of(task)).ok_or_else(no_period)?;
+        Ok(Self {
+            ledger,
+            dates,
+            state,
+            now_ms,
+        })
+    }
+
+    fn parse(&self, label: &str) -> Result<u32, Rejection> {
+        let invalid = |why: String| Rejection::Invalid(malformed(format!("`period` {why}")));
+        let index = self.ledger.unit.parse(label).map_err(invalid)?;
+        if !self.dates.exists(index) && (index < self.ledger.first || self.ledger.mark(index) == Mark::Unopened) {
+            return Err(invalid(format!("{label} is not a business day of the task's calendar")));
+        }
+        if self.ledger.unit.first_day(index).0 > Day::at(self.now_ms).0 + EARLY_DAYS_MAX {
+            return Err(invalid(format!("{label} is more than a year ahead")));
+        }
+        Ok(index)
+    }
+
+    /// The open periods that may run without being named.
+    fn unnamed(&self) -> BTreeSet<u32> {
+        let open = self.ledger.open().filter(|failed| failed.reason != Reason::Restored);
+        open.filter_map(|failed| Some(failed.fire.trigger.period()?.index))
+            .chain(self.dates.overlooked(self.ledger))
+            .collect()
+    }
+
+    fn backfill(&self, span_ms: Range<u64>) -> impl Iterator<Item = u32> {
+        self.unnamed().into_iter().filter(move |index| {
+            *index < self.ledger.next && span_ms.contains(&self.dates.start_ms(self.ledger.unit.first_day(*index)))
+        })
+    }
+
+    /// Another run of a period has its round, its start and its end.
+    fn entry(&self, index: u32, by: StartedBy) -> Entry {
+        let mut entry = self.dates.entry(self.ledger, index, self.now_ms);
+        match self.ledger.entries.get(&index) {
+            Some(old) if old.span_ms.1 != 0 => {
+                entry = Entry {
+                    stage: entry.stage,
+                    ..old.clone()
+                }
+            }
+            Some(imported) => entry.run = imported.run,
+            None => {}
+        }
+        entry.run.by = by;
+        entry
+    }
+
+    /// Whether its request may be on its way, or has been sent.
+    fn has_begun(&self, index: u32) -> bool {
+        self.state.live.iter().any(|live| {
+            live.fire.trigger.period().is_some_and(|run| run.index == index)
+                && (live.attempts > 0 || live.at_ms() <= self.now_ms + TOUCH_BEFORE_MS)
+        })
+    }
+
+    fn run(&self, asked: &RunPeriod) -> Result<Entry, Rejection> {
+        let [is_again, is_early, ignores_needs] =
+            [asked.again, asked.early, asked.ignore_needs].map(|flag| flag == Some(true));
+        let index = match (&asked.period, self.unnamed().first()) {
+            (Some(label), _) => self.parse(label)?,
+            (None, Some(oldest)) => *oldest,
+            (None, None) => {
+                let why = self.ledger.open().next().map_or(
+                    "no period is open",
+                    |_| "its open periods may have run before a restore or an import",
+                );
+                return Err(Rejection::NothingToRun(format!("{why}: name one with `period`")));
+            }
+        };
+        let label = self.ledger.unit.label(index);
+        let refuse = |why: &str| Err(Rejection::NothingToRun(format!("period {label} {why}")));
+        let by = match self.ledger.entries.get(&index).map(|entry| &entry.stage) {
+            Some(Stage::Failed(_)) => StartedBy::Redrive,
+            Some(_) if self.has_begun(index) => return refuse("is running, or waits for its next attempt"),
+            Some(_) if !is_early && !ignores_needs => {
+                return refuse("is waiting, and starts by itself; `ignore_needs` or `early` overrides that");
+            }
+            None if self.ledger.is_closed(index) && !is_again => {
+                return Err(Rejection::PeriodClosed(format!(
+                    "period {label} is closed: to do its work once more, pass `again` and a `note`"
+                )));
+            }
+            None if self.ledger.mark(index) == Mark::Unopened
+                && !is_early
+                && !self.dates.passed(self.ledger, self.now_ms).contains(&index) =>
+            {
+                return refuse("is not due yet: pass `early` to run it now instead");
+            }
+            _ => StartedBy::Manual,
+        };
+        let mut entry = self.entry(index, by);
+        if is_early || is_again {
+            entry.not_before_ms = 0;
+        }
+        if ignores_needs {
+            entry.stage = Stage::Waiting(Parents::Ignored);
+        }
+        entry.note = asked.note.clone().unwrap_or(entry.note);
+        Ok(entry)
+    }
+
+    fn resolve(&self, index: u32, note: &str) -> Result<Change, Rejection> {
+        let label = self.ledger.unit.label(index);
+        if self.ledger.is_closed(index) {
+            Err(Rejection::PeriodClosed(format!("period {label} is closed already")))
+        } else if self.has_begun(index) {
+            Err(Rejection::PeriodConflict(format!(
+                "period {label} is running: cancel its run first"
+            )))
+        } else if self.ledger.mark(index) == Mark::Unopened && self.dates.end_ms(index) > self.now_ms {
+            Err(Rejection::PeriodConflict(format!(
+                "period {label} has not ended, and is not due yet"
+            )))
+        } else {
+            Ok(Change::Resolve(index, note.to_owned()))
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The periods on a task's page: those that are not closed, a month of them, and the same month of the whole pipeline.
+
+use futures_util::future::try_join_all;
+use jiff::civil::Date;
+use jiff::{Span, ToSpan};
+
+use crate::arg::Arg;
+use crate::error::PageError;
+use crate::status::Badge;
+use crate::visit::Visit;
+use xcron_types::periods::{
+    PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodUnit, TasksWithPeriod, WithPeriod,
+};
+use xcron_types::tasks::{Filter, Task};
+
+/// The tasks that are searched for children, and the rows of a pipeline.
+const TASKS_READ: usize = 250;
+const PIPELINE_ROWS: usize = 16;
+pub(crate) const UNCLOSED_ROWS: usize = 10;
+
+pub(crate) struct Periods {
+    /// Open ones first, then the oldest.
+    pub(crate) unclosed: Vec<PeriodStatus>,
+    /// The first day of the month that is shown.
+    pub(crate) month: Date,
+    /// Parents before their children.
+    pub(crate) rows: Vec<PeriodRow>,
+}
+
+pub(crate) struct PeriodRow {
+    pub(crate) task: String,
+    unit: PeriodUnit,
+    /// Up to the end of the month, newest first.
+    pub(crate) list: PeriodList,
+}
+
+impl Periods {
+    pub(crate) async fn read(v: &Visit, task: &WithPeriod<Task>) -> Result<Self, PageError> {
+        let mut query = PeriodQuery::default();
+        query.state = vec![
+            PeriodState::Waiting,
+            PeriodState::Running,
+            PeriodState::Failed,
+            PeriodState::Missed,
+        ];
+        let mut unclosed = v
+            .scoped(v.api.list_periods(&task.id, &query))
+            .page_size(1_000)
+            .await?
+            .periods;
+        unclosed.reverse();
+        unclosed.sort_by_key(|period| !period.is_open());
+        let date = |label: &str| label.parse().or_else(|_| format!("{label}-01").parse::<Date>()).ok();
+        let chosen = v
+            .fields
+            .given("month")
+            .or(unclosed.first().map(|oldest| oldest.period.as_str()))
+            .and_then(date);
+        let month = chosen
+            .unwrap_or_else(|| v.times.today().saturating_sub(1.day()))
+            .first_of_month();
+        let rows = pipeline(v, task)
+            .await?
+            .into_iter()
+            .filter_map(|task| Some((task.base.id, task.fields.period?.unit)))
+            .map(async |(task, unit)| {
+                let request = v
+                    .scoped(v.api.list_periods(&task, &PeriodQuery::default()))
+                    .page_size(31);
+                Ok::<_, PageError>(PeriodRow {
+                    list: request.page_token(&month.last_of_month().to_string()).await?,
+                    task,
+                    unit,
+                })
+            });
+        Ok(Self {
+            rows: try_join_all(rows).await?,
+            unclosed,
+            month,
+        })
+    }
+
+    pub(crate) fn shifted(&self, months: i8) -> Date {
+        self.month.saturating_add(Span::new().months(months))
+    }
+
+    pub(crate) fn days(&self) -> Vec<Date> {
+        crate::month::weeks(self.month)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
+    }
+
+    /// The row's periods in this month, each with its number of days.
+    pub(crate) fn cells<'r>(&self, row: &'r PeriodRow) -> Vec<(usize, Option<&'r PeriodStatus>)> {
+        self.days()
+            .chunk_by(|one, next| row.label(*one) == row.label(*next))
+            .map(|days| (days.len(), row.on(days[0])))
+            .collect()
+    }
+}
+
+impl PeriodRow {
+    pub(crate) fn is_daily(&self) -> bool {
+        matches!(self.unit, PeriodUnit::Day | PeriodUnit::BusinessDay)
+    }
+
+    fn label(&self, date: Date) -> String {
+        date.strftime(["%F", "%F", "%G-W%V", "%Y-%m"][self.unit as usize])
+            .to_string()
+    }
+
+    pub(crate) fn on(&self, date: impl Arg<Date>) -> Option<&PeriodStatus> {
+        let label = self.label(date.value());
+        self.list.periods.iter().find(|period| period.period == label)
+    }
+}
+
+/// The task, and those that `needs` connects with it.
+async fn pipeline(v: &Visit, task: &WithPeriod<Task>) -> Result<Vec<WithPeriod<Task>>, PageError> {
+    let list = v
+        .scoped(v.api.list_tasks(&Filter::default()))
+        .param("with_period", true)
+        .page_size(TASKS_READ);
+    let mut others = list.decode_as::<TasksWithPeriod>().await?.tasks;
+    others.retain(|other| other.id != task.id);
+    let needs = |child: &WithPeriod<Task>, parent: &WithPeriod<Task>| {
+        child.fields.needs.iter().any(|needs| needs.tasks.contains(&parent.id))
+    };
+    let (mut found, mut sorted) = (vec![task.clone()], Vec::new());
+    while found.len() < PIPELINE_ROWS
+        && let Some(place) = found
+            .iter()
+            .find_map(|own| others.iter().position(|other| needs(own, other) || needs(other, own)))
+    {
+        found.push(others.remove(place));
+    }
+    found.sort_by(|one, other| one.id.cmp(&other.id));
+    while !found.is_empty() {
+        let place = found
+            .iter()
+            .position(|child| !found.iter().any(|parent| needs(child, parent)));
+        sorted.push(found.remove(place.unwrap_or(0)));
+    }
+    Ok(sorted)
+}
+
+impl Visit {
+    pub(crate) fn period_state(&self, period: &PeriodStatus) -> Badge {
+        match period.state {
+            PeriodState::Waiting | PeriodState::Unknown => Badge::new("idle", self.t("Waiting")),
+            PeriodState::Running => Badge::new("busy", self.t("Running")),
+            PeriodState::Failed => Badge::new("bad", self.t("Failed")),
+            PeriodState::Missed => Badge::new("warn", self.t("Missed")),
+            PeriodState::Succeeded => Badge::new("good", self.t("Succeeded")),
+            PeriodState::Resolved => Badge::new("off", self.t("Resolved")),
+        }
+    }
+
+    /// The page of its runs, or else its task's.
+    pub(crate) fn period_page(&self, task: &str, period: &PeriodStatus) -> String {
+        match (&period.fire_id, period.state) {
+            (Some(id), PeriodState::Succeeded | PeriodState::Failed) => self.task(task, &format!("/runs/{id}")),
+            _ => self.task(task, "") + "#periods",
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! The leaders' part in periods: asks the parents of waiting periods, puts restored ledgers in doubt, and counts the open periods.
+//!
+//! Children that wait for the same dates of a parent share one question, and are read again only when its answer changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+
+use crate::metrics::Metrics;
+use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::{Router, answer_as_parent};
+use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
+use xcron_core::apply::View;
+use xcron_core::features::periods::due::review;
+use xcron_core::features::periods::ledger::{RestoredLedgers, Unmet};
+use xcron_core::features::periods::needs::{Answers, Judged, Question, judge};
+use xcron_core::secondary_index::{BLOCKED, Facet, UNCHECKED, WITH_OPEN_PERIOD, WITH_PERIOD};
+use xcron_core::task::TaskView;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::id::{GroupId, TaskKey};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The open periods are counted in every so many rounds.
+const ROUNDS_PER_COUNT: u64 = 8;
+/// Tasks that are read and proposed at once, and questions in flight.
+const TASKS_AT_ONCE: usize = 256;
+const QUESTIONS_AT_ONCE: usize = 16;
+/// The questions of one namespace that a node repeats in a round. Further ones take turns.
+const QUESTIONS_PER_ROUND: usize = 4_096;
+
+pub struct PeriodParts {
+    pub groups: Groups,
+    pub router: Arc<Router>,
+    pub trusted_clock: TrustedClock,
+    pub metrics: Arc<Metrics>,
+    pub failure: Failure,
+}
+
+struct Shared {
+    parts: PeriodParts,
+    /// The number of open periods of each group, and when the oldest has ended.
+    open: Mutex<BTreeMap<GroupId, (u64, Option<u64>)>>,
+}
+
+struct Leader {
+    shared: Arc<Shared>,
+    group: LedGroup,
+    /// By namespace.
+    watched: BTreeMap<String, BTreeMap<Question, Watched>>,
+    /// When children must be judged again, whatever the answers are.
+    alarms: BTreeSet<(u64, TaskKey)>,
+}
+
+#[derive(Default)]
+struct Watched {
+    answer: Option<Unmet>,
+    round: u64,
+    children: BTreeSet<TaskKey>,
+}
+
+/// Runs until it is dropped.
+pub async fn keep_periods(parts: PeriodParts) {
+    let shared = Arc::new(Shared {
+        parts,
+        open: Mutex::default(),
+    });
+    let start = |group| -> LeaderLoop {
+        Box::pin(
+            Leader {
+                shared: shared.clone(),
+                group,
+                watched: BTreeMap::new(),
+                alarms: BTreeSet::new(),
+            }
+            .work(),
+        )
+    };
+    supervise("periods", &shared.parts.groups, &shared.parts.failure, &start).await;
+}
+
+impl Leader {
+    async fn work(mut self) -> Result<Infallible, StoreError> {
+        let (store, mut round, mut scanned, mut counted) = (self.group.store().clone(), 0, None, None);
+        let is_restored = RestoredLedgers::read(store.as_ref())?.epoch > 0;
+        self.alarms.extend(
+            labelled(&store, if is_restored { WITH_PERIOD } else { BLOCKED })
+                .await?
+                .into_iter()
+                .map(|key| (0, key)),
+        );
+        loop {
+            let position = Some(self.group.applied_index());
+            // An advance of the test clock must see each start, so it does this work itself.
+            let clock = &self.shared.parts.trusted_clock;
+            if let Some(now_ms) = clock.wall_ms().filter(|_| !clock.is_frozen()) {
+                let (mut answers, mut keys) = self.ask_again(round).await;
+                keys.extend(
+                    self.alarms
+                        .extract_if(..(now_ms + 1, TaskKey([0; 16])), |_| true)
+                        .map(|(_, key)| key),
+                );
+                if std::mem::replace(&mut scanned, position) != position {
+                    keys.extend(labelled(&store, UNCHECKED).await?);
+                }
+                for keys in Vec::from_iter(keys).chunks(TASKS_AT_ONCE) {
+                    self.check(keys, &mut answers, now_ms).await?;
+                }
+            }
+            if round % ROUNDS_PER_COUNT == 0 {
+                self.count(std::mem::replace(&mut counted, position) != position)
+                    .await?;
+            }
+            round += 1;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// A parent that does not respond is unmet.
+    async fn ask(&self, questions: Vec<Question>) -> Answers {
+        let router = &self.shared.parts.router;
+        let ask = |question: Question| async move {
+            let answer = router.ask_parent(question.clone()).await;
+            (question, answer.unwrap_or(Some(Unmet::default())))
+        };
+        stream::iter(questions)
+            .map(ask)
+            .buffer_unordered(QUESTIONS_AT_ONCE)
+            .collect()
+            .await
+    }
+
+    /// Returns the answers, and the children of those that have changed.
+    async fn ask_again(&mut self, round: u64) -> (Answers, BTreeSet<TaskKey>) {
+        let mut questions = Vec::new();
+        for own in self.watched.values_mut() {
+            let mut oldest = Vec::from_iter(own);
+            oldest.sort_by_key(|(_, watched)| watched.round);
+            for (question, watched) in oldest.into_iter().take(self.group.part_of(QUESTIONS_PER_ROUND)) {
+                watched.round = round;
+                questions.push(question.clone());
+            }
+        }
+        let (answers, mut children) = (self.ask(questions).await, BTreeSet::new());
+        // Now and then all are read, which forgets those that were deleted or resolved.
+        let has_changed = |question: &Question, watched: &mut Watched| {
+            round.is_multiple_of(1_800) || answers.get(question).is_some_and(|answer| *answer != watched.answer)
+        };
+        self.watched.retain(|_, own| {
+            children.extend(
+                own.extract_if(.., has_changed)
+                    .flat_map(|(_, watched)| watched.children),
+            );
+            !own.is_empty()
+        });
+        (answers, children)
+    }
+
+    async fn check(&mut self, keys: &[TaskKey], answers: &mut Answers, now_ms: u64) -> Result<(), StoreError> {
+        let (mut views, mut questions, mut ops) = (Vec::new(), BTreeSet::new(), Vec::new());
+        for key in keys {
+            let Some(view) = read(&self.group, *key)? else { continue };
+            let _turn = self.group.turn(view.task.id.namespace()).await;
+            questions.extend(judge(&view.task, &view.state, answers, now_ms).unanswered);
+            views.push(view);
+            tokio::task::yield_now().await;
+        }
+        answers.extend(self.ask(Vec::from_iter(questions)).await);
+        for view in views {
+            let (key, judged) = (view.task.id.key(), judged(&self.group, &view, answers, now_ms)?);
+            for question in judged.blocked_by {
+                let own = self.watched.entry(view.task.id.namespace().to_owned()).or_default();
+                let answer = answers[&question].clone();
+                own.entry(question)
+                    .or_insert(Watched {
+                        answer,
+                        ..Watched::default()
+                    })
+                    .children
+                    .insert(key);
+            }
+            self.alarms.extend(judged.alert_ms.map(|at_ms| (at_ms, key)));
+            ops.extend(judged.op.map(|op| (key, op)));
+        }
+        let (keys, commits): (Vec<_>, Vec<_>) = ops.into_iter().map(|(key, op)| (key, self.group.commit(op))).unzip();
+        let failed = keys
+            .into_iter()
+            .zip(join_all(commits).await)
+            .filter(|(_, is_done)| !is_done);
+        self.alarms.extend(failed.map(|(key, _)| (0, key)));
+        Ok(())
+    }
+
+    async fn count(&self, has_changed: bool) -> Result<(), StoreError> {
+        if has_changed {
+            let (mut count, mut oldest_ms) = (0, None);
+            for key in labelled(self.group.store(), WITH_OPEN_PERIOD).await? {
+                let Some(state) = self.group.store().state(key)? else {
+                    continue;
+                };
+                count += state.open_failures();
+                oldest_ms = oldest_ms
+                    .into_iter()
+                    .chain(state.ledger.and_then(|ledger| ledger.oldest_open_ms()))
+                    .min();
+                tokio::task::yield_now().await;
+            }
+            self.shared.open.lock().insert(self.group.id(), (count, oldest_ms));
+        }
+        self.shared.publish();
+        Ok(())
+    }
+}
+
+impl Drop for Leader {
+    fn drop(&mut self) {
+        self.shared.open.lock().remove(&self.group.id());
+        self.shared.publish();
+    }
+}
+
+impl Shared {
+    fn publish(&self) {
+        let (mut open, metrics) = (self.open.lock(), &self.parts.metrics);
+        open.retain(|_, (count, _)| *count > 0);
+        let oldest_ms = open.values().filter_map(|(_, oldest_ms)| *oldest_ms).min();
+        metrics
+            .periods_open
+            .set(open.values().map(|(count, _)| count).sum::<u64>());
+        metrics.periods_oldest.set(oldest_ms.map_or(0, |at_ms| {
+            self.parts.trusted_clock.best_ms().saturating_sub(at_ms) / 1_000
+        }));
+    }
+}
+
+fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
+    let task = group.store().task(key)?;
+    Ok(task
+        .zip(group.store().state(key)?)
+        .map(|(task, state)| TaskView { task, state }))
+}
+
+/// A review of the ledger comes first.
+fn judged(
+    group: &Group,
+    TaskView { task, state }: &TaskView,
+    answers: &Answers,
+    now_ms: u64,
+) -> Result<Judged, StoreError> {
+    let mut judged = judge(task, state, answers, now_ms);
+    judged.op = review(task, state, RestoredLedgers::read(group.store().as_ref())?, now_ms).or(judged.op);
+    Ok(judged)
+}
+
+async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreError> {
+    let (mut keys, mut next) = (Vec::new(), Some(Vec::new()));
+    while let Some(from) = next.take()
+        && let Some(rows) = store.with_facet_bounded(Facet::Label(label), &from, TASKS_AT_ONCE + 1)?
+    {
+        keys.extend(rows.found.iter().take(TASKS_AT_ONCE).map(|(_, key)| *key));
+        next = rows
+            .found
+            .get(TASKS_AT_ONCE)
+            .map(|(row, _)| row.clone())
+            .or(rows.stopped_at);
+        if next.is_some() {
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(keys)
+}
+
+/// Does all this at once for the test clock, whose node has every group. Returns whether anything has changed, and when a wait alerts next.
+pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
+    let (mut commits, mut alert_ms, mut answers) = (Vec::new(), None, Answers::new());
+    for group in groups.with_tasks().collect::<Vec<_>>() {
+        for key in BTreeSet::from_iter(
+            [
+                labelled(group.store(), BLOCKED).await?,
+                labelled(group.store(), UNCHECKED).await?,
+            ]
+            .concat(),
+        ) {
+            let Some(view) = read(&group, key)? else { continue };
+            for question in judge(&view.task, &view.state, &answers, now_ms).unanswered {
+                let Some(home) = groups.get(groups.group_of(question.parent)) else {
+                    continue;
+                };
+                let answer = answer_as_parent(home.store(), &question)?;
+                answers.insert(question, answer);
+            }
+            let (judged, group) = (judged(&group, &view, &answers, now_ms)?, group.clone());
+            alert_ms = alert_ms.into_iter().chain(judged.alert_ms).min();
+            commits.extend(
+                judged
+                    .op
+                    .map(|op| async move { group.propose_waiting(&op).await.is_ok() }),
+            );
+        }
+    }
+    Ok((join_all(commits).await.contains(&true), alert_ms))
+}

@@ -1,0 +1,93 @@
+//! Days, weeks and months by number, and their labels.
+
+use jiff::civil::{Date, ISOWeekDate, Weekday};
+use serde::{Deserialize, Serialize};
+
+use crate::calendar::Day;
+
+/// Periods are numbered from 1970 on. A business day has the number of its date. Stored: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Unit {
+    Day,
+    BusinessDay,
+    Week,
+    Month,
+}
+
+impl Unit {
+    pub const ALL: [Self; 4] = [Self::Day, Self::BusinessDay, Self::Week, Self::Month];
+
+    /// The number of the period that has this date.
+    pub fn index(self, day: Day) -> u32 {
+        let index = match self {
+            Self::Day | Self::BusinessDay => day.0,
+            // 1 January 1970 was a Thursday.
+            Self::Week => (day.0 + 3) / 7,
+            Self::Month => (i64::from(day.date().0.year()) - 1970) * 12 + i64::from(day.date().0.month()) - 1,
+        };
+        index.try_into().unwrap_or(0)
+    }
+
+    pub fn first_day(self, index: u32) -> Day {
+        match self {
+            Self::Day | Self::BusinessDay => Day(index.into()),
+            Self::Week => Day(i64::from(index) * 7 - 3),
+            Self::Month => {
+                let (year, month) = (i16::try_from(1970 + index / 12), i8::try_from(index % 12 + 1));
+                Day::of(Date::new(year.unwrap_or(i16::MAX), month.unwrap_or(1), 1).unwrap_or(Date::MAX))
+            }
+        }
+    }
+
+    pub fn label(self, index: u32) -> String {
+        let date = self.first_day(index).date().0;
+        match self {
+            Self::Day | Self::BusinessDay => date.to_string(),
+            Self::Week => format!("{}-W{:02}", date.iso_week_date().year(), date.iso_week_date().week()),
+            Self::Month => format!("{}-{:02}", date.year(), date.month()),
+        }
+    }
+
+    /// The reverse of [`Self::label`]. An error completes a sentence about the label.
+    pub fn parse(self, label: &str) -> Result<u32, String> {
+        let week =
+            |(year, week): (&str, &str)| ISOWeekDate::new(year.parse().ok()?, week.parse().ok()?, Weekday::Monday).ok();
+        let (date, what) = match self {
+            Self::Day | Self::BusinessDay => (label.parse().ok(), "a date such as 2027-03-02"),
+            Self::Week => (
+                label.split_once("-W").and_then(week).map(ISOWeekDate::date),
+                "a week such as 2027-W09",
+            ),
+            Self::Month => (format!("{label}-01").parse().ok(), "a month such as 2027-03"),
+        };
+        let index = date
+            .filter(|date| date.year() < 9_000)
+            .map(|date| self.index(Day::of(date)));
+        index
+            .filter(|index| self.label(*index) == label)
+            .ok_or_else(|| format!("must be {what}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_date_lies_in_one_period_whose_label_is_read_back() {
+        for (unit, day) in Unit::ALL
+            .into_iter()
+            .flat_map(|unit| (19_000..24_000).map(move |day| (unit, Day(day))))
+        {
+            let index = unit.index(day);
+            assert!((unit.first_day(index)..unit.first_day(index + 1)).contains(&day));
+            assert_eq!(unit.parse(&unit.label(index)), Ok(index));
+        }
+    }
+
+    #[test]
+    fn a_week_has_the_year_of_its_thursday() {
+        assert_eq!(Unit::Week.label(Unit::Week.index(Day::new_year(2027))), "2026-W53");
+        assert!(Unit::Week.parse("2027-W53").is_err());
+    }
+}

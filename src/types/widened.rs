@@ -1,0 +1,84 @@
+//! Objects of the API that have more fields than their released structs, which get no new ones.
+
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Serialize};
+
+/// One JSON object with the fields of both structs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Widened<T, F> {
+    #[serde(flatten)]
+    pub base: T,
+    #[serde(flatten)]
+    pub fields: F,
+}
+
+impl<T, F> Widened<T, F> {
+    pub fn new(base: T, fields: F) -> Self {
+        Self { base, fields }
+    }
+}
+
+/// serde's `flatten` cannot read raw JSON.
+impl<'de, T: DeserializeOwned, F: DeserializeOwned> Deserialize<'de> for Widened<T, F> {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Box::<serde_json::value::RawValue>::deserialize(deserializer)?;
+        Ok(Self::new(
+            T::deserialize(&*json).map_err(Error::custom)?,
+            F::deserialize(&*json).map_err(Error::custom)?,
+        ))
+    }
+}
+
+impl<T, F> std::ops::Deref for Widened<T, F> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.base
+    }
+}
+
+impl<T, F> std::ops::DerefMut for Widened<T, F> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.base
+    }
+}
+
+/// That of `T`, to which [`widen`] adds the rest.
+impl<T: JsonSchema, F> JsonSchema for Widened<T, F> {
+    fn schema_name() -> Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        T::schema_id()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        T::json_schema(generator)
+    }
+}
+
+/// Adds these fields of `F` to those of the named schemas that the generator has.
+pub fn widen<F: JsonSchema>(generator: &mut SchemaGenerator, schemas: &[&str], fields: &[&str]) {
+    let more = F::json_schema(generator).to_value();
+    for (_, schema) in generator
+        .definitions_mut()
+        .iter_mut()
+        .filter(|(name, _)| schemas.contains(&name.as_str()))
+    {
+        for field in fields {
+            schema["properties"][field] = more["properties"][field].clone();
+        }
+    }
+}
+
+/// What a write has done that people often mean otherwise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Notes {
+    /// Effects on runs that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
