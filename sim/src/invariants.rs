@@ -35,6 +35,7 @@ mod one_after_the_other;
 mod one_outcome;
 mod one_owner;
 mod only_created_tasks;
+mod periods;
 mod placeholders;
 mod replays;
 mod replicas_agree;
@@ -96,7 +97,7 @@ pub const ALL: &[(&str, Check)] = &[
     (listed_runs::NAME, listed_runs::check),
     (calendar_runs::NAME, calendar_runs::check),
     (placeholders::NAME, placeholders::check),
-    (done_once::NAME, done_once::check),
+    (done_once::NAME, done_once::check),(periods::NAME, periods::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { createServer } from "node:http";
 import { createInterface } from "node:readline";
+import { text } from "node:stream/consumers";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import axe from "axe-core";
@@ -110,6 +112,40 @@ test("axe finds nothing serious, and no page is wider than a phone", async () =>
     for (const [name, [path, prepare]] of Object.entries(STATES)) await page.goto(path), await prepare?.(page), await save(`zh-${name}`);
   }
   assert.deepEqual(faults, []);
+});
+
+test("the alert for a late bank file leads to one retry, and the clearing and the statement follow", async (t) => {
+  const done = [];
+  let link;
+  const server = createServer(async (request, response) => {
+    const body = await text(request);
+    if (request.url === "/chat") link ??= /http:[^"]*\/tasks\/file[^"]*/.exec(body)?.[0];
+    else if (link) done.push(request.url);
+    response.writeHead(link ? 200 : 404).end(link ? "" : "no file yet");
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  const url = `http://127.0.0.1:${server.address().port}`;
+  const put = async (path, body) => assert.ok((await fetch(`${baseURL}/v1/${path}?namespace=bank`, { method: "PUT", body: JSON.stringify(body) })).ok);
+  await put("channels/chat", { kind: "webhook", url: `${url}/chat` });
+  await put("alerts/all", { channels: ["chat"], digest: "1s" });
+  // Both days are the last of the previous month.
+  const day = { unit: "day", offset: -new Date().getUTCDate() };
+  for (const [id, period, parent] of [["file", day], ["clearing", day, "file"], ["statement", { unit: "month" }, "clearing"]]) {
+    const schedule = { cron: "* * * * * *", max_runs: 1 };
+    await put(`tasks/${id}`, { schedule, period, needs: parent && { tasks: [parent] }, callback: { url: `${url}/${id}` }, retry: "none" });
+  }
+  await until("the alert arrives", () => link);
+  const page = await open(link.replace(new URL(link).origin, ""));
+  const save = (name) => SCREENSHOTS && page.screenshot({ path: `${SCREENSHOTS}/late-file-${name}.png`, fullPage: true });
+  await page.locator("#said", { hasText: "no file yet" }).waitFor();
+  await save("alert");
+  assert.deepEqual(done, []);
+  await page.getByRole("button", { name: "Retry" }).click();
+  await page.locator(".facts a").click();
+  await until("the pipeline is done", async () => (await page.locator(".pipeline .good").count()) === 3);
+  await save("done");
+  assert.deepEqual(done, ["/file", "/clearing", "/statement"]);
 });
 
 story("what failed last night, what the receiver said, and a retry", "write", async ({ page, click, sees }) => {

@@ -41,6 +41,8 @@ export const STATES = {
   "run-job": ["/", click("#running a.quiet", "#said")],
   task: [`/tasks/clearing?day=${new Date().getFullYear() + 1}-10-01`],
   "task-failing": ["/tasks/stock-sync"],
+  "task-periods": ["/tasks/bank-b", wait("#unclosed")],
+  "task-waiting": ["/tasks/card-statement", wait("#unclosed")],
   "task-missing": ["/tasks/none"],
   "delete-page": ["/confirm?what=delete+rates"],
   new: ["/new?kind=cron&value=0+1+*+*+*&timezone=Asia/Shanghai"],

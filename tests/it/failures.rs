@@ -11,13 +11,13 @@ use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 use crate::test_clock::start;
 
-struct Setup {
+pub struct Setup {
     node: TestNode,
-    sink: Sink,
+    pub sink: Sink,
 }
 
 impl Setup {
-    async fn new() -> Self {
+    pub async fn new() -> Self {
         Self {
             node: start(),
             sink: Sink::start().await,
@@ -25,15 +25,15 @@ impl Setup {
     }
 
     #[track_caller]
-    fn types(&self, line: &str, code: i32, part: &str) -> String {
+    pub fn types(&self, line: &str, code: i32, part: &str) -> String {
         ends(&format!("{line} --api {}", self.node.url()), code, part)
     }
 
-    fn advance(&self, by: &str) {
+    pub fn advance(&self, by: &str) {
         self.types(&format!("clock advance --by {by}"), 0, "");
     }
 
-    async fn call(&self, method: Method, path: &str, body: Value) -> String {
+    pub async fn call(&self, method: Method, path: &str, body: Value) -> String {
         let mut client = Client::new(
             self.node
                 .url()
@@ -52,17 +52,17 @@ impl Setup {
         client.request(method, path, body).await.expect("a response").text()
     }
 
-    async fn get(&self, path: &str) -> String {
+    pub async fn get(&self, path: &str) -> String {
         self.call(Method::GET, path, Value::Null).await
     }
 
-    async fn put(&self, path: &str, body: Value) {
+    pub async fn put(&self, path: &str, body: Value) {
         let response = self.call(Method::PUT, &format!("/v1/{path}"), body).await;
         assert!(!response.contains("/problems/"), "{response}");
     }
 
     /// Its requests have their day in the query.
-    async fn task(&self, id: &str, schedule: Value, path: &str) {
+    pub async fn task(&self, id: &str, schedule: Value, path: &str) {
         let callback = json!({"url": self.sink.url(path) + "?{{due:%m%d}}", "template": true});
         self.put(
             &format!("tasks/{id}"),
@@ -71,11 +71,11 @@ impl Setup {
         .await;
     }
 
-    fn days(&self, id: &str) -> Vec<String> {
+    pub fn days(&self, id: &str) -> Vec<String> {
         self.sink.of(id).into_iter().map(|arrival| arrival.query).collect()
     }
 
-    async fn alert(&self, when: Value) {
+    pub async fn alert(&self, when: Value) {
         self.put(
             "channels/c",
             json!({"kind": "webhook", "url": self.sink.url("/ok/chat")}),
@@ -85,7 +85,7 @@ impl Setup {
             .await;
     }
 
-    async fn is_told(&self, text: &str) {
+    pub async fn is_told(&self, text: &str) {
         eventually(text, async || {
             self.advance("1s");
             self.get("/v1/alerts/a/messages").await.contains(text).then_some(())
@@ -94,7 +94,7 @@ impl Setup {
     }
 
     /// 1 January has failed, and the next two days were delivered.
-    async fn with_failed_day() -> Self {
+    pub async fn with_failed_day() -> Self {
         let setup = Self::new().await;
         setup.alert(Value::Null).await;
         setup.task("clearing", daily(), "/fail/").await;
@@ -104,14 +104,14 @@ impl Setup {
         setup
     }
 
-    fn import_into(&self, new: &Self) {
+    pub fn import_into(&self, new: &Self) {
         let place = Place::new();
         std::fs::write(place.path("export"), self.types("export --all", 0, "")).expect("writable");
         new.types(&format!("import {}", place.path("export").display()), 0, "1 imported");
     }
 }
 
-fn daily() -> Value {
+pub fn daily() -> Value {
     json!({"cron": "0 1 * * *", "timezone": "UTC"})
 }
 

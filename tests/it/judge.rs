@@ -7,6 +7,7 @@ mod api;
 mod expected;
 mod law;
 mod operator;
+mod periods;
 mod play;
 mod receiver;
 mod script;

@@ -43,6 +43,7 @@ mod lists;
 mod memory;
 mod outbound;
 mod pages;
+mod periods;
 mod power;
 mod process;
 mod readme;

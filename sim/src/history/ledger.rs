@@ -65,4 +65,29 @@ pub struct Ledger {
     pub executions: Vec<Execution>,
     /// The histories at the end, and before each import.
     pub entries: Vec<LedgerEntry>,
+/// With their times, by task and label.
+pub periods: std::collections::BTreeMap<(String, String), Vec<(PeriodFact, u64)>>,
+}
+
+/// The tasks with `period`. Each needs the one before it; the second is `in_order`, and the last is monthly.
+pub const PIPELINE: [&str; 3] = ["ledger-file", "ledger-day", "ledger-month"];
+
+/// The labels of the periods that one of them owes. The run begins on 1 March 2026.
+pub fn owed_periods(task: &str) -> Vec<String> {
+    if task == PIPELINE[2] { vec!["2026-02".to_owned()] } else { (1..=28).map(|day| format!("2026-02-{day:02}")).collect() }
+}
+
+/// What the operator has done or seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeriodFact {
+    /// A request to run it was sent.
+    Named,
+    /// A request to resolve it was sent.
+    Resolved,
+    /// A list has shown it as succeeded or resolved.
+    Closed,
+    /// It was unfinished in the backup or the export that the cluster now comes from.
+    Moved,
+    /// Faults have ended long ago, and whatever was listed as open has been retried.
+    Owed,
 }

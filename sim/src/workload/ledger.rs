@@ -2,6 +2,7 @@
 //! of workers that claim. `ledger/moves.rs` takes them to a new cluster.
 
 mod moves;
+mod pipeline;
 
 use hyper::Method;
 use serde_json::{Value, json};

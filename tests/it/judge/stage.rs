@@ -73,7 +73,7 @@ pub async fn play(scripts: &[Script]) -> Vec<Report> {
 }
 
 /// Returns when all that is due by then has been sent and recorded.
-async fn advance(clock: &mut Client, to: Timestamp) {
+pub async fn advance(clock: &mut Client, to: Timestamp) {
     let body = json!({"to": to.to_string(), "wait": "0s"}).to_string();
     let reply = clock.request(Method::POST, "/v1/clock/advance", body).await;
     let lines = reply.expect("the node runs").text();
