@@ -6,11 +6,11 @@ Usage: scripts/periods.py PROGRAM
 
 import asyncio
 import json
-import os
 import subprocess
 import sys
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 from bursts import BENCHES, Figures, Server, report_of, serving, shown
@@ -25,7 +25,7 @@ async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
         while True:
             first, _, _ = await read_message(reader)
             writer.write(b"HTTP/1.1 %d -\r\ncontent-length: 0\r\n\r\n" % (404 if first[1] == "/late" else 200))
-    except (OSError, EOFError):
+    except (OSError, EOFError, asyncio.CancelledError):
         writer.close()
 
 
@@ -55,7 +55,8 @@ async def measure(program: str, server: Server, has_period: bool) -> Figures:
     figures = {"CPU % of a core": (server.node.cpu_secs() - before) * 100 / IDLE_SECS, "memory MB": server.node.memory_mb()}
     late = report_of(server.bench(program, f"{BENCHES['seconds']} --no-probes"))["callbacks"]["lateness_ms"]
     subprocess.run([program, "backup", "create", f"{server.data}/backup", "--api", server.api], capture_output=True, check=True)
-    figures |= {"p50 ms": late["p50"], "p99 ms": late["p99"], "backup bytes a task": os.path.getsize(f"{server.data}/backup") / TASKS}
+    size = sum(file.stat().st_size for file in Path(server.data, "backup").iterdir())
+    figures |= {"p50 ms": late["p50"], "p99 ms": late["p99"], "backup bytes a task": size / TASKS}
     if has_period:
         await server.node.send("PUT", iter([("/v1/tasks/parent", task)]))
         began, sent = time.monotonic(), server.metric("attempts_total")

@@ -97,7 +97,8 @@ pub const ALL: &[(&str, Check)] = &[
     (listed_runs::NAME, listed_runs::check),
     (calendar_runs::NAME, calendar_runs::check),
     (placeholders::NAME, placeholders::check),
-    (done_once::NAME, done_once::check),(periods::NAME, periods::check),
+    (done_once::NAME, done_once::check),
+    (periods::NAME, periods::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

@@ -40,7 +40,7 @@ const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
   next: stop the old cluster, or both will run the tasks. Start this node with the old secret, and the others with empty directories and --join.
 ";
-const FIRES: &str = "        Tasks that were due since the backup run then, even if they have already run.\n";
+const FIRES: &str = "        Tasks that were due since the backup run then, even if they have already run.\n        Periods wait until you retry or resolve them.\n";
 const HELD: &str = "        Runs are on hold until you run 'xcron cluster resume-firing'.\n";
 
 #[derive(Debug, clap::Args)]

@@ -446,6 +446,7 @@ fn why(reason: Reason, language: Language) -> Phrase<'static> {
         Reason::NothingDue => language.t("{}: skipped because no period was due."),
         Reason::Missed => language.t("{}: missed. It runs only if you retry it."),
         Reason::Restored => language.t("{}: in doubt, because it may have run before the restore or import."),
+        Reason::WaitingForParent => language.t("{}: still waiting for a task that it needs."),
         Reason::Deleted => language.t("{}: cancelled because the task was deleted."),
         Reason::Updated => language.t("{}: cancelled because the task was replaced."),
         Reason::Gone => language.t("{}: cancelled because the target ended the task (410 Gone)."),

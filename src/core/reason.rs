@@ -177,6 +177,8 @@ pub enum Reason {
     Missed,
     /// The period may have run in the cluster that this one was restored or imported from.
     Restored,
+    /// The period has waited longer than `needs.alert_after`.
+    WaitingForParent,
 }
 
 impl Serialize for Reason {
@@ -245,6 +247,7 @@ impl Reason {
             Self::NothingDue => "nothing_due",
             Self::Missed => "missed",
             Self::Restored => "restored",
+            Self::WaitingForParent => "waiting_for_parent",
         }
     }
 }

@@ -157,8 +157,10 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     if v.fields.is("do", "all") {
         let mut dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
-        // These must be chosen, because their work may be done.
-        dry_run.entries.retain(|fire| fire.outcome.reason != "restored");
+        // The former must be chosen, because their work may be done. The latter start by themselves.
+        dry_run
+            .entries
+            .retain(|fire| !["restored", "waiting_for_parent"].contains(&fire.outcome.reason.as_str()));
         return Ok(v.show_in("/runs", v.t("Retry all failed runs"), &Confirm { v: &v, dry_run }));
     }
     let mut selected: Vec<_> = v.fields.all("fire").filter_map(|fire| fire.split_once(' ')).collect();

@@ -130,6 +130,7 @@ impl Visit {
             "job_timeout" => self.t("Job timed out"),
             "heartbeat_lost" => self.t("Heartbeat lost"),
             "cancelled" => self.t("Cancelled on request"),
+            "waiting_for_parent" => self.t("Waiting for another task"),
             "nothing_due" => self.t("No period was due"),
             "restored" => self.t("In doubt after a restore or an import"),
             other => return other.to_owned(),

@@ -28,7 +28,7 @@ named_enum! {
 /// Runs the task once for each day, business day, week or month. The schedule only says when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
-pub struct Period {
+pub struct PeriodPolicy {
     /// `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed.
     pub unit: PeriodUnit,
     /// The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that has begun. Down to -31.
@@ -45,7 +45,7 @@ pub struct Period {
     pub in_order: bool,
 }
 
-impl Period {
+impl PeriodPolicy {
     pub fn new(unit: PeriodUnit) -> Self {
         Self {
             unit,
@@ -90,7 +90,7 @@ pub struct ExportedLedger {
 pub struct PeriodFields {
     /// Runs the task once for each day, business day, week or month.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub period: Option<Period>,
+    pub period: Option<PeriodPolicy>,
     /// The tasks whose periods come first. Requires `period`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub needs: Option<Needs>,
@@ -102,7 +102,7 @@ pub struct PeriodFields {
 impl PeriodFields {
     pub const NAMES: [&str; 3] = ["period", "needs", "ledger"];
 
-    pub fn new(period: Option<Period>, needs: Option<Needs>) -> Self {
+    pub fn new(period: Option<PeriodPolicy>, needs: Option<Needs>) -> Self {
         Self {
             period,
             needs,
@@ -369,4 +369,12 @@ pub struct TasksWithPeriod {
     pub tasks: Vec<WithPeriod<crate::tasks::Task>>,
     #[serde(default)]
     pub incomplete: Vec<crate::common::MissingGroup>,
+}
+
+/// The further field of a result notification.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OfPeriod {
+    /// The label of the run's period, if its task has `period`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub period: Option<String>,
 }

@@ -65,8 +65,8 @@ pub struct Ledger {
     pub executions: Vec<Execution>,
     /// The histories at the end, and before each import.
     pub entries: Vec<LedgerEntry>,
-/// With their times, by task and label.
-pub periods: std::collections::BTreeMap<(String, String), Vec<(PeriodFact, u64)>>,
+    /// With their times, by task and label.
+    pub periods: std::collections::BTreeMap<(String, String), Vec<(PeriodFact, u64)>>,
 }
 
 /// The tasks with `period`. Each needs the one before it; the second is `in_order`, and the last is monthly.
@@ -74,7 +74,11 @@ pub const PIPELINE: [&str; 3] = ["ledger-file", "ledger-day", "ledger-month"];
 
 /// The labels of the periods that one of them owes. The run begins on 1 March 2026.
 pub fn owed_periods(task: &str) -> Vec<String> {
-    if task == PIPELINE[2] { vec!["2026-02".to_owned()] } else { (1..=28).map(|day| format!("2026-02-{day:02}")).collect() }
+    if task == PIPELINE[2] {
+        vec!["2026-02".to_owned()]
+    } else {
+        (1..=28).map(|day| format!("2026-02-{day:02}")).collect()
+    }
 }
 
 /// What the operator has done or seen.

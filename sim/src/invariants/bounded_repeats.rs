@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::history::ledger::PIPELINE;
 use crate::history::{Attempt, Task, Violation};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, due, is_heard_2xx};
 
@@ -15,7 +16,13 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
     let mut names: BTreeMap<&str, &Attempt> = BTreeMap::new();
     for attempt in &run.history.attempts {
         let first = *names.entry(&attempt.fire_id).or_insert(attempt);
-        if (&first.task, first.due_ms) != (&attempt.task, attempt.due_ms) {
+        // The id of a period belongs to its label, which is in the URL.
+        let is_same = if PIPELINE.contains(&attempt.task.as_str()) {
+            first.url.rsplit('/').next() == attempt.url.rsplit('/').next()
+        } else {
+            first.due_ms == attempt.due_ms
+        };
+        if first.task != attempt.task || !is_same {
             let what = format!(
                 "two fires with one id {}: {} of {}, and {}",
                 first.fire_id,

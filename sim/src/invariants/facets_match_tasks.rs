@@ -113,7 +113,13 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     let is_periodic = spec.is_some_and(|spec| spec.definition.schedule.is_periodic());
     facets.extend(is_periodic.then(|| (LABEL, periodic())));
     // I45 has nothing open or waiting at the end, so no other facet of a ledger may be left.
-facets.extend(state.ledger.iter().map(|_| (LABEL, xcron_core::secondary_index::WITH_PERIOD))); facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));
+    facets.extend(
+        state
+            .ledger
+            .iter()
+            .map(|_| (LABEL, xcron_core::secondary_index::WITH_PERIOD)),
+    );
+    facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));
     facets.insert((TARGET, u64::from_be_bytes(*target)));
     facets.extend(
         state

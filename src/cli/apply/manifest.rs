@@ -17,7 +17,7 @@ use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
-use xcron_types::json::{Invalid, JsonMembers, RawJson, parse};
+use xcron_types::json::{Invalid, JsonMembers, RawJson};
 use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::task::NewTask;
 use xcron_types::text_file::{self, Comments};

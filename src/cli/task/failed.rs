@@ -251,7 +251,14 @@ impl Redrive {
             note_open(
                 api,
                 &filter,
-                |open| open.in_doubt,
+                |open| open.reason == "restored",
+                "has periods in doubt, which run only if you name them",
+            )
+            .await;
+            note_open(
+                api,
+                &filter,
+                |open| open.in_doubt && open.reason != "restored",
                 "has a job that may have done its work",
             )
             .await;

@@ -117,14 +117,9 @@ pub(super) fn details(period: &PeriodStatus) -> String {
         wait,
         period.reason.clone(),
         period.in_doubt.then(|| "may have done its work".to_owned()),
-        Some(period.note.clone()),
+        (!period.note.is_empty()).then(|| format!("note: {}", period.note)),
     ];
-    parts
-        .into_iter()
-        .flatten()
-        .filter(|part| !part.is_empty())
-        .collect::<Vec<_>>()
-        .join("; ")
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
 impl Periods {

@@ -321,6 +321,10 @@ pub(crate) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
 
 /// Cancels every live fire and the next due time.
 pub(crate) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
+    // A response is about one period. If it ended the task, the later ones would be dropped.
+    if reason == Reason::Gone && state.ledger.is_some() {
+        return;
+    }
     let next = state.next_due_ms.take().map(FireKey::scheduled);
     state.dues_past += u64::from(next.is_some());
     state.extract.stays_pending &= reason != Reason::Gone;

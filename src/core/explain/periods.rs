@@ -4,7 +4,6 @@ use crate::features::periods::list::waits;
 use crate::task::TaskView;
 use xcron_schedule::period::Unit;
 use xcron_types::language::Language;
-use xcron_types::periods::PeriodWait;
 
 const WAITS_TOLD: usize = 3;
 
@@ -18,6 +17,11 @@ pub(super) fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<S
         Unit::Week => language.t("It runs once for each week."),
         Unit::Month => language.t("It runs once for each month."),
     }];
+    told.extend(view.state.ledger.iter().map(|ledger| {
+        language
+            .t("The first period is {}.")
+            .with(ledger.unit.label(ledger.first))
+    }));
     if !rule.needs.is_empty() {
         told.push(
             language

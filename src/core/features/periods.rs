@@ -14,3 +14,5 @@ pub mod needs;
 pub mod notes;
 pub mod request;
 pub mod rule;
+#[cfg(test)]
+mod tests;

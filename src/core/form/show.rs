@@ -313,5 +313,7 @@ pub fn result_body(task: &TaskId, ended: &Outcome) -> Vec<u8> {
         namespace: task.namespace().to_owned(),
         outcome: outcome(ended, task.key()),
     };
+    let period = ended.fire.trigger.period().map(PeriodRun::label);
+    let body = xcron_types::widened::Widened::new(body, xcron_types::periods::OfPeriod { period });
     serde_json::to_vec(&body).expect("strings and numbers always encode")
 }

@@ -17,7 +17,7 @@ impl TaskState {
     /// Their number, including those that are being redriven.
     pub fn open_failures(&self) -> u64 {
         if let Some(ledger) = &self.ledger {
-            return ledger.open().count() as u64;
+            return ledger.open().chain(ledger.overdue()).count() as u64;
         }
         let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
         self.failed.iter().map(|failed| failed.count).sum::<u64>() + redriven.count() as u64

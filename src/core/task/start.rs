@@ -57,8 +57,7 @@ impl TaskState {
     /// A due time only opens periods, so nothing but a pause holds it.
     fn period_admission(&self, ledger: &Ledger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
         let is_behind = |own: PeriodRun| {
-            run.is_some_and(|live| self.is_behind_job(live))
-                || ledger.doubt.is_some_and(|(index, _)| index != own.index)
+            self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != own.index)
         };
         if run.is_some_and(LiveFire::is_running) {
             Admission::Start

@@ -76,8 +76,10 @@ impl Dispatcher {
             decided => decided,
         };
         let reason = match answer.reason() {
-            // The task counts this status as a success, or it concerns a whole batch.
-            Reason::Gone if is_delivered || task.batch_max.is_some() => Reason::Http(GONE),
+            // The task counts this status as a success, or it concerns a whole batch or only one period.
+            Reason::Gone if is_delivered || task.batch_max.is_some() || task.state.ledger.is_some() => {
+                Reason::Http(GONE)
+            }
             reason => reason,
         };
         let mut settle = Settle {

@@ -204,7 +204,7 @@ impl Leader {
                 let Some(state) = self.group.store().state(key)? else {
                     continue;
                 };
-                count += state.open_failures();
+                count += state.ledger.as_ref().map_or(0, |ledger| ledger.open().count() as u64);
                 oldest_ms = oldest_ms
                     .into_iter()
                     .chain(state.ledger.and_then(|ledger| ledger.oldest_open_ms()))

@@ -81,6 +81,7 @@ impl Schemas {
             );
             widen::<PeriodFields>(generator, &["NewTask"], &PeriodFields::NAMES);
             widen::<PeriodFields>(generator, &["TestCallRequest"], &["period"]);
+            widen::<xcron_types::periods::OfPeriod>(generator, &["ResultNotification"], &["period"]);
             widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
             widen::<Notes>(generator, &["TaskRevision", "Calendar"], &["notes"]);
         }
@@ -97,7 +98,7 @@ impl Schemas {
             );
             all.insert(name, schema);
         }
-        for (field, name) in [("period", "Period"), ("needs", "Needs")] {
+        for (field, name) in [("period", "PeriodPolicy"), ("needs", "Needs")] {
             let mut patch = all[name].clone();
             patch.as_object_mut().and_then(|patch| patch.remove("required"));
             all.insert(format!("{name}Patch"), patch);

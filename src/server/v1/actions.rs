@@ -251,6 +251,10 @@ async fn backfill(
     );
     let (fires, next_ms) = if state.ledger.is_some() {
         let periods = to_backfill(&task, &state, from_ms..to_ms).map_err(|why| words.error(Failed::Rejected(why)))?;
+        more.notes.notes.extend(periods.is_empty().then(|| {
+            "A backfill runs only failed and missed periods, and none that a restore or an import has put in doubt."
+                .to_owned()
+        }));
         (more.periods.insert(periods).len(), None)
     } else {
         // The schedule has yet to run its next due time, however late that is.

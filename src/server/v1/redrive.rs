@@ -218,6 +218,7 @@ async fn by_filter(
         let matching = page.fires.iter().filter(|fire| {
             wanted.includes(fire)
                 && !fire.is_redriven
+                && fire.outcome.reason != Reason::WaitingForParent
                 && (has_counts || !(fire.outcome.is_count() || fire.outcome.reason == Reason::Restored))
         });
         found.fires.extend(matching.map(id));

@@ -287,14 +287,14 @@ fn has_period(intent: &Intent) -> bool {
 }
 
 async fn ledger_note(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> Option<String> {
-    let next = call::show(api, limit, id.clone(), Consistency::Linearizable, "id")
+    let ledger = call::show(api, limit, id.clone(), Consistency::Linearizable, "id")
         .await
         .ok()?
         .state
-        .ledger?
-        .continues_at()?;
+        .ledger?;
+    let (next, open) = (ledger.continues_at()?, ledger.open().count());
     Some(format!(
-        "It continues the ledger of the deleted task with this id: closed periods stay closed, and the next to open is {next}."
+        "It continues the ledger of the deleted task with this id: closed periods stay closed, and the next to open is {next}. Failed or missed: {open}."
     ))
 }
 

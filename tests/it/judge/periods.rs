@@ -50,14 +50,18 @@ impl Receive for Receivers {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let seat: usize = request.uri().path()[1..].parse().map_err(|_| "no such pipeline")?;
         let status = self.0[seat].lock().receive(request.headers());
-        Ok(Response::builder().status(status).body(Full::default()).expect("a valid response"))
+        Ok(Response::builder()
+            .status(status)
+            .body(Full::default())
+            .expect("a valid response"))
     }
 }
 
 fn start(now: Timestamp) -> (TestNode, SocketAddr) {
     let mut command = program();
     command.stderr(Stdio::null());
-    let node = block_in_place(|| TestNode::start_with(command, now.to_string().parse().expect("an instant"))).expect("it starts");
+    let node = block_in_place(|| TestNode::start_with(command, now.to_string().parse().expect("an instant")))
+        .expect("it starts");
     let address = node.url().trim_start_matches("http://").parse().expect("an address");
     (node, address)
 }
@@ -69,12 +73,25 @@ fn types(node: &TestNode, arguments: &[&str]) -> Vec<u8> {
 }
 
 async fn play(seeds: Vec<u64>) -> Vec<Operator> {
-    let (listener, (mut node, mut address)) = (TcpListener::bind("127.0.0.1:0").await.expect("a free port"), start(START));
+    let (listener, (mut node, mut address)) = (
+        TcpListener::bind("127.0.0.1:0").await.expect("a free port"),
+        start(START),
+    );
     let (own, mut all) = (listener.local_addr().expect("it listens"), Vec::new());
     for (seat, seed) in seeds.into_iter().enumerate() {
-        all.push(Operator::set_up(seed, Api::new(address, format!("n{seed}")), format!("http://{own}/{seat}")).await);
+        all.push(
+            Operator::set_up(
+                seed,
+                Api::new(address, format!("n{seed}")),
+                format!("http://{own}/{seat}"),
+            )
+            .await,
+        );
     }
-    let server = tokio::spawn(serve(listener, Arc::new(Receivers(all.iter().map(|one| one.books.clone()).collect()))));
+    let server = tokio::spawn(serve(
+        listener,
+        Arc::new(Receivers(all.iter().map(|one| one.books.clone()).collect())),
+    ));
     for tick in 1..=TICKS {
         let now = START + TICK * tick;
         if tick == IMPORT_TICK {
@@ -106,7 +123,9 @@ async fn play(seeds: Vec<u64>) -> Vec<Operator> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_period_is_done_once_and_after_its_parents() {
     let (first, count) = (setting("XCRON_TEST_SEED", 1), setting("XCRON_TEST_JUDGE_SEEDS", SEEDS));
-    let nodes = stream::iter(first..first + count).chunks(SEEDS_PER_NODE).map(|seeds| tokio::spawn(play(seeds)));
+    let nodes = stream::iter(first..first + count)
+        .chunks(SEEDS_PER_NODE)
+        .map(|seeds| tokio::spawn(play(seeds)));
     let (mut nodes, mut failing, mut reached, mut done) = (nodes.buffered(3), Vec::new(), BTreeSet::new(), 0);
     while let Some(all) = nodes.next().await {
         for one in all.expect("no panic") {
@@ -120,7 +139,13 @@ async fn each_period_is_done_once_and_after_its_parents() {
         }
     }
     println!("{count} pipelines have done {done} periods");
-    assert!(failing.is_empty(), "{failing:?}; repeat one seed with XCRON_TEST_SEED=N XCRON_TEST_JUDGE_SEEDS=1");
-    let missed: Vec<_> = WORTH_REACHING.split(' ').filter(|what| !reached.contains(*what)).collect();
+    assert!(
+        failing.is_empty(),
+        "{failing:?}; repeat one seed with XCRON_TEST_SEED=N XCRON_TEST_JUDGE_SEEDS=1"
+    );
+    let missed: Vec<_> = WORTH_REACHING
+        .split(' ')
+        .filter(|what| !reached.contains(*what))
+        .collect();
     assert!(count < SEEDS || missed.is_empty(), "no seed has reached {missed:?}");
 }

@@ -36,7 +36,8 @@ impl Accountant {
     pub async fn close_month(&mut self) {
         for (place, task) in PIPELINE.iter().enumerate() {
             self.define(place, 28, "ok").await;
-            self.ask(Method::POST, &format!("/v1/tasks/{task}/resume"), json!({})).await;
+            self.ask(Method::POST, &format!("/v1/tasks/{task}/resume"), json!({}))
+                .await;
         }
         for _ in 0..4 {
             self.stage.sleep_ms(15_000).await;
@@ -54,8 +55,12 @@ impl Accountant {
     }
 
     async fn define(&mut self, place: usize, day: i64, behaviour: &str) {
-        let daily = json!({ "unit": "day", "first": "2026-02-01", "offset": day - 29, "catch_up": 2, "in_order": place == 1 });
-        let url = format!("http://{}-pipeline.test/{{{{period}}}}", if place == 0 { behaviour } else { "late" });
+        let daily =
+            json!({ "unit": "day", "first": "2026-02-01", "offset": day - 29, "catch_up": 2, "in_order": place == 1 });
+        let url = format!(
+            "http://{}-pipeline.test/{{{{period}}}}",
+            if place == 0 { behaviour } else { "late" }
+        );
         let task = json!({
             "schedule": { "cron": self.dice.pick(&["*/2 * * * * *", "*/3 * * * * *"]) },
             "period": if place == 2 { json!({ "unit": "month" }) } else { daily },
@@ -63,7 +68,8 @@ impl Accountant {
             "callback": { "url": url, "template": true },
             "retry": { "max_attempts": 2, "initial_delay": "3s" },
         });
-        self.ask(Method::PUT, &format!("/v1/tasks/{}?revive=true", PIPELINE[place]), task).await;
+        self.ask(Method::PUT, &format!("/v1/tasks/{}?revive=true", PIPELINE[place]), task)
+            .await;
     }
 
     async fn disturb(&mut self, day: i64) {
@@ -75,18 +81,32 @@ impl Accountant {
                 self.ask(Method::DELETE, &path, json!({})).await;
                 self.define(place, day, "flaky").await;
             }
-            (1, _) => { self.ask(Method::POST, &format!("{path}/backfill"), json!({ "from": "2026-02-01", "to": "2026-03-01" })).await; }
+            (1, _) => {
+                self.ask(
+                    Method::POST,
+                    &format!("{path}/backfill"),
+                    json!({ "from": "2026-02-01", "to": "2026-03-01" }),
+                )
+                .await;
+            }
             (2, _) => {
                 let label = owed_periods(task).remove(self.dice.index(28));
                 self.run_period(task, &label).await;
             }
             (3, Some(label)) => {
                 self.note(task, label, PeriodFact::Resolved);
-                self.ask(Method::POST, &format!("{path}/periods/{label}/resolve"), json!({ "note": "by hand" })).await;
+                self.ask(
+                    Method::POST,
+                    &format!("{path}/periods/{label}/resolve"),
+                    json!({ "note": "by hand" }),
+                )
+                .await;
             }
             (4..8, Some(label)) => self.run_period(task, label).await,
             _ => {
-                let action = self.dice.pick(&["pause", "resume", "resume", "resume", "skip-next", "cancel-run"]);
+                let action = self
+                    .dice
+                    .pick(&["pause", "resume", "resume", "resume", "skip-next", "cancel-run"]);
                 self.ask(Method::POST, &format!("{path}/{action}"), json!({})).await;
             }
         }
@@ -94,15 +114,30 @@ impl Accountant {
 
     async fn run_period(&mut self, task: &str, label: &str) {
         self.note(task, label, PeriodFact::Named);
-        self.ask(Method::POST, &format!("/v1/tasks/{task}/run"), json!({ "period": label })).await;
+        self.ask(
+            Method::POST,
+            &format!("/v1/tasks/{task}/run"),
+            json!({ "period": label }),
+        )
+        .await;
     }
 
     /// Newest first.
     async fn open_periods(&mut self, task: &str) -> Vec<String> {
-        let page = self.client.ask_for(Method::GET, &format!("/v1/tasks/{task}/periods"), String::new()).await.unwrap_or_default();
+        let page = self
+            .client
+            .ask_for(Method::GET, &format!("/v1/tasks/{task}/periods"), String::new())
+            .await
+            .unwrap_or_default();
         let labels = |states: [&str; 2]| -> Vec<String> {
             let is_in = |period: &&Value| states.iter().any(|state| period["state"] == *state);
-            page["periods"].as_array().into_iter().flatten().filter(is_in).map(|period| text(&period["period"])).collect()
+            page["periods"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(is_in)
+                .map(|period| text(&period["period"]))
+                .collect()
         };
         for label in labels(["succeeded", "resolved"]) {
             self.note(task, &label, PeriodFact::Closed);
@@ -112,6 +147,13 @@ impl Accountant {
 
     fn note(&self, task: &str, label: &str, fact: PeriodFact) {
         let now_us = self.stage.now_us();
-        self.stage.recorder.lock().ledger.periods.entry((task.to_owned(), label.to_owned())).or_default().push((fact, now_us));
+        self.stage
+            .recorder
+            .lock()
+            .ledger
+            .periods
+            .entry((task.to_owned(), label.to_owned()))
+            .or_default()
+            .push((fact, now_us));
     }
 }

@@ -182,6 +182,10 @@ impl<V: View> Batch<'_, V> {
             .or(detail.as_ref().map(event::excerpt))
             .unwrap_or_default();
         let excerpt = match (outcome.fire.trigger.period(), outcome.count) {
+            (Some(run), count) if outcome.reason == Reason::Restored => format!(
+                "Periods in doubt: {count}, from {} on. They may be done already: check before you retry.",
+                run.label()
+            ),
             (Some(run), 1) => format!("Period {}. {excerpt}", run.label()).trim_end().to_owned(),
             (Some(run), count) => format!("{count} periods, from {} on.", run.label()),
             (None, _) => excerpt,

@@ -3,8 +3,7 @@
 use crate::apply::Tally;
 use crate::apply::fire::{cancel, finish_if_done};
 use crate::apply::write::queue;
-use crate::features::periods::ledger::{ClosedPeriod, Entry, Ledger, Mark, Parents, Stage, unsent};
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::features::periods::ledger::{ClosedPeriod, Ledger, Mark, Parents, Stage, unsent};
 use crate::reason::Reason;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
@@ -51,7 +50,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     ledger.doubt = doubt(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next(&mut ledger, state, at_ms);
-        state.failed = ledger.open().take(FAILED_KEPT).collect();
+        state.failed = ledger.open().chain(ledger.overdue()).take(FAILED_KEPT).collect();
         state.failed.sort_by_key(|failed| failed.at_ms);
     }
     ledger.version = ledger.version.wrapping_add((ledger != before).into());
@@ -67,14 +66,14 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
 
 fn take_in(ledger: &mut Ledger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
-    // The receiver has ended the task, or a client a backfill.
+    // A cancel ends the rest of a backfill too.
     let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
     for entry in ledger
         .entries
         .values_mut()
         .filter(|entry| matches!(entry.stage, Stage::Waiting(_)))
     {
-        if outcome.reason == Reason::Gone || (ends_backfill && entry.run.by == StartedBy::Backfill) {
+        if ends_backfill && entry.run.by == StartedBy::Backfill {
             entry.stage = Stage::Failed(unsent(entry.run, Reason::Cancelled, at_ms));
         }
     }

@@ -14,7 +14,7 @@ use crate::op::period::{Change, Opened, PeriodOp, Tick};
 use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
-use crate::task::{FireKey, Outcome, PeriodRun, StartedBy, TaskState};
+use crate::task::{FireKey, Outcome, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ANSWERED_KEPT;

@@ -1,9 +1,9 @@
 //! Which period a due time is for, and when a period begins and ends. Only leaders compute this: it needs time zones.
 
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage};
 use crate::features::periods::rule::PeriodRule;
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
-use crate::task::{FireKey, PeriodRun, StartedBy, Task, TaskState};
+use crate::op::period::Opened;
+use crate::task::{FireKey, Task, TaskState};
 use xcron_schedule::period::Unit;
 use xcron_schedule::{CalendarVersion, Day, LocalClock, Timetable};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
@@ -77,11 +77,16 @@ impl<'t> Dates<'t> {
         }
     }
 
+    /// The same, unless it was before the ledger began.
+    pub(super) fn last_owed(&self, ledger: &Ledger, at_ms: u64) -> Option<u64> {
+        let is_continued = ledger.next > ledger.first || ledger.reserved_ms != 0 || ledger.is_imported;
+        self.last_due(at_ms)
+            .filter(|due_ms| is_continued || *due_ms > self.created_ms)
+    }
+
     /// The periods whose due times have passed without opening them, as during a pause.
-    pub(super) fn passed(&self, ledger: &Ledger, now_ms: u64) -> std::ops::Range<u32> {
-        let due_ms = self
-            .last_due(now_ms)
-            .filter(|due_ms| *due_ms > self.created_ms || ledger.next > ledger.first);
+    pub(super) fn passed(&self, ledger: &Ledger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
+        let due_ms = self.last_owed(ledger, now_ms).filter(|_| state.next_due_ms.is_some());
         ledger.next..due_ms.map_or(0, |due_ms| self.own(due_ms) + 1)
     }
 

@@ -3,11 +3,11 @@
 use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, RestoredLedgers, Stage, unsent};
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::features::periods::ledger::{Ledger, RestoredLedgers};
+use crate::op::period::{Change, PeriodOp, Tick};
 use crate::op::{Op, Stamp};
 use crate::spent::unspent;
-use crate::task::{PeriodRun, StartedBy, Task, TaskState, Trigger};
+use crate::task::{Task, TaskState, Trigger};
 
 pub(super) fn op(task: &Task, ledger: &Ledger, stamp: Stamp, change: Change) -> Op<'static> {
     Op::Period(Box::new(PeriodOp {
@@ -38,9 +38,7 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
         } else {
             0
         });
-        let due_ms = dates
-            .last_due(until_ms)
-            .filter(|due_ms| *due_ms > task.created_ms || ledger.next > ledger.first || ledger.is_imported);
+        let due_ms = dates.last_owed(ledger, until_ms);
         Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
     } else {
         let opened = dates.opened(ledger, None, 0);

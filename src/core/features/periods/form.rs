@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 
 use crate::features::periods::apply::new_round;
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Stage, unsent};
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
 use crate::form::range::{duration_within, integer_within};
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
 use crate::reason::Reason;
-use crate::task::{Definition, Delivery, Misfire, Overlap, PeriodRun, Schedule, StartedBy, TaskState};
+use crate::task::{Definition, Delivery, Misfire, Overlap, PeriodRun, Schedule, TaskState};
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskId;
 use xcron_types::json::{Duration, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{ALERT_CONDITION_MS_MAX, PARENTS_MAX, PERIODS_UNFINISHED_MAX};
-use xcron_types::periods::{ExportedLedger, Needs, Period, PeriodFields, PeriodUnit};
+use xcron_types::periods::{ExportedLedger, Needs, PeriodFields, PeriodPolicy, PeriodUnit};
 
 const CATCH_UP: u16 = 31;
 const LAG_MAX: u8 = 31;
@@ -110,7 +109,10 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
     let Some(rule) = &definition.period else {
         return PeriodFields::default();
     };
-    let (mut period, mut needs) = (Period::new(PeriodUnit::ALL[rule.unit as usize].1), Needs::default());
+    let (mut period, mut needs) = (
+        PeriodPolicy::new(PeriodUnit::ALL[rule.unit as usize].1),
+        Needs::default(),
+    );
     period.offset = (rule.lag != 1).then_some(-i32::from(rule.lag));
     period.first = rule.first.map(|first| rule.unit.label(first));
     (period.catch_up, period.in_order) = ((rule.catch_up != CATCH_UP).then_some(rule.catch_up), rule.in_order);

@@ -195,6 +195,18 @@ impl Ledger {
         self.entries.values().filter_map(Entry::failure).chain(missed)
     }
 
+    /// The periods that have waited too long for a parent. They are listed with the open failures, so that nothing gives the all-clear.
+    pub(crate) fn overdue(&self) -> impl Iterator<Item = Outcome> {
+        let overdue = self
+            .entries
+            .values()
+            .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. })));
+        overdue.map(|entry| Outcome {
+            verdict: Verdict::Skipped,
+            ..unsent(entry.run, Reason::WaitingForParent, entry.due_ms)
+        })
+    }
+
     /// The oldest period that was opened and is not closed.
     pub(crate) fn oldest_unclosed(&self) -> Option<u32> {
         self.missed().take(1).chain(self.entries.keys().next().copied()).min()

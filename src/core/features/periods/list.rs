@@ -2,11 +2,10 @@
 
 use crate::auxiliary::AuxKey;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{ClosedPeriod, Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::ledger::{ClosedPeriod, Entry, Ledger, Mark, Parents, Stage};
 use crate::features::periods::request::no_period;
 use crate::intent::Rejection;
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
-use crate::task::{FireKey, PeriodRun, StartedBy, TaskState, TaskView};
+use crate::task::{FireKey, StartedBy, TaskState, TaskView};
 use xcron_schedule::Day;
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
@@ -28,7 +27,7 @@ pub fn list_periods(
             .map_err(|why| Rejection::Invalid(malformed(format!("`page_token` {why}"))))
     };
     let (last, key) = (query.page_token.as_ref().map_or(Ok(u32::MAX), parse)?, task.id.key());
-    let passed = dates.passed(ledger, now_ms);
+    let passed = dates.passed(ledger, state, now_ms);
     let state_of = |index: u32| {
         Some(match (ledger.entries.get(&index), ledger.mark(index)) {
             (Some(entry), _) if entry.failure().is_some() => PeriodState::Failed,
@@ -63,7 +62,7 @@ pub fn list_periods(
     list.next_page_token = wanted.next().map(|(index, _)| ledger.unit.label(index));
     (list.first, list.open) = (
         ledger.unit.label(ledger.first),
-        state.open_failures() + dates.overlooked(ledger).count() as u64,
+        (ledger.open().count() + dates.overlooked(ledger).count()) as u64,
     );
     Ok(list)
 }

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, Unmet, unsent};
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::features::periods::ledger::{Mark, Parents, Stage, Unmet};
+use crate::op::period::Change;
 use crate::op::{Op, Stamp};
-use crate::task::{PeriodRun, StartedBy, Task, TaskState};
+use crate::task::{Task, TaskState};
 use xcron_schedule::{Day, steps};
 use xcron_types::id::{Namespace, TaskId, TaskKey};
 use xcron_types::limits::ANCESTORS_MAX;

@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage};
 use crate::intent::{Intent, Rejection};
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::op::period::Change;
 use crate::op::{Op, Stamp};
 use crate::reason::Reason;
-use crate::task::{PeriodRun, StartedBy, Task, TaskState};
+use crate::task::{StartedBy, Task, TaskState};
 use xcron_schedule::Day;
 use xcron_types::id::FireId;
 use xcron_types::json::malformed;
@@ -37,6 +37,11 @@ pub(crate) fn decide(
     let asked = Asked::new(task, state, stamp.at_ms)?;
     let ledger = asked.ledger;
     let index_of = |id: &FireId| {
+        if ledger.overdue().any(|waiting| waiting.run().id(task.id.key()) == *id) {
+            return Err(Rejection::PeriodConflict(
+                "the period is waiting for a parent: retry or resolve that, and it starts by itself".to_owned(),
+            ));
+        }
         let failed = ledger.open().find(|failed| failed.run().id(task.id.key()) == *id);
         failed
             .and_then(|failed| failed.fire.trigger.period())
@@ -169,13 +174,18 @@ impl<'a> Asked<'a> {
                 return refuse("is waiting, and starts by itself; `ignore_needs` or `early` overrides that");
             }
             None if self.ledger.is_closed(index) && !is_again => {
+                let why = if index < self.ledger.first {
+                    ", like all before the first"
+                } else {
+                    ""
+                };
                 return Err(Rejection::PeriodClosed(format!(
-                    "period {label} is closed: to do its work once more, pass `again` and a `note`"
+                    "period {label} is closed{why}: to run it anyway, pass `again` and a `note`"
                 )));
             }
             None if self.ledger.mark(index) == Mark::Unopened
                 && !is_early
-                && !self.dates.passed(self.ledger, self.now_ms).contains(&index) =>
+                && !self.dates.passed(self.ledger, self.state, self.now_ms).contains(&index) =>
             {
                 return refuse("is not due yet: pass `early` to run it now instead");
             }

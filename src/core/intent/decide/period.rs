@@ -82,6 +82,10 @@ impl<V: View> Decider<'_, V> {
         if rule.unit.first_day(first + 1).0 + PERIOD_FIRST_DAYS_MAX < Day::at(self.at.now_ms).0 {
             return Err(Rejection::Invalid(must_be("period.first", "at most ten years back")).into());
         }
+        // A mistyped year would silently skip every run, and count as done for its children.
+        if rule.unit.first_day(first).0 > rule.unit.first_day(own).0 + 366 {
+            return Err(Rejection::Invalid(must_be("period.first", "at most a year after the first due time")).into());
+        }
         rule.initial.0 = Some(Box::new(Ledger::new(rule.unit, first)));
         *bytes = stored::encode_task(&task).into();
         Ok(())

@@ -120,6 +120,10 @@ HELP xcron_tasks_paused Paused tasks. The count is capped at a few thousand.
 TYPE xcron_tasks_paused gauge
 HELP xcron_jobs_running Long jobs that are running, in groups led by this node.
 TYPE xcron_jobs_running gauge
+HELP xcron_periods_open Periods that are failed or missed, in groups led by this node.
+TYPE xcron_periods_open gauge
+HELP xcron_periods_oldest_open_seconds Time since the oldest of these periods has ended, by its date in UTC.
+TYPE xcron_periods_oldest_open_seconds gauge
 HELP xcron_job_failures Long jobs that failed, timed out or lost their heartbeat, by reason.
 TYPE xcron_job_failures counter
 HELP xcron_api_answers API responses, by operation and code.

@@ -54,7 +54,12 @@ pub fn is_weekend(date: Date) -> bool {
 
 impl Books {
     pub fn label(&self, task: usize, date: Date) -> String {
-        date.strftime(match self.units[task] { "month" => "%Y-%m", "week" => "%G-W%V", _ => "%F" }).to_string()
+        date.strftime(match self.units[task] {
+            "month" => "%Y-%m",
+            "week" => "%G-W%V",
+            _ => "%F",
+        })
+        .to_string()
     }
 
     fn has(&self, task: usize, date: Date) -> bool {
@@ -62,8 +67,13 @@ impl Books {
     }
 
     pub fn owed(&self, task: usize) -> BTreeSet<String> {
-        let dates = FIRST.series(1.day()).take_while(|date| *date <= LAST && (self.units[task] != "month" || date.month() == 3));
-        dates.filter(|date| self.has(task, *date)).map(|date| self.label(task, date)).collect()
+        let dates = FIRST
+            .series(1.day())
+            .take_while(|date| *date <= LAST && (self.units[task] != "month" || date.month() == 3));
+        dates
+            .filter(|date| self.has(task, *date))
+            .map(|date| self.label(task, date))
+            .collect()
     }
 
     pub fn record(&mut self, task: usize, label: &str) -> &mut Record {
@@ -71,7 +81,9 @@ impl Books {
     }
 
     pub fn is_done(&self, task: usize, label: String) -> bool {
-        self.periods.get(&(task, label)).is_some_and(|record| record.is_resolved || !record.ids.is_empty())
+        self.periods
+            .get(&(task, label))
+            .is_some_and(|record| record.is_resolved || !record.ids.is_empty())
     }
 
     pub fn fail(&mut self, task: usize, label: &str, what: &str) {
@@ -90,17 +102,38 @@ impl Books {
 
     /// Returns the status of the response.
     pub fn receive(&mut self, headers: &HeaderMap) -> u16 {
-        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let task = TASKS.iter().position(|task| *task == header("xcron-task-id")).expect("a known task");
+        let header = |name: &str| {
+            headers
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default()
+        };
+        let task = TASKS
+            .iter()
+            .position(|task| *task == header("xcron-task-id"))
+            .expect("a known task");
         let (label, id) = (header("xcron-period"), header("webhook-id"));
         let mood = self.moods.as_mut().map(|moods| moods[task].random_range(0..10));
-        self.log.push(format!("  {} {} {label} {id:.6} {} {mood:?}", header("xcron-due"), TASKS[task], header("xcron-trigger")));
+        self.log.push(format!(
+            "  {} {} {label} {id:.6} {} {mood:?}",
+            header("xcron-due"),
+            TASKS[task],
+            header("xcron-trigger")
+        ));
         self.check_start(task, label);
-        let report_path = header("xcron-report-url").split_once("/v1/").map(|(_, rest)| format!("/v1/{rest}"));
+        let report_path = header("xcron-report-url")
+            .split_once("/v1/")
+            .map(|(_, rest)| format!("/v1/{rest}"));
         match (mood, report_path) {
-            (Some(0..2), _) => 500,
+            (Some(0), _) => 500,
+            (Some(1), _) => 410,
             (Some(3..7), Some(report_path)) => {
-                self.jobs.push(Job { period: (task, label.to_owned()), id: id.to_owned(), report_path, is_ended: false });
+                self.jobs.push(Job {
+                    period: (task, label.to_owned()),
+                    id: id.to_owned(),
+                    report_path,
+                    is_ended: false,
+                });
                 202
             }
             _ => {
@@ -119,8 +152,12 @@ impl Books {
             self.fail(task, label, "was sent while another period is running");
         }
         let Some(parent) = task.checked_sub(1) else { return };
-        let mut dates = FIRST.series(1.day()).take(60).filter(|date| self.label(task, *date) == label);
-        let is_needed = |date: &Date| self.units[parent] == "day" || !(is_weekend(*date) || self.ever_changed.contains(date));
+        let mut dates = FIRST
+            .series(1.day())
+            .take(60)
+            .filter(|date| self.label(task, *date) == label);
+        let is_needed =
+            |date: &Date| self.units[parent] == "day" || !(is_weekend(*date) || self.ever_changed.contains(date));
         if let Some(date) = dates.find(|date| is_needed(date) && !self.is_done(parent, self.label(parent, *date))) {
             self.fail(task, label, &format!("was sent before its parent's {date}"));
         }

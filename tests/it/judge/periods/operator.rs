@@ -16,7 +16,14 @@ use crate::judge::api::{Api, items, text};
 use crate::judge::periods::books::{Books, FIRST, LAST, TASKS, is_weekend};
 
 /// Two of them change their clocks at midnight, and one by half an hour.
-const ZONES: [&str; 6] = ["America/New_York", "Europe/Berlin", "America/Havana", "America/Santiago", "Australia/Lord_Howe", "Asia/Shanghai"];
+const ZONES: [&str; 6] = [
+    "America/New_York",
+    "Europe/Berlin",
+    "America/Havana",
+    "America/Santiago",
+    "Australia/Lord_Howe",
+    "Asia/Shanghai",
+];
 const ACTIONS: &str = "edit edit edit pause resume resume resume skip-next touch cancel-run run run retry retry retry again early \
     backfill redrive resolve holiday delete";
 
@@ -33,11 +40,19 @@ impl Operator {
     pub async fn set_up(seed: u64, api: Api, url: String) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let books = Books {
-            units: [["day", "business_day"], ["day", "business_day"], ["week", "month"]].map(|units| units[random.random_range(0..2)]),
+            units: [["day", "business_day"], ["day", "business_day"], ["week", "month"]]
+                .map(|units| units[random.random_range(0..2)]),
             moods: Some([(); 3].map(|()| StdRng::seed_from_u64(random.random()))),
             ..Books::default()
         };
-        let mut new = Self { api, books: Arc::new(books.into()), reached: BTreeSet::new(), url, random, deleted: (0..3).collect() };
+        let mut new = Self {
+            api,
+            books: Arc::new(books.into()),
+            reached: BTreeSet::new(),
+            url,
+            random,
+            deleted: (0..3).collect(),
+        };
         new.api.put("/v1/calendars/c", &json!({})).await;
         new.undelete().await;
         new
@@ -49,13 +64,23 @@ impl Operator {
 
     async fn call(&mut self, method: Method, path: &str, body: Value) -> bool {
         let result = self.api.call(method.clone(), path, &body).await;
-        self.books.lock().log.push(format!("{method} {path} {body} {}", result.as_ref().err().map_or("", |problem| text(&problem["detail"]))));
+        self.books.lock().log.push(format!(
+            "{method} {path} {body} {}",
+            result.as_ref().err().map_or("", |problem| text(&problem["detail"]))
+        ));
         result.is_ok()
     }
 
     async fn define(&mut self, task: usize) -> bool {
-        let (unit, first) = { let books = self.books.lock(); (books.units[task], books.label(task, FIRST)) };
-        let days = match unit { "month" => "1 * *", "week" => "* * MON", _ => self.pick(&["* * *", "* * *", "* * 1-5"]) };
+        let (unit, first) = {
+            let books = self.books.lock();
+            (books.units[task], books.label(task, FIRST))
+        };
+        let days = match unit {
+            "month" => "1 * *",
+            "week" => "* * MON",
+            _ => self.pick(&["* * *", "* * *", "* * 1-5"]),
+        };
         let cron = format!("{} {days}", self.pick(&["0 0", "0 1", "30 2", "0 23", "0 1,13"]));
         let calendar = json!({"name": "c", "on_holiday": self.pick(&["next", "previous", "skip"][..3 - task / 2])});
         let calendar = (unit == "business_day" || self.random.random()).then_some(calendar);
@@ -67,7 +92,13 @@ impl Operator {
             "callback": {"url": self.url, "timeout": "10m", "completion": self.random.random_ratio(1, 3).then(|| json!({"timeout": "20h"}))},
             "retry": {"max_attempts": self.pick(&[1, 2]), "initial_delay": "5h", "max_delay": "5h", "jitter": "0%"},
         });
-        let is_done = self.call(Method::PUT, &format!("/v1/tasks/{}?revive=true", TASKS[task]), definition).await;
+        let is_done = self
+            .call(
+                Method::PUT,
+                &format!("/v1/tasks/{}?revive=true", TASKS[task]),
+                definition,
+            )
+            .await;
         self.deleted.retain(|other| !is_done || *other != task);
         is_done
     }
@@ -79,8 +110,16 @@ impl Operator {
     }
 
     async fn list(&mut self, task: usize) -> Vec<Value> {
-        let page = self.api.get(&format!("/v1/tasks/{}/periods?page_size=100", TASKS[task])).await.unwrap_or_default();
-        self.reached.extend(items(&page["periods"]).iter().flat_map(|period| ["state", "reason"].map(|name| text(&period[name]).to_owned())));
+        let page = self
+            .api
+            .get(&format!("/v1/tasks/{}/periods?page_size=100", TASKS[task]))
+            .await
+            .unwrap_or_default();
+        self.reached.extend(
+            items(&page["periods"])
+                .iter()
+                .flat_map(|period| ["state", "reason"].map(|name| text(&period[name]).to_owned())),
+        );
         items(&page["periods"]).to_vec()
     }
 
@@ -89,7 +128,15 @@ impl Operator {
         let jobs = self.books.lock().jobs.len();
         if self.random.random_ratio(2, 3) {
             self.books.lock().log.push(now.to_string());
-            let (action, task) = (self.pick(&ACTIONS.split(' ').collect::<Vec<_>>()), self.pick(&[0, 0, 1, 1, 2]));
+            let (action, task) = (
+                self.pick(&ACTIONS.split(' ').collect::<Vec<_>>()),
+                self.pick(&[0, 0, 1, 1, 2]),
+            );
+            // Few of the moments that are drawn have a run to cancel.
+            let running = self.books.lock().jobs.iter().map(|job| job.period.0).min();
+            let (action, task) = running
+                .filter(|_| ["cancel-run", "resume"].contains(&action))
+                .map_or((action, task), |task| ("cancel-run", task));
             let action = if self.deleted.contains(&task) { "edit" } else { action };
             let date = FIRST.max(now.to_zoned(TimeZone::UTC).date() + self.random.random_range(-4_i32..3).days());
             if self.perform(action, task, date).await {
@@ -100,9 +147,14 @@ impl Operator {
     }
 
     async fn perform(&mut self, action: &str, task: usize, date: Date) -> bool {
-        let (path, mut label) = (format!("/v1/tasks/{}", TASKS[task]), self.books.lock().label(task, date));
+        let (path, mut label) = (
+            format!("/v1/tasks/{}", TASKS[task]),
+            self.books.lock().label(task, date),
+        );
         let is_meant = |period: &&Value| is_open(period) && (action != "early" || period["period"] == label);
-        if ["retry", "resolve", "early"].contains(&action) && let Some(open) = self.list(task).await.iter().rfind(is_meant) {
+        if ["retry", "resolve", "early"].contains(&action)
+            && let Some(open) = self.list(task).await.iter().rfind(is_meant)
+        {
             if action != "resolve" {
                 return self.retry(task, open).await;
             }
@@ -115,9 +167,23 @@ impl Operator {
             "edit" => return self.define(task).await,
             "holiday" => return self.change_calendar(date.min(LAST)).await,
             "delete" => return self.deleted.insert(task) && self.call(Method::DELETE, &path, Value::Null).await,
-            "redrive" => return self.call(Method::POST, "/v1/fires:redrive", json!({"since": "2027-01-01T00:00:00Z"})).await,
+            "redrive" => {
+                return self
+                    .call(
+                        Method::POST,
+                        "/v1/fires:redrive",
+                        json!({"since": "2027-01-01T00:00:00Z"}),
+                    )
+                    .await;
+            }
             "resolve" => {
-                let is_done = self.call(Method::POST, &format!("{path}/periods/{label}/resolve"), json!({"note": "by hand"})).await;
+                let is_done = self
+                    .call(
+                        Method::POST,
+                        &format!("{path}/periods/{label}/resolve"),
+                        json!({"note": "by hand"}),
+                    )
+                    .await;
                 let mut books = self.books.lock();
                 books.record(task, &label).is_resolved |= is_done || self.api.is_unsure;
                 books.record(task, &label).is_settled |= is_done;
@@ -140,7 +206,12 @@ impl Operator {
     /// Only a period that is listed as in doubt may turn out to be done.
     async fn retry(&mut self, task: usize, open: &Value) -> bool {
         self.books.lock().record(task, text(&open["period"])).is_settled &= open["in_doubt"] != true;
-        self.call(Method::POST, &format!("/v1/tasks/{}/run", TASKS[task]), json!({"period": open["period"]})).await
+        self.call(
+            Method::POST,
+            &format!("/v1/tasks/{}/run", TASKS[task]),
+            json!({"period": open["period"]}),
+        )
+        .await
     }
 
     async fn change_calendar(&mut self, date: Date) -> bool {
@@ -148,9 +219,21 @@ impl Operator {
             let mut books = self.books.lock();
             books.ever_changed.insert(date);
             books.exceptions = &books.exceptions ^ &BTreeSet::from([date]);
-            [true, false].map(|wanted| books.exceptions.iter().filter(|date| is_weekend(**date) == wanted).map(Date::to_string).collect())
+            [true, false].map(|wanted| {
+                books
+                    .exceptions
+                    .iter()
+                    .filter(|date| is_weekend(**date) == wanted)
+                    .map(Date::to_string)
+                    .collect()
+            })
         };
-        self.call(Method::PUT, "/v1/calendars/c", json!({"holidays": holidays, "workdays": workdays})).await
+        self.call(
+            Method::PUT,
+            "/v1/calendars/c",
+            json!({"holidays": holidays, "workdays": workdays}),
+        )
+        .await
     }
 
     /// Each job succeeds, fails or crashes.
@@ -158,15 +241,25 @@ impl Operator {
         let mut jobs: Vec<_> = self.books.lock().jobs.drain(..count).collect();
         jobs.sort_by(|one, other| one.period.cmp(&other.period));
         for job in jobs {
-            let (status, (task, label)) = (self.pick(&["succeeded", "succeeded", "succeeded", "failed", "crashed"]), job.period);
-            self.books.lock().log.push(format!("  {} {label} has {status}", TASKS[task]));
+            let (status, (task, label)) = (
+                self.pick(&["succeeded", "succeeded", "succeeded", "failed", "crashed"]),
+                job.period,
+            );
+            self.books
+                .lock()
+                .log
+                .push(format!("  {} {label} has {status}", TASKS[task]));
             if status == "succeeded" {
                 let mut books = self.books.lock();
                 books.complete(task, &label, &job.id);
                 books.record(task, &label).is_settled = !job.is_ended;
             }
             if status != "crashed" {
-                drop(self.api.send(Method::POST, &job.report_path, &json!({"status": status})).await);
+                drop(
+                    self.api
+                        .send(Method::POST, &job.report_path, &json!({"status": status}))
+                        .await,
+                );
             }
         }
     }
@@ -177,7 +270,8 @@ impl Operator {
         self.report(jobs).await;
         self.undelete().await;
         for task in TASKS {
-            self.call(Method::POST, &format!("/v1/tasks/{task}/resume"), json!({})).await;
+            self.call(Method::POST, &format!("/v1/tasks/{task}/resume"), json!({}))
+                .await;
         }
     }
 
@@ -186,7 +280,13 @@ impl Operator {
         for task in 0..TASKS.len() {
             let (listed, owed) = (self.list(task).await, self.books.lock().owed(task));
             for label in owed {
-                let (mut books, period) = (self.books.lock(), listed.iter().find(|period| period["period"] == label).unwrap_or(&Value::Null));
+                let (mut books, period) = (
+                    self.books.lock(),
+                    listed
+                        .iter()
+                        .find(|period| period["period"] == label)
+                        .unwrap_or(&Value::Null),
+                );
                 let is_right = match text(&period["state"]) {
                     "succeeded" | "resolved" => books.is_done(task, label.clone()),
                     state => !is_last && !state.is_empty(),
@@ -196,7 +296,9 @@ impl Operator {
                 }
             }
             for period in &listed {
-                if !is_last && (is_open(period) || period["waits_for"]["cause"] == "due_time") { self.retry(task, period).await; }
+                if !is_last && (is_open(period) || period["waits_for"]["cause"] == "due_time") {
+                    self.retry(task, period).await;
+                }
             }
         }
     }

@@ -1,0 +1,65 @@
+//! The bytes of ledgers, their operations and their ids, which later releases must keep. `tests/it/periods.rs` has their behaviour.
+
+use crate::features::periods::dates::Dates;
+use crate::features::periods::due::op;
+use crate::features::periods::ledger::{ClosedPeriod, Ledger, Mark, Parents, RestoredLedgers, Stage, Unmet};
+use crate::form::read;
+use crate::op::Stamp;
+use crate::op::period::{Change, Tick};
+use crate::task::testing::task;
+use xcron_schedule::period::Unit;
+
+/// 2027-03-03T01:00:00Z.
+const DUE_MS: u64 = 1_804_035_600_000;
+
+fn hex(value: &impl serde::Serialize) -> String {
+    postcard::to_stdvec(value)
+        .expect("it encodes")
+        .iter()
+        .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+}
+
+#[test]
+fn stored_bytes_and_ids_are_frozen() {
+    let json = br#"{"schedule":{"cron":"0 1 * * *"},"period":{"unit":"day"},"needs":{"tasks":["p"]},"callback":{"url":"http://x/"}}"#;
+    let task = task("t", read::whole(json, "default", DUE_MS).expect("valid"));
+    let mut ledger = Ledger::new(Unit::Day, Unit::Day.parse("2027-03-01").expect("a date"));
+    let opened = Dates::of(&task)
+        .expect("it has `period`")
+        .opened(&ledger, Some(DUE_MS), 1);
+    let mut entry = opened.entries[0].clone();
+    let closed = ClosedPeriod {
+        run: entry.run,
+        span_ms: entry.span_ms,
+        at_ms: 7,
+        note: "n".to_owned(),
+    };
+    let id = entry.fire().id(task.id.key(), 5).to_string();
+    entry.stage = Stage::Waiting(Parents::Unmet {
+        task: "p".to_owned(),
+        unmet: Unmet::default(),
+        is_overdue: true,
+    });
+    ledger.insert(entry);
+    ledger.set(opened.missed[0], Mark::Missed);
+    let change = Change::Open(
+        opened,
+        Some(Tick {
+            due_ms: 2,
+            advance: Some((1, Some(3))),
+        }),
+    );
+    let op = op(&task, &ledger, Stamp { request: 0, at_ms: 4 }, change);
+    let all = [
+        id,
+        hex(&task.definition.period),
+        hex(&ledger),
+        hex(&closed),
+        hex(&RestoredLedgers {
+            epoch: 1,
+            at_ms: Some(2),
+        }),
+        hex(&op),
+    ];
+    assert_eq!(all, ["GOLD", "", "", "", "", ""]);
+}
