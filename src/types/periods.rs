@@ -82,6 +82,9 @@ pub struct ExportedLedger {
     /// A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished in a later round,
     /// `-` not opened.
     pub states: String,
+    /// If its next run was rescheduled: the new time, and the due time that it replaces.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub touched: Option<[Timestamp; 2]>,
 }
 
 /// The fields of a task that [`crate::task::Definition`] lacks, since a released struct gets no new ones.

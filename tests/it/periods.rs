@@ -333,3 +333,11 @@ async fn a_job_holds_other_periods_also_if_an_edit_removes_completion() {
     }
     assert_eq!(setup.days("t"), ["2026-12-30", "2026-12-31"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_task_keeps_its_ledger_and_owes_nothing_more() {
+    let setup = Setup::new().await;
+    setup.define("t", "/ok/", json!({"schedule": {"max_runs": 1}})).await;
+    setup.advance("60d");
+    assert_eq!(setup.states("t").await, ["succeeded"]);
+}

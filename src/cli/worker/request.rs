@@ -114,6 +114,7 @@ mod tests {
             ("webhook-signature", &signature),
             ("xcron-report-url", &format!("http://a/v1/reports/{id}.x")),
             ("xcron-task-id", "t"),
+            ("xcron-period", "2027-03"),
             ("xcron-api", "http://b"),
         ];
         let headers = headers.map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
@@ -128,6 +129,7 @@ mod tests {
             let variables = [
                 ("WEBHOOK_ID".to_owned(), ID.to_owned()),
                 ("XCRON_TASK_ID".to_owned(), "t".to_owned()),
+                ("XCRON_PERIOD".to_owned(), "2027-03".to_owned()),
             ];
             assert_eq!((request.job.as_str(), &request.variables[..]), ("a", &variables[..]));
         }

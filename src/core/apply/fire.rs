@@ -400,7 +400,9 @@ pub(crate) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
             .is_none_or(|ledger| ledger.oldest_unclosed().is_none())
     {
         state.life = Life::Finished;
-        state.expire_ms = Some(expire_ms);
+        // Its children may still ask for its periods.
+        state.expire_ms =
+            Some(expire_ms.saturating_add(state.ledger.as_ref().map_or(0, |_| xcron_types::limits::LEDGER_KEPT_MS)));
         state.pause = None;
     }
 }

@@ -1,6 +1,6 @@
 //! Decides whether a run may start. The due index and the dispatcher both ask here, for every trigger.
 
-use crate::features::periods::ledger::Ledger;
+use crate::features::periods::ledger::PeriodLedger;
 use crate::task::fire::{FireKey, LiveFire, PeriodRun, Phase, Trigger};
 use crate::task::state::TaskState;
 
@@ -55,7 +55,7 @@ impl TaskState {
     }
 
     /// A due time only opens periods, so nothing but a pause holds it.
-    fn period_admission(&self, ledger: &Ledger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
+    fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
         let is_behind = |own: PeriodRun| {
             self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != own.index)
         };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::Ledger;
+use crate::features::periods::ledger::PeriodLedger;
 use crate::reason::Reason;
 use crate::target::Target;
 use crate::task::alerted::Alerted;
@@ -143,7 +143,7 @@ pub struct TaskState {
     pub templated: Templated,
     pub tracking: Tracking,
     /// With `period`. It outlives a delete.
-    pub ledger: Option<Box<Ledger>>,
+    pub ledger: Option<Box<PeriodLedger>>,
 }
 
 impl TaskState {

@@ -18,7 +18,7 @@ use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::{RestoredLedgers, Unmet};
-use xcron_core::features::periods::needs::{Answers, Judged, Question, judge};
+use xcron_core::features::periods::needs::{Judged, ParentAnswers, Question, judge};
 use xcron_core::secondary_index::{BLOCKED, Facet, UNCHECKED, WITH_OPEN_PERIOD, WITH_PERIOD};
 use xcron_core::task::TaskView;
 use xcron_runtime::failure::Failure;
@@ -123,7 +123,7 @@ impl Leader {
     }
 
     /// A parent that does not respond is unmet.
-    async fn ask(&self, questions: Vec<Question>) -> Answers {
+    async fn ask(&self, questions: Vec<Question>) -> ParentAnswers {
         let router = &self.shared.parts.router;
         let ask = |question: Question| async move {
             let answer = router.ask_parent(question.clone()).await;
@@ -137,7 +137,7 @@ impl Leader {
     }
 
     /// Returns the answers, and the children of those that have changed.
-    async fn ask_again(&mut self, round: u64) -> (Answers, BTreeSet<TaskKey>) {
+    async fn ask_again(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
         let mut questions = Vec::new();
         for own in self.watched.values_mut() {
             let mut oldest = Vec::from_iter(own);
@@ -162,7 +162,7 @@ impl Leader {
         (answers, children)
     }
 
-    async fn check(&mut self, keys: &[TaskKey], answers: &mut Answers, now_ms: u64) -> Result<(), StoreError> {
+    async fn check(&mut self, keys: &[TaskKey], answers: &mut ParentAnswers, now_ms: u64) -> Result<(), StoreError> {
         let (mut views, mut questions, mut ops) = (Vec::new(), BTreeSet::new(), Vec::new());
         for key in keys {
             let Some(view) = read(&self.group, *key)? else { continue };
@@ -250,7 +250,7 @@ fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
 fn judged(
     group: &Group,
     TaskView { task, state }: &TaskView,
-    answers: &Answers,
+    answers: &ParentAnswers,
     now_ms: u64,
 ) -> Result<Judged, StoreError> {
     let mut judged = judge(task, state, answers, now_ms);
@@ -278,7 +278,7 @@ async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreE
 
 /// Does all this at once for the test clock, whose node has every group. Returns whether anything has changed, and when a wait alerts next.
 pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
-    let (mut commits, mut alert_ms, mut answers) = (Vec::new(), None, Answers::new());
+    let (mut commits, mut alert_ms, mut answers) = (Vec::new(), None, ParentAnswers::new());
     for group in groups.with_tasks().collect::<Vec<_>>() {
         for key in BTreeSet::from_iter(
             [

@@ -243,13 +243,14 @@ async fn send_examples(years_later: u64) {
                 let (app, readiness) = app_with(clearing_after(years_later));
                 readiness.send_replace(Readiness::Ready);
                 let response = send(&app, example(path, &method, operation, other, body)).await;
-                // A node that serves has a cluster already, and has no operation, deleted task, calendar or test clock.
+                // A node that serves has a cluster already, and has no operation, deleted task, period, calendar or test clock.
                 let is_success = response.status.is_success()
                     || [
                         "/v1/cluster/init",
                         "/v1/operations/{id}",
                         "/v1/clock/advance",
                         "/v1/tasks/{id}/deletion",
+                        "/v1/tasks/{id}/periods/{label}/resolve",
                     ]
                     .contains(&path)
                     || (path == "/v1/calendars/{name}" && method != Method::PUT)

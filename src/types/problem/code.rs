@@ -151,7 +151,7 @@ codes! {
     PeriodClosed: 409 "period_closed" "Period is closed"
         "The period has succeeded or was resolved, or lies before the first one."
         "To do its work once more, pass `again` and a `note`.";
-    PeriodConflict: 409 "period_conflict" "Conflict with the task's periods"
+    PeriodConflict: 409 "period_conflict" "Conflict with the ledger"
         "The request does not fit the task's ledger: for example, it changes `period.unit`."
         "Do what `detail` says.";
     BadNeeds: 422 "bad_needs" "Invalid parent"

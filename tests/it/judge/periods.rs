@@ -33,6 +33,7 @@ use books::Books;
 use operator::Operator;
 
 const SEEDS: u64 = 32;
+const ONCE_FAILED: [u64; 2] = [285, 732];
 const SEEDS_PER_NODE: usize = 32;
 /// 2027-03-10T12:10:00Z.
 const START: Timestamp = Timestamp::constant(1_804_680_600, 0);
@@ -123,7 +124,8 @@ async fn play(seeds: Vec<u64>) -> Vec<Operator> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_period_is_done_once_and_after_its_parents() {
     let (first, count) = (setting("XCRON_TEST_SEED", 1), setting("XCRON_TEST_JUDGE_SEEDS", SEEDS));
-    let nodes = stream::iter(first..first + count)
+    let once_failed = ONCE_FAILED.into_iter().filter(|_| (first, count) == (1, SEEDS));
+    let nodes = stream::iter((first..first + count).chain(once_failed))
         .chunks(SEEDS_PER_NODE)
         .map(|seeds| tokio::spawn(play(seeds)));
     let (mut nodes, mut failing, mut reached, mut done) = (nodes.buffered(3), Vec::new(), BTreeSet::new(), 0);

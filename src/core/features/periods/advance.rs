@@ -3,12 +3,12 @@
 use crate::apply::Tally;
 use crate::apply::fire::{cancel, finish_if_done};
 use crate::apply::write::queue;
-use crate::features::periods::ledger::{ClosedPeriod, Ledger, Mark, Parents, Stage, unsent};
+use crate::features::periods::ledger::{ClosedPeriod, Mark, Parents, PeriodLedger, Stage, unsent};
 use crate::reason::Reason;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
 use xcron_types::failures::ResolvedBy;
-use xcron_types::limits::{FAILED_KEPT, LEDGER_KEPT_MS, REPLAYS_MAX};
+use xcron_types::limits::{FAILED_KEPT, REPLAYS_MAX};
 
 /// `first` is the first outcome of the operation. Returns the periods that it has closed.
 pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
@@ -58,13 +58,13 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     state.ledger = Some(ledger);
     match state.life {
         Life::Finished if has_work => (state.life, state.expire_ms) = (Life::Pending, None),
-        Life::Pending => finish_if_done(state, at_ms + LEDGER_KEPT_MS),
+        Life::Pending => finish_if_done(state, at_ms),
         Life::Finished | Life::Deleted => {}
     }
     closed
 }
 
-fn take_in(ledger: &mut Ledger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
+fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
     // A cancel ends the rest of a backfill too.
     let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
@@ -102,7 +102,7 @@ fn take_in(ledger: &mut Ledger, state: &mut TaskState, outcome: Outcome) -> Opti
 }
 
 /// Closes a period, unless another round of it has begun.
-pub(super) fn close(ledger: &mut Ledger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
+pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
     if ledger.is_closed(run.index)
         || ledger
             .entries
@@ -126,7 +126,7 @@ pub(super) fn close(ledger: &mut Ledger, run: PeriodRun, at_ms: u64) -> Option<C
 }
 
 /// A silent job may still be at work, until its timeout. A retry has another fire, and so ends its hold.
-fn doubt(ledger: &Ledger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
+fn doubt(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
     let mut silent = state
         .tracking
         .executions
@@ -139,7 +139,7 @@ fn doubt(ledger: &Ledger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
 }
 
 /// Gives the oldest period that is ready a fire, unless another has its turn.
-fn start_next(ledger: &mut Ledger, state: &mut TaskState, at_ms: u64) {
+fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     let is_paused = state.pause.is_some();
     let is_held = |run: PeriodRun| is_paused && run.by == StartedBy::Schedule;
     let has_turn = |live: &LiveFire| {

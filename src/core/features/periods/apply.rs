@@ -8,7 +8,7 @@ use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::periods::advance::{advance, close};
 use crate::features::periods::ledger::{
-    ClosedPeriod, DETAIL_ROWS, Entry, Ledger, Mark, Parents, RestoredLedgers, Stage, unsent,
+    ClosedPeriod, DETAIL_ROWS, Entry, Mark, Parents, PeriodLedger, RestoredLedgers, Stage, unsent,
 };
 use crate::op::period::{Change, Opened, PeriodOp, Tick};
 use crate::op::tracking::TrackingOp;
@@ -116,7 +116,7 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let rule = self.definition(key)?.and_then(|task| task.definition.period);
         let epoch = self.restored_ledgers()?.1.epoch;
-        let is_other = |old: &mut Box<Ledger>| rule.as_ref().is_none_or(|rule| rule.unit != old.unit);
+        let is_other = |old: &mut Box<PeriodLedger>| rule.as_ref().is_none_or(|rule| rule.unit != old.unit);
         if let Some(old) = self.state_mut(key).and_then(|state| state.ledger.take_if(is_other)) {
             self.drop_ledger(key, &old)?;
         }
@@ -144,14 +144,14 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    pub(crate) fn drop_ledger(&mut self, key: TaskKey, ledger: &Ledger) -> Result<(), V::Error> {
+    pub(crate) fn drop_ledger(&mut self, key: TaskKey, ledger: &PeriodLedger) -> Result<(), V::Error> {
         ledger
             .marked()
             .take(DETAIL_ROWS as usize)
             .try_for_each(|index| self.remove_row(ClosedPeriod::row(key, index)).map(drop))
     }
 
-    pub(crate) fn note_restored(&mut self, ledger: &Ledger) -> Result<(), V::Error> {
+    pub(crate) fn note_restored(&mut self, ledger: &PeriodLedger) -> Result<(), V::Error> {
         let (row, mut restored) = self.restored_ledgers()?;
         restored.epoch = restored.epoch.max(ledger.epoch + 1);
         self.put_row(row, &restored)
@@ -204,7 +204,7 @@ fn pass(state: &mut TaskState, Tick { due_ms, advance }: Tick, has_opened: bool,
     (state.dues_past, state.begun) = (dues_past, state.begun + u64::from(has_opened));
 }
 
-fn open(ledger: &mut Ledger, state: &mut TaskState, opened: &Opened, at_ms: u64, tally: &mut Tally) {
+fn open(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms: u64, tally: &mut Tally) {
     for entry in &opened.entries {
         ledger.insert(entry.clone());
     }
@@ -236,7 +236,7 @@ fn tell(state: &mut TaskState, oldest: Outcome, count: usize, tally: &mut Tally)
     );
 }
 
-fn put_in_doubt(ledger: &mut Ledger, state: &mut TaskState, at_ms: u64, tally: &mut Tally) {
+fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, tally: &mut Tally) {
     for live in state
         .live
         .extract_if(.., |live| live.fire.trigger.period().is_some())
@@ -253,7 +253,7 @@ fn put_in_doubt(ledger: &mut Ledger, state: &mut TaskState, at_ms: u64, tally: &
     }
 }
 
-fn start(ledger: &mut Ledger, state: &mut TaskState, entries: &[Entry], (stamp, generation): (Stamp, u64)) {
+fn start(ledger: &mut PeriodLedger, state: &mut TaskState, entries: &[Entry], (stamp, generation): (Stamp, u64)) {
     for mut entry in entries.iter().cloned() {
         if ledger.is_closed(entry.run.index) {
             entry.run.round = new_round([generation, ledger.version.into(), stamp.at_ms]);

@@ -1,6 +1,6 @@
 //! Which period a due time is for, and when a period begins and ends. Only leaders compute this: it needs time zones.
 
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage};
+use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage};
 use crate::features::periods::rule::PeriodRule;
 use crate::op::period::Opened;
 use crate::task::{FireKey, Task, TaskState};
@@ -78,14 +78,14 @@ impl<'t> Dates<'t> {
     }
 
     /// The same, unless it was before the ledger began.
-    pub(super) fn last_owed(&self, ledger: &Ledger, at_ms: u64) -> Option<u64> {
+    pub(super) fn last_owed(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
         let is_continued = ledger.next > ledger.first || ledger.reserved_ms != 0 || ledger.is_imported;
         self.last_due(at_ms)
             .filter(|due_ms| is_continued || *due_ms > self.created_ms)
     }
 
     /// The periods whose due times have passed without opening them, as during a pause.
-    pub(super) fn passed(&self, ledger: &Ledger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
+    pub(super) fn passed(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
         let due_ms = self.last_owed(ledger, now_ms).filter(|_| state.next_due_ms.is_some());
         ledger.next..due_ms.map_or(0, |due_ms| self.own(due_ms) + 1)
     }
@@ -117,7 +117,7 @@ impl<'t> Dates<'t> {
     }
 
     /// The first round of a period that is opened at `due_ms`.
-    pub(super) fn entry(&self, ledger: &Ledger, index: u32, due_ms: u64) -> Entry {
+    pub(super) fn entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
         let is_period =
             |index: &u32| self.exists(*index) || (*index >= ledger.first && ledger.mark(*index) != Mark::Unopened);
         let previous = (index.saturating_sub(366)..index).rfind(is_period);
@@ -137,13 +137,13 @@ impl<'t> Dates<'t> {
     }
 
     /// The dates that have become business days behind the newest opened period.
-    pub(super) fn overlooked(&self, ledger: &Ledger) -> impl Iterator<Item = u32> {
+    pub(super) fn overlooked(&self, ledger: &PeriodLedger) -> impl Iterator<Item = u32> {
         let behind = self.calendar.map_or(0..0, |_| ledger.first..ledger.next);
         behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.exists(*index))
     }
 
     /// What this due time of the schedule opens, starting no more than `most` periods.
-    pub(super) fn opened(&self, ledger: &Ledger, due_ms: Option<u64>, most: usize) -> Opened {
+    pub(super) fn opened(&self, ledger: &PeriodLedger, due_ms: Option<u64>, most: usize) -> Opened {
         let mut opened = Opened {
             missed: self.overlooked(ledger).collect(),
             ..Opened::default()
@@ -183,7 +183,7 @@ pub(crate) fn entry_of(task: &Task, state: &TaskState, fire: FireKey) -> Option<
         let dates = Dates::of(task)?;
         let index = run.map_or_else(|| dates.own(fire.due_ms), |run| run.index);
         Some(dates.entry(
-            ledger.unwrap_or(&Ledger::new(dates.rule.unit, index)),
+            ledger.unwrap_or(&PeriodLedger::new(dates.rule.unit, index)),
             index,
             fire.due_ms,
         ))

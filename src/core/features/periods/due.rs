@@ -3,13 +3,13 @@
 use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{Ledger, RestoredLedgers};
+use crate::features::periods::ledger::{PeriodLedger, RestoredLedgers};
 use crate::op::period::{Change, PeriodOp, Tick};
 use crate::op::{Op, Stamp};
 use crate::spent::unspent;
 use crate::task::{Task, TaskState, Trigger};
 
-pub(super) fn op(task: &Task, ledger: &Ledger, stamp: Stamp, change: Change) -> Op<'static> {
+pub(super) fn op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
     Op::Period(Box::new(PeriodOp {
         key: task.id.key(),
         seen: (task.revision, ledger.version),
@@ -38,7 +38,7 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
         } else {
             0
         });
-        let due_ms = dates.last_owed(ledger, until_ms);
+        let due_ms = dates.last_owed(ledger, until_ms.max(ledger.ahead_ms));
         Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
     } else {
         let opened = dates.opened(ledger, None, 0);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::features::periods::apply::new_round;
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Stage, unsent};
+use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
 use crate::form::range::{duration_within, integer_within};
 use crate::reason::Reason;
@@ -124,10 +124,14 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
 pub(crate) fn exported_fields(definition: &Definition, state: &TaskState) -> PeriodFields {
     let mut fields = period_fields(definition);
     fields.ledger = state.ledger.as_deref().map(exported);
+    if let Some((ledger, at_ms)) = fields.ledger.as_mut().zip(state.next_due_ms) {
+        ledger.touched =
+            (state.moved_from_ms > at_ms).then(|| [at_ms, state.moved_from_ms].map(Timestamp::from_millis));
+    }
     fields
 }
 
-fn exported(ledger: &Ledger) -> ExportedLedger {
+fn exported(ledger: &PeriodLedger) -> ExportedLedger {
     let letter = |index| match ledger.entries.get(&index) {
         Some(entry) if entry.run.round == 0 => 'u',
         Some(_) => 'a',
@@ -145,13 +149,18 @@ fn exported(ledger: &Ledger) -> ExportedLedger {
     exported
 }
 
-fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Ledger>, Invalid> {
-    let mut ledger = Box::new(Ledger::new(unit, index(unit, "ledger.first", &given.first)?));
+fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
+    let mut ledger = Box::new(PeriodLedger::new(unit, index(unit, "ledger.first", &given.first)?));
     (ledger.next, ledger.end_ms, ledger.is_imported) = (
         index(unit, "ledger.next", &given.next)?,
         given.end.map_or(0, Timestamp::as_millis),
         true,
     );
+    // A year at most, which bounds the periods that it puts in doubt.
+    ledger.ahead_ms = given
+        .touched
+        .filter(|[at, _]| at.as_millis() <= now_ms)
+        .map_or(0, |[_, from]| from.as_millis().min(now_ms + 366 * 86_400_000));
     let reached = ledger
         .next
         .checked_sub(ledger.first)

@@ -16,7 +16,7 @@ use xcron_types::id::TaskKey;
 pub(crate) const DETAIL_ROWS: u32 = 640;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ledger {
+pub struct PeriodLedger {
     pub(crate) unit: Unit,
     /// Earlier periods count as closed.
     pub(crate) first: u32,
@@ -38,6 +38,8 @@ pub struct Ledger {
     pub(crate) epoch: u32,
     /// It comes from an export, and its periods have yet to be put in doubt.
     pub(crate) is_imported: bool,
+    /// A due time that the exported task may have run ahead of time, or 0.
+    pub(crate) ahead_ms: u64,
     /// Until when the id of its deleted task is, or was, reserved. 0 if it has had only one task.
     pub(crate) reserved_ms: u64,
 }
@@ -126,7 +128,7 @@ impl AuxRow for RestoredLedgers {
     const KIND: AuxKind = AuxKind::RestoredLedgers;
 }
 
-impl Ledger {
+impl PeriodLedger {
     pub(crate) fn new(unit: Unit, first: u32) -> Self {
         Self {
             unit,
@@ -141,6 +143,7 @@ impl Ledger {
             version: 0,
             epoch: 0,
             is_imported: false,
+            ahead_ms: 0,
             reserved_ms: 0,
         }
     }

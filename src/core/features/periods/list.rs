@@ -2,7 +2,7 @@
 
 use crate::auxiliary::AuxKey;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{ClosedPeriod, Entry, Ledger, Mark, Parents, Stage};
+use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, Parents, PeriodLedger, Stage};
 use crate::features::periods::request::no_period;
 use crate::intent::Rejection;
 use crate::task::{FireKey, StartedBy, TaskState, TaskView};
@@ -91,7 +91,7 @@ pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
         .or_else(|| ended.rfind(|fire| fire.trigger.period().is_some_and(|run| run.index == *index)))
 }
 
-fn wait(ledger: &Ledger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
+fn wait(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
     let live = state.live.iter().find(|live| live.fire == entry.fire());
     if entry.failure().is_some()
         || live.is_some_and(|live| live.attempts > 0 || (live.at_ms() <= now_ms && !state.must_stay(live)))
@@ -117,7 +117,7 @@ fn wait(ledger: &Ledger, state: &TaskState, entry: &Entry, now_ms: u64) -> Optio
 }
 
 fn status(
-    ledger: &Ledger,
+    ledger: &PeriodLedger,
     (key, state): (TaskKey, &TaskState),
     (index, own): (u32, PeriodState),
     now_ms: u64,

@@ -23,7 +23,7 @@ pub struct Question {
 }
 
 /// `None`: it has.
-pub type Answers = BTreeMap<Question, Option<Unmet>>;
+pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
@@ -58,7 +58,7 @@ pub struct Judged {
     pub alert_ms: Option<u64>,
 }
 
-pub fn judge(task: &Task, state: &TaskState, answers: &Answers, now_ms: u64) -> Judged {
+pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
     let (mut judged, mut changed) = (Judged::default(), Vec::new());
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
         return judged;

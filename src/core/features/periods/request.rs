@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
-use crate::features::periods::ledger::{Entry, Ledger, Mark, Parents, Stage};
+use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage};
 use crate::intent::{Intent, Rejection};
 use crate::op::period::Change;
 use crate::op::{Op, Stamp};
@@ -21,7 +21,7 @@ use xcron_types::periods::RunPeriod;
 const EARLY_DAYS_MAX: i64 = 366;
 
 struct Asked<'a> {
-    ledger: &'a Ledger,
+    ledger: &'a PeriodLedger,
     dates: Dates<'a>,
     state: &'a TaskState,
     now_ms: u64,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::Ledger;
+use crate::features::periods::ledger::PeriodLedger;
 use xcron_schedule::period::Unit;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct PeriodRule {
 
 /// The ledger with which the task begins unless it has one. An import or the leader sets it, so it is no part of the definition.
 #[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
-pub(crate) struct InitialLedger(pub(crate) Option<Box<Ledger>>);
+pub(crate) struct InitialLedger(pub(crate) Option<Box<PeriodLedger>>);
 
 impl PartialEq for InitialLedger {
     fn eq(&self, _: &Self) -> bool {

@@ -2,7 +2,7 @@
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
-use crate::features::periods::ledger::{ClosedPeriod, Ledger, Mark, Parents, RestoredLedgers, Stage, Unmet};
+use crate::features::periods::ledger::{ClosedPeriod, Mark, Parents, PeriodLedger, RestoredLedgers, Stage, Unmet};
 use crate::form::read;
 use crate::op::Stamp;
 use crate::op::period::{Change, Tick};
@@ -23,7 +23,7 @@ fn hex(value: &impl serde::Serialize) -> String {
 fn stored_bytes_and_ids_are_frozen() {
     let json = br#"{"schedule":{"cron":"0 1 * * *"},"period":{"unit":"day"},"needs":{"tasks":["p"]},"callback":{"url":"http://x/"}}"#;
     let task = task("t", read::whole(json, "default", DUE_MS).expect("valid"));
-    let mut ledger = Ledger::new(Unit::Day, Unit::Day.parse("2027-03-01").expect("a date"));
+    let mut ledger = PeriodLedger::new(Unit::Day, Unit::Day.parse("2027-03-01").expect("a date"));
     let opened = Dates::of(&task)
         .expect("it has `period`")
         .opened(&ledger, Some(DUE_MS), 1);
@@ -61,5 +61,15 @@ fn stored_bytes_and_ids_are_frozen() {
         }),
         hex(&op),
     ];
-    assert_eq!(all, ["GOLD", "", "", "", "", ""]);
+    assert_eq!(
+        all,
+        [
+            "36750ff21f00bb3f3309efea447900c6",
+            "010001001f0001017080dddb0100",
+            "008ea3018ea301000107018fa301008fa30100009ec60280c8a59cc0348080bfc5c03480dd9ac7c0348080bfc5c03400000301700000010000000000000000",
+            "008fa301000080c8a59cc0348080bfc5c03407016e",
+            "010102",
+            "1fe3b98a4da31a127d4bde6e43033f66ba010000040001008fa30100009ec60280c8a59cc0348080bfc5c03480dd9ac7c0348080bfc5c034000000018ea3010190a3018080bfc5c034010201010103"
+        ]
+    );
 }

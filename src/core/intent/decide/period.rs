@@ -2,7 +2,7 @@
 
 use crate::apply::View;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{Ledger, RestoredLedgers};
+use crate::features::periods::ledger::{PeriodLedger, RestoredLedgers};
 use crate::features::periods::{due, request};
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
@@ -86,7 +86,7 @@ impl<V: View> Decider<'_, V> {
         if rule.unit.first_day(first).0 > rule.unit.first_day(own).0 + 366 {
             return Err(Rejection::Invalid(must_be("period.first", "at most a year after the first due time")).into());
         }
-        rule.initial.0 = Some(Box::new(Ledger::new(rule.unit, first)));
+        rule.initial.0 = Some(Box::new(PeriodLedger::new(rule.unit, first)));
         *bytes = stored::encode_task(&task).into();
         Ok(())
     }

@@ -63,3 +63,14 @@ def test_a_stream_that_breaks_off_is_an_error(xcron_node):
 
 def test_the_package_is_typed():
     assert Path(str(resources.files("xcron") / "py.typed")).is_file()
+
+
+@pytest.mark.xcron(clock=datetime(2030, 6, 1, tzinfo=UTC))
+def test_missed_periods_are_run_or_resolved(xcron_node, sink):
+    client, period = xcron_node.client, {"unit": "day", "first": "2030-05-29", "catch_up": 1}
+    client.put_task("a", schedule={"cron": "0 1 * * *"}, period=period, callback={"url": sink})
+    xcron_node.advance("2h")
+    client.run_period("a", period="2030-05-29")
+    client.resolve_period("a", "2030-05-30", note="by hand")
+    xcron_node.advance("1s")
+    assert [one["state"] for one in client.list_periods("a", page_size=2)] == ["succeeded", "resolved", "succeeded"]

@@ -32,6 +32,12 @@ def test_a_handler_gets_the_run(receiver):
     assert run.due == datetime(2027, 1, 1, tzinfo=UTC)
 
 
+def test_a_handler_gets_the_period(receiver):
+    runs = []
+    receiver.handle(runs.append, *signed(extra={"Xcron-Period": "2027-W09"}))
+    assert [run.period for run in runs] == ["2027-W09"]
+
+
 @pytest.mark.parametrize("options", [{"secret": "whsec_AAAA"}, {"age": 3600}])
 def test_a_forged_or_old_callback_is_not_handled(receiver, options):
     assert receiver.handle(fail, *signed(**options)).status == 401

@@ -35,6 +35,12 @@ test("an unsigned receiver keeps a handler's error to itself", async () => {
   expect(reply).toEqual({ status: 500, body: expect.not.stringContaining("ledger") });
 });
 
+test("a handler gets the period", async () => {
+  const { status, handler } = receiving();
+  await status({ "xcron-period": "2027-W09" });
+  expect(handler.mock.calls[0]?.[0].period).toBe("2027-W09");
+});
+
 test("a forged callback is not handled", async () => {
   const { endpoint, handler } = receiving();
   expect((await endpoint(callback()[0], Buffer.from("[]"))).status).toBe(401);

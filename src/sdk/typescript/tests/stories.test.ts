@@ -105,3 +105,11 @@ test("a paid order survives its timer", async ({ xcron }) => {
   expect(await xcron.advance("1h")).toMatchObject([{ status: 200 }]);
   expect(stateOf("1")).toBe("paid");
 });
+
+test("a failed period is resolved", async ({ xcron }) => {
+  const callback = { url: await xcron.serve((_, response) => void response.writeHead(500).end()) };
+  await xcron.tasks.put("a", { schedule: { cron: "0 1 * * *" }, period: { unit: "day" }, callback, retry: "none" });
+  await xcron.advanceTo("2027-01-01T02:00:00Z");
+  await xcron.tasks.resolvePeriod("a", "2026-12-31", "by hand");
+  expect(await xcron.tasks.periods("a").toArray()).toMatchObject([{ state: "resolved", note: "by hand" }]);
+});

@@ -1128,7 +1128,7 @@ export interface paths {
         put?: never;
         /**
          * Backfill past runs
-         * @description Queues one more run for each scheduled time in the range. If the range has more than one request can queue, continue from `next_from`.
+         * @description Queues one more run for each scheduled time in the range. If the range has more than one request can queue, continue from `next_from`. A task with `period` runs only the failed and missed periods that begin in the range.
          */
         post: operations["backfill"];
         delete?: never;
@@ -1237,6 +1237,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tasks/{id}/periods": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List a task's periods
+         * @description Newest first: every period whose due time has come, or that a client has run.
+         */
+        get: operations["listPeriods"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/periods/{label}/resolve": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Resolve a period
+         * @description Closes it without a run, because its work was done in another way or is not needed. Tasks that need it go on.
+         */
+        post: operations["resolvePeriod"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tasks/{id}/position": {
         parameters: {
             query?: never;
@@ -1305,7 +1345,7 @@ export interface paths {
         put?: never;
         /**
          * Run a task now
-         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry.
+         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one.
          */
         post: operations["runTask"];
         delete?: never;
@@ -1901,17 +1941,11 @@ export interface components {
             /** @description The number of entries since the node started that are no longer listed. */
             omitted: number;
         };
-        /** @description Repeats the scheduled runs of a time range in the past. */
+        /** @description Repeats the scheduled runs of a time range in the past, or runs the open periods that begin in it. */
         BackfillRequest: {
-            /**
-             * Format: date-time
-             * @description The start of the range, inclusive.
-             */
+            /** @description The start of the range, inclusive. A date stands for its beginning in the task's time zone. */
             from: string;
-            /**
-             * Format: date-time
-             * @description The end of the range, exclusive.
-             */
+            /** @description The end of the range, exclusive. */
             to: string;
         };
         /** @description The runs that a backfill queued. */
@@ -1925,6 +1959,10 @@ export interface components {
              * @description The `from` of the next request; null if the whole range was queued.
              */
             next_from: string | null;
+            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
+            /** @description For a task with `period`: the labels of the periods that run. */
+            periods?: string[] | null;
             /** @description The task's revision. */
             revision: number;
         };
@@ -2079,6 +2117,8 @@ export interface components {
             holidays: string[];
             /** @description The calendar's name, unique in its namespace. */
             name: string;
+            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
             /** @description After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a leader. */
@@ -2551,10 +2591,14 @@ export interface components {
              * @description If given, it must be the request's namespace.
              */
             namespace?: string | null;
+            /** @description The tasks whose periods come first. Requires `period`. */
+            needs?: components["schemas"]["Needs"] | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
+            /** @description Runs the task once for each day, business day, week or month. */
+            period?: components["schemas"]["PeriodPolicy"] | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
              * @example 90s
@@ -2586,10 +2630,14 @@ export interface components {
             name?: string | null;
             /** @description If given, it must match the `namespace` query parameter. */
             namespace?: string | null;
+            /** @description The tasks whose periods come first. Requires `period`. */
+            needs?: components["schemas"]["NeedsPatch"] | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
+            /** @description Runs the task once for each day, business day, week or month. */
+            period?: components["schemas"]["PeriodPolicyPatch"] | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
              * @example 90s
@@ -2675,6 +2723,20 @@ export interface components {
             /** @description The explanation, sentence by sentence. The wording may change. */
             text: string[];
         };
+        /** @description The ledger that an imported task continues. `xcron import` sets it. */
+        ExportedLedger: {
+            /**
+             * Format: date-time
+             * @description When the period before that has ended.
+             */
+            end?: string | null;
+            /** @description The label of the first period that is owed. */
+            first: string;
+            /** @description The label of the first that no due time has reached. */
+            next: string;
+            /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished in a later round, `-` not opened. */
+            states: string;
+        };
         /** @description A failed run. */
         FailedFire: {
             /**
@@ -2703,6 +2765,8 @@ export interface components {
             namespace: string;
             /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
+            /** @description The label of its period, if its task has `period`. */
+            period?: string | null;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
             /** @description Its redrive has no outcome yet. Absent if false. */
@@ -2866,6 +2930,8 @@ export interface components {
             log: components["schemas"]["Attempt"][];
             /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
+            /** @description The label of its period, if its task has `period`. */
+            period?: string | null;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
             /** @description Its redrive has no outcome yet. Absent if false. */
@@ -3160,6 +3226,28 @@ export interface components {
             /** @description Its own limits. */
             quota: components["schemas"]["Quota"];
         };
+        /** @description Starts a period only when these tasks have closed each of their periods that shares a date with it. */
+        Needs: {
+            /**
+             * @description How long after both periods were due the wait alerts like a failure. Default: `1h`.
+             * @example 90s
+             * @example 1h30m
+             */
+            alert_after?: string | null;
+            /** @description The ids of 1 to 8 tasks of this namespace that have `period`. */
+            tasks: string[];
+        };
+        /** @description Starts a period only when these tasks have closed each of their periods that shares a date with it. */
+        NeedsPatch: {
+            /**
+             * @description How long after both periods were due the wait alerts like a failure. Default: `1h`.
+             * @example 90s
+             * @example 1h30m
+             */
+            alert_after?: string | null;
+            /** @description The ids of 1 to 8 tasks of this namespace that have `period`. */
+            tasks?: string[];
+        };
         /** @description A task to create. */
         NewTask: {
             /** @description The HTTP request that each run sends. */
@@ -3176,18 +3264,24 @@ export interface components {
             labels?: {
                 [key: string]: string;
             };
+            /** @description The periods that an imported task has done. `xcron import` sets it. */
+            ledger?: components["schemas"]["ExportedLedger"] | null;
             /** @description What happens to runs that were missed, for example while the cluster was down. */
             misfire?: components["schemas"]["Misfire"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
             /** @description If given, it must match the `namespace` query parameter. */
             namespace?: string | null;
+            /** @description The tasks whose periods come first. Requires `period`. */
+            needs?: components["schemas"]["Needs"] | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
             /** @description Create the task paused. `true` is short for `{}`. */
             paused?: components["schemas"]["PauseRequest"] | null;
+            /** @description Runs the task once for each day, business day, week or month. */
+            period?: components["schemas"]["PeriodPolicy"] | null;
             /** @description How far the task had come in another cluster. `xcron import` sets it. */
             progress?: components["schemas"]["Progress"] | null;
             /**
@@ -3485,6 +3579,8 @@ export interface components {
             in_doubt?: boolean;
             /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
+            /** @description The label of its period, if its task has `period`. */
+            period?: string | null;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
             /** @description Its redrive has no outcome yet. Absent if false. */
@@ -3549,6 +3645,100 @@ export interface components {
             p50_ms: number | null;
             /** @description The 99th percentile of lateness, overestimated by up to an eighth. Null without runs. */
             p99_ms: number | null;
+        };
+        /** @description A page of a task's periods. */
+        PeriodList: {
+            /** @description The label of the first period that is owed. */
+            first: string;
+            /** @description Null on the last page. */
+            next_page_token: string | null;
+            /** @description How many of all its periods are failed or missed. */
+            open: number;
+            /** @description Newest first. */
+            periods: components["schemas"]["PeriodStatus"][];
+        };
+        /** @description Runs the task once for each day, business day, week or month. The schedule only says when. */
+        PeriodPolicy: {
+            /** @description How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31. */
+            catch_up?: number | null;
+            /** @description The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default: that of the first due time. */
+            first?: string | null;
+            /** @description Whether a period waits until all earlier ones are closed. Default: `false`. */
+            in_order?: boolean;
+            /**
+             * Format: int32
+             * @description The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that has begun. Down to -31.
+             */
+            offset?: number | null;
+            /** @description `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
+            unit: components["schemas"]["PeriodUnit"];
+        };
+        /** @description Runs the task once for each day, business day, week or month. The schedule only says when. */
+        PeriodPolicyPatch: {
+            /** @description How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31. */
+            catch_up?: number | null;
+            /** @description The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default: that of the first due time. */
+            first?: string | null;
+            /** @description Whether a period waits until all earlier ones are closed. Default: `false`. */
+            in_order?: boolean;
+            /**
+             * Format: int32
+             * @description The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that has begun. Down to -31.
+             */
+            offset?: number | null;
+            /** @description `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
+            unit?: components["schemas"]["PeriodUnit"];
+        };
+        /**
+         * @description `waiting`, `running`; `failed` and `missed`, which are open; `succeeded` and `resolved`, which are closed.
+         * @enum {string}
+         */
+        PeriodState: "waiting" | "running" | "failed" | "missed" | "succeeded" | "resolved";
+        /** @description One period of a task. A closed one has its details while it is among the newest 400. */
+        PeriodStatus: {
+            /**
+             * Format: date-time
+             * @description When it ends, exclusively.
+             */
+            end?: string | null;
+            /**
+             * Format: date-time
+             * @description When it has failed or was closed.
+             */
+            ended_at?: string | null;
+            /** @description The `webhook-id` of its latest round. */
+            fire_id?: string | null;
+            /** @description Its work may have been done, in part or in full. */
+            in_doubt?: boolean;
+            /** @description What the person wrote who has resolved it or run it. */
+            note?: string;
+            /** @description Its label, such as `2027-03-02`. */
+            period: string;
+            /** @description Why it has failed. */
+            reason?: string | null;
+            /**
+             * Format: date-time
+             * @description When it begins.
+             */
+            start?: string | null;
+            /** @description Its state. */
+            state: components["schemas"]["PeriodState"];
+            /** @description What it waits for. */
+            waits_for?: components["schemas"]["PeriodWait"] | null;
+        };
+        /**
+         * @description The length of a period.
+         * @enum {string}
+         */
+        PeriodUnit: "day" | "business_day" | "week" | "month";
+        /** @description What a period waits for. */
+        PeriodWait: {
+            /** @description `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period) or `turn`. */
+            cause: string;
+            /** @description The period that is in the way. Omitted for a parent that is deleted, is unreachable or has no `period`. */
+            period?: string | null;
+            /** @description The parent's id, once it has been asked. */
+            task?: string | null;
         };
         /** @description A schedule in plain language, with its next runs. */
         Preview: {
@@ -3780,6 +3970,11 @@ export interface components {
             /** @description The rate limit per token, or per address without a token. Null means unlimited. */
             requests_per_second: number | null;
         };
+        /** @description A request to close a period without a run. */
+        ResolvePeriod: {
+            /** @description Why it needs no run, in up to 256 characters. */
+            note: string;
+        };
         /** @description Closes open failures without sending anything: either those in `fires`, or those that match `since` and the other filters. */
         ResolveRequest: {
             /** @description Only list the runs that would be resolved. Defaults to `false`. */
@@ -3847,6 +4042,8 @@ export interface components {
             http_status: number | null;
             /** @description The namespace of the task. */
             namespace: string;
+            /** @description The label of the run's period, if its task has `period`. */
+            period?: string | null;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
             /** @description The revision of the task that ran. */
@@ -4068,10 +4265,20 @@ export interface components {
          * @enum {string}
          */
         RunStatus: "running" | "retrying" | "finished";
-        /** @description Runs a task now. */
+        /** @description Runs a task now. All fields but `identify` are for tasks with `period`. */
         RunTaskRequest: {
+            /** @description Run a closed period once more, under a new `webhook-id`. Requires `note`. */
+            again?: boolean | null;
+            /** @description Run a period that no due time has reached, or that has not ended. */
+            early?: boolean | null;
             /** @description Identify the new run in the response, at the cost of one more read. Defaults to `false`. */
             identify?: boolean;
+            /** @description Do not wait for the tasks in `needs`. Requires `note`. */
+            ignore_needs?: boolean | null;
+            /** @description Why, for the ledger and the audit log. */
+            note?: string | null;
+            /** @description The period's label. Default: the oldest open period. */
+            period?: string | null;
         };
         /** @description The response to running a task. */
         RunTaskResponse: {
@@ -4363,6 +4570,8 @@ export interface components {
             name?: string | null;
             /** @description The task's namespace. */
             namespace: string;
+            /** @description The tasks whose periods come first. Requires `period`. */
+            needs?: components["schemas"]["Needs"] | null;
             /**
              * Format: date-time
              * @description The next scheduled time that has had no attempt; null if there is none.
@@ -4381,6 +4590,8 @@ export interface components {
             owner?: string | null;
             /** @description The current pause; null if the task is not paused. */
             paused: components["schemas"]["Pause"] | null;
+            /** @description Runs the task once for each day, business day, week or month. */
+            period?: components["schemas"]["PeriodPolicy"] | null;
             /** @description Runs that a client requested and that have had no attempt yet. */
             queued: components["schemas"]["QueuedRun"][];
             /**
@@ -4471,6 +4682,8 @@ export interface components {
         TaskRevision: {
             /** @description The task's id. */
             id: string;
+            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The version of its definition, starting at 1. */
             revision: number;
         };
@@ -4487,6 +4700,8 @@ export interface components {
             flow?: string | null;
             /** @description The value of `xcron-task-id`. If a task has this id, `***` stands for its secret values. Default: `test`. */
             id?: string | null;
+            /** @description Runs the task once for each day, business day, week or month. */
+            period?: components["schemas"]["PeriodPolicy"] | null;
             /** @description The schedule whose time zone and calendar the placeholders use. The due time is now. */
             schedule?: components["schemas"]["Schedule"] | null;
         };
@@ -5912,7 +6127,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `delivery_paused`: Delivery is paused */
+            /** @description `delivery_paused`: Delivery is paused; `period_conflict`: Conflict with the task's periods */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -5930,7 +6145,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
             422: {
                 headers: {
                     [name: string]: unknown;
@@ -8635,6 +8850,11 @@ export interface operations {
                  * @example en
                  */
                 describe?: components["schemas"]["TextLanguage"];
+                /**
+                 * @description Only tasks with `period`. Defaults to `false`.
+                 * @example true
+                 */
+                with_period?: boolean;
             };
             header?: never;
             path?: never;
@@ -8749,7 +8969,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `id_taken`: Id already in use */
+            /** @description `id_taken`: Id already in use; `period_conflict`: Conflict with the task's periods */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -8767,7 +8987,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
             422: {
                 headers: {
                     [name: string]: unknown;
@@ -8999,7 +9219,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `deleted`: Task was deleted; `finished`: Task is finished */
+            /** @description `deleted`: Task was deleted; `finished`: Task is finished; `period_conflict`: Conflict with the task's periods */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -9026,7 +9246,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
             422: {
                 headers: {
                     [name: string]: unknown;
@@ -9283,7 +9503,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `finished`: Task is finished */
+            /** @description `finished`: Task is finished; `period_conflict`: Conflict with the task's periods */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -9310,7 +9530,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
             422: {
                 headers: {
                     [name: string]: unknown;
@@ -9365,6 +9585,11 @@ export interface operations {
         parameters: {
             query?: {
                 /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
                  * @description The namespace. Defaults to the token's namespace, or `default`.
                  * @example default
                  */
@@ -9418,6 +9643,15 @@ export interface operations {
             405: components["responses"]["Problem405"];
             /** @description `request_timeout`: Request timeout */
             408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `period_conflict`: Conflict with the task's periods */
+            409: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -9938,6 +10172,227 @@ export interface operations {
             };
         };
     };
+    listPeriods: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only periods in this state; repeat it for several.
+                 * @example [
+                 *       "failed"
+                 *     ]
+                 */
+                state?: components["schemas"]["PeriodState"][];
+                /**
+                 * @description The most periods on a page, up to 1,000. Default: 50.
+                 * @example 31
+                 */
+                page_size?: number;
+                /**
+                 * @description The `next_page_token` of the previous page, or any label or date: the list begins with that period.
+                 * @example 2100-03-31
+                 */
+                page_token?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["PeriodList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `period_conflict`: Conflict with the task's periods */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    resolvePeriod: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The period's label.
+                 * @example 2026-02-01
+                 */
+                label: string;
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ResolvePeriod"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `period_closed`: Period is closed; `period_conflict`: Conflict with the task's periods */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     positionTask: {
         parameters: {
             query?: {
@@ -10329,6 +10784,15 @@ export interface operations {
             405: components["responses"]["Problem405"];
             /** @description `request_timeout`: Request timeout */
             408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `nothing_to_run`: No period to run; `period_closed`: Period is closed; `period_conflict`: Conflict with the task's periods */
+            409: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -11432,6 +11896,8 @@ export interface operations {
                 "xcron-job-timeout"?: string;
                 /** @description `completion.heartbeat` in seconds, rounded down, if the task has one. */
                 "xcron-job-heartbeat"?: string;
+                /** @description The label of the run's period, such as `2027-03-02`. Only for a task with `period`. */
+                "xcron-period"?: string;
             };
             path?: never;
             cookie?: never;

@@ -77,6 +77,8 @@ class ResultNotification(TypedDict):
     """The status of the last response, or `null` if there was none."""
     namespace: str
     """The namespace of the task."""
+    period: NotRequired[str | None]
+    """The label of the run's period, if its task has `period`."""
     reason: str
     """Why, such as `http_200`, `timeout` or `misfire`."""
     revision: int

@@ -73,6 +73,17 @@ Delivery: TypeAlias = Literal["at_least_once", "at_most_once"]
 """How often one run may reach its target."""
 History = TypedDict("History", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]})
 """How much run history a task keeps."""
+
+
+class Needs(TypedDict):
+    """Starts a period only when these tasks have closed each of their periods that shares a date with it."""
+
+    alert_after: NotRequired[str | timedelta | None]
+    """How long after both periods were due the wait alerts like a failure. Default: `1h`."""
+    tasks: Sequence[str]
+    """The ids of 1 to 8 tasks of this namespace that have `period`."""
+
+
 Overlap: TypeAlias = Literal["allow", "skip", "queue_one"]
 """What happens to a run while the previous one has no outcome."""
 
@@ -102,6 +113,15 @@ HistoryPatch = TypedDict(
 """A merge patch of `history`."""
 
 
+class NeedsPatch(TypedDict):
+    """Starts a period only when these tasks have closed each of their periods that shares a date with it."""
+
+    alert_after: NotRequired[str | timedelta | None]
+    """How long after both periods were due the wait alerts like a failure. Default: `1h`."""
+    tasks: NotRequired[Sequence[str]]
+    """The ids of 1 to 8 tasks of this namespace that have `period`."""
+
+
 class RetryPatch(TypedDict):
     """A merge patch of `retry`."""
 
@@ -117,6 +137,20 @@ class RetryPatch(TypedDict):
     """The number of attempts, including the first, up to 1,000. Default: 6."""
     max_delay: NotRequired[str | timedelta | None]
     """The longest delay, up to `7d`. Default: `10m`."""
+
+
+class ExportedLedger(TypedDict):
+    """The ledger that an imported task continues. `xcron import` sets it."""
+
+    end: NotRequired[str | datetime | None]
+    """When the period before that has ended."""
+    first: str
+    """The label of the first period that is owed."""
+    next: str
+    """The label of the first that no due time has reached."""
+    states: str
+    """A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a`
+    unfinished in a later round, `-` not opened."""
 
 
 MisfirePolicy: TypeAlias = Literal["latest", "skip", "all"]
@@ -145,6 +179,8 @@ class Progress(TypedDict):
 
 NotifyOn: TypeAlias = Literal["delivered", "failed", "skipped"]
 """A verdict that `on_result` can be notified of. A cancelled run has no notification."""
+PeriodUnit: TypeAlias = Literal["day", "business_day", "week", "month"]
+"""The length of a period."""
 
 
 class Misfire(TypedDict):
@@ -181,6 +217,40 @@ class OnResultPatch(TypedDict):
     """The URL that receives the outcome in a `POST`."""
     when: NotRequired[Sequence[NotifyOn] | None]
     """The verdicts to notify of. Default: `delivered`, `failed` and `skipped`."""
+
+
+class PeriodPolicy(TypedDict):
+    """Runs the task once for each day, business day, week or month. The schedule only says when."""
+
+    catch_up: NotRequired[int | None]
+    """How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31."""
+    first: NotRequired[str | None]
+    """The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default:
+    that of the first due time."""
+    in_order: NotRequired[bool]
+    """Whether a period waits until all earlier ones are closed. Default: `false`."""
+    offset: NotRequired[int | None]
+    """The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that
+    has begun. Down to -31."""
+    unit: PeriodUnit
+    """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
+
+
+class PeriodPolicyPatch(TypedDict):
+    """Runs the task once for each day, business day, week or month. The schedule only says when."""
+
+    catch_up: NotRequired[int | None]
+    """How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31."""
+    first: NotRequired[str | None]
+    """The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default:
+    that of the first due time."""
+    in_order: NotRequired[bool]
+    """Whether a period waits until all earlier ones are closed. Default: `false`."""
+    offset: NotRequired[int | None]
+    """The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that
+    has begun. Down to -31."""
+    unit: NotRequired[PeriodUnit]
+    """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
 
 
 class Callback(TypedDict):
@@ -302,11 +372,15 @@ class Definition(TypedDict):
     """A display name of up to 128 characters. It need not be unique."""
     namespace: NotRequired[str | None]
     """If given, it must be the request's namespace."""
+    needs: NotRequired[Needs | None]
+    """The tasks whose periods come first. Requires `period`."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
     owner: NotRequired[str | None]
     """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
+    period: NotRequired[PeriodPolicy | None]
+    """Runs the task once for each day, business day, week or month."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
@@ -335,12 +409,16 @@ class NewTask(TypedDict):
     labels: NotRequired[Mapping[str, str]]
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
+    ledger: NotRequired[ExportedLedger | None]
+    """The periods that an imported task has done. `xcron import` sets it."""
     misfire: NotRequired[Misfire | None]
     """What happens to runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
     namespace: NotRequired[str | None]
     """If given, it must match the `namespace` query parameter."""
+    needs: NotRequired[Needs | None]
+    """The tasks whose periods come first. Requires `period`."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
@@ -348,6 +426,8 @@ class NewTask(TypedDict):
     """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
     paused: NotRequired[PauseRequest | None]
     """Create the task paused. `true` is short for `{}`."""
+    period: NotRequired[PeriodPolicy | None]
+    """Runs the task once for each day, business day, week or month."""
     progress: NotRequired[Progress | None]
     """How far the task had come in another cluster. `xcron import` sets it."""
     retention: NotRequired[str | timedelta | None]
@@ -382,11 +462,15 @@ class DefinitionPatch(TypedDict):
     """A display name of up to 128 characters. It need not be unique."""
     namespace: NotRequired[str | None]
     """If given, it must match the `namespace` query parameter."""
+    needs: NotRequired[NeedsPatch | None]
+    """The tasks whose periods come first. Requires `period`."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
     owner: NotRequired[str | None]
     """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
+    period: NotRequired[PeriodPolicyPatch | None]
+    """Runs the task once for each day, business day, week or month."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | RetryPatch | None]

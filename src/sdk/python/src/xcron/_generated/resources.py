@@ -287,6 +287,8 @@ class Calendar(TypedDict):
     """Dates that are not business days."""
     name: str
     """The calendar's name, unique in its namespace."""
+    notes: NotRequired[list[str]]
+    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]

@@ -295,6 +295,8 @@ class FailedFire(TypedDict):
     """The task's namespace."""
     open: NotRequired[bool]
     """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    period: NotRequired[str | None]
+    """The label of its period, if its task has `period`."""
     reason: str
     """Why, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
@@ -354,6 +356,8 @@ class Fire(TypedDict):
     """The latest attempts, oldest first."""
     open: NotRequired[bool]
     """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    period: NotRequired[str | None]
+    """The label of its period, if its task has `period`."""
     reason: str
     """Why, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]

@@ -1,6 +1,6 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from .definitions import (
@@ -8,14 +8,16 @@ from .definitions import (
     Delivery,
     History,
     Misfire,
+    Needs,
     Overlap,
+    PeriodPolicy,
     Retry,
     RetryPreset,
 )
 from .schedules import Schedule, ScheduledRun
 
-BackfillRequest = TypedDict("BackfillRequest", {"from": str | datetime, "to": str | datetime})
-"""Repeats the scheduled runs of a time range in the past."""
+BackfillRequest = TypedDict("BackfillRequest", {"from": str | datetime | str | date, "to": str | datetime | str | date})
+"""Repeats the scheduled runs of a time range in the past, or runs the open periods that begin in it."""
 
 
 class BackfillResponse(TypedDict):
@@ -27,6 +29,10 @@ class BackfillResponse(TypedDict):
     """The task's id."""
     next_from: str | None
     """The `from` of the next request; null if the whole range was queued."""
+    notes: NotRequired[list[str]]
+    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
+    periods: NotRequired[list[str] | None]
+    """For a task with `period`: the labels of the periods that run."""
     revision: int
     """The task's revision."""
 
@@ -186,6 +192,8 @@ class TaskRevision(TypedDict):
 
     id: str
     """The task's id."""
+    notes: NotRequired[list[str]]
+    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
     revision: int
     """The version of its definition, starting at 1."""
 
@@ -342,6 +350,8 @@ class TaskQuery(TypedDict):
     """Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks."""
     describe: NotRequired[TextLanguage]
     """Add `schedule_text` in this language. A page then has at most 100 tasks."""
+    with_period: NotRequired[bool]
+    """Only tasks with `period`. Defaults to `false`."""
 
 
 class Outcome(TypedDict):
@@ -365,6 +375,8 @@ class Outcome(TypedDict):
     """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
     open: NotRequired[bool]
     """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    period: NotRequired[str | None]
+    """The label of its period, if its task has `period`."""
     reason: str
     """Why, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
@@ -456,6 +468,8 @@ class Task(TypedDict):
     """A display name of up to 128 characters. It need not be unique."""
     namespace: str
     """The task's namespace."""
+    needs: NotRequired[Needs | None]
+    """The tasks whose periods come first. Requires `period`."""
     next_due_at: str | None
     """The next scheduled time that has had no attempt; null if there is none."""
     next_start_at: NotRequired[str | None]
@@ -469,6 +483,8 @@ class Task(TypedDict):
     """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
     paused: Pause | None
     """The current pause; null if the task is not paused."""
+    period: NotRequired[PeriodPolicy | None]
+    """Runs the task once for each day, business day, week or month."""
     queued: list[QueuedRun]
     """Runs that a client requested and that have had no attempt yet."""
     retention: NotRequired[str | None]
