@@ -2736,6 +2736,8 @@ export interface components {
             next: string;
             /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished in a later round, `-` not opened. */
             states: string;
+            /** @description If its next run was rescheduled: the new time, and the due time that it replaces. */
+            touched?: string[] | null;
         };
         /** @description A failed run. */
         FailedFire: {
@@ -6127,7 +6129,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `delivery_paused`: Delivery is paused; `period_conflict`: Conflict with the task's periods */
+            /** @description `delivery_paused`: Delivery is paused; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -8969,7 +8971,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `id_taken`: Id already in use; `period_conflict`: Conflict with the task's periods */
+            /** @description `id_taken`: Id already in use; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -9219,7 +9221,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `deleted`: Task was deleted; `finished`: Task is finished; `period_conflict`: Conflict with the task's periods */
+            /** @description `deleted`: Task was deleted; `finished`: Task is finished; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -9503,7 +9505,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `finished`: Task is finished; `period_conflict`: Conflict with the task's periods */
+            /** @description `finished`: Task is finished; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -9650,7 +9652,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `period_conflict`: Conflict with the task's periods */
+            /** @description `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -10234,7 +10236,7 @@ export interface operations {
                 };
             };
             405: components["responses"]["Problem405"];
-            /** @description `period_conflict`: Conflict with the task's periods */
+            /** @description `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -10333,7 +10335,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `period_closed`: Period is closed; `period_conflict`: Conflict with the task's periods */
+            /** @description `period_closed`: Period is closed; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -10791,7 +10793,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `nothing_to_run`: No period to run; `period_closed`: Period is closed; `period_conflict`: Conflict with the task's periods */
+            /** @description `nothing_to_run`: No period to run; `period_closed`: Period is closed; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;

@@ -151,6 +151,8 @@ class ExportedLedger(TypedDict):
     states: str
     """A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a`
     unfinished in a later round, `-` not opened."""
+    touched: NotRequired[Sequence[str | datetime] | None]
+    """If its next run was rescheduled: the new time, and the due time that it replaces."""
 
 
 MisfirePolicy: TypeAlias = Literal["latest", "skip", "all"]
