@@ -68,9 +68,11 @@ fn wrong(
         }
     }
     let next_ms = state.next_due_ms.unwrap_or(u64::MAX);
+    // The run may end before the last outcome is recorded.
+    let is_recorded = |first: &&Attempt| first.due_ms != next_ms || first.at_us + 1_000_000 < run.history.ended_us;
     // Later ones belong to another month.
     if let (day @ 0..=3, time_ms) = split(next_ms)
-        && (!days(time_ms).contains(&Some(day)) || first_attempts.contains_key(&time_ms))
+        && (!days(time_ms).contains(&Some(day)) || first_attempts.get(&time_ms).is_some_and(is_recorded))
     {
         return Some(format!(
             "the next run is {}, but it has run or is due on one of the days {:?}",

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::StreamExt;
-
 use crate::router::call::{GROUPS_AT_ONCE, Router};
 use crate::router::dues::{Dues, merge};
 use crate::router::pages::task_bytes;
