@@ -37,6 +37,12 @@ async def until_sent(server: Server, attempts: float) -> None:
     raise SystemExit("runs are missing")
 
 
+def backup_bytes(program: str, server: Server) -> int:
+    folder = Path(server.data, "backup")
+    subprocess.run([program, "backup", "create", folder, "--api", server.api], capture_output=True, check=True)
+    return sum(file.stat().st_size for file in folder.iterdir())
+
+
 async def measure(program: str, server: Server, has_period: bool) -> Figures:
     receiver = await asyncio.start_server(respond, "127.0.0.1", 0, backlog=4_096)
     url = f"http://127.0.0.1:{receiver.sockets[0].getsockname()[1]}"
@@ -54,9 +60,7 @@ async def measure(program: str, server: Server, has_period: bool) -> Figures:
     await asyncio.sleep(IDLE_SECS)
     figures = {"CPU % of a core": (server.node.cpu_secs() - before) * 100 / IDLE_SECS, "memory MB": server.node.memory_mb()}
     late = report_of(server.bench(program, f"{BENCHES['seconds']} --no-probes"))["callbacks"]["lateness_ms"]
-    subprocess.run([program, "backup", "create", f"{server.data}/backup", "--api", server.api], capture_output=True, check=True)
-    size = sum(file.stat().st_size for file in Path(server.data, "backup").iterdir())
-    figures |= {"p50 ms": late["p50"], "p99 ms": late["p99"], "backup bytes a task": size / TASKS}
+    figures |= {"p50 ms": late["p50"], "p99 ms": late["p99"], "backup bytes a task": backup_bytes(program, server) / TASKS}
     if has_period:
         await server.node.send("PUT", iter([("/v1/tasks/parent", task)]))
         began, sent = time.monotonic(), server.metric("attempts_total")
