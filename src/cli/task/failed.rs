@@ -219,6 +219,23 @@ async fn note_open(api: &Api, filter: &FailedFilter, is_meant: fn(&TrackedOutcom
     }
 }
 
+async fn note_doubts(api: &Api, filter: &FailedFilter) {
+    note_open(
+        api,
+        filter,
+        |open| open.reason == "restored",
+        "has periods in doubt, which run only if you name them",
+    )
+    .await;
+    note_open(
+        api,
+        filter,
+        |open| open.in_doubt && open.reason != "restored",
+        "has a job that may have done its work",
+    )
+    .await;
+}
+
 /// The list of failed runs has no responses, so they come from each task's history. Without it the runs are still listed.
 async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
     match api.sdk().list_fires(id).page_size(LIST_TASKS_MAX).await {
@@ -248,20 +265,7 @@ impl Redrive {
                 label: Vec::from_iter(self.filter.label.clone()),
                 target: self.filter.target.clone(),
             };
-            note_open(
-                api,
-                &filter,
-                |open| open.reason == "restored",
-                "has periods in doubt, which run only if you name them",
-            )
-            .await;
-            note_open(
-                api,
-                &filter,
-                |open| open.in_doubt && open.reason != "restored",
-                "has a job that may have done its work",
-            )
-            .await;
+            note_doubts(api, &filter).await;
         }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {
