@@ -40,7 +40,7 @@ async def until_sent(server: Server, attempts: float) -> None:
 def backup_bytes(program: str, server: Server) -> int:
     folder = Path(server.data, "backup")
     subprocess.run([program, "backup", "create", folder, "--api", server.api], capture_output=True, check=True)
-    return sum(file.stat().st_size for file in folder.iterdir())
+    return sum(file.stat().st_size for file in folder.rglob("*") if file.is_file())
 
 
 async def measure(program: str, server: Server, has_period: bool) -> Figures:
