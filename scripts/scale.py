@@ -145,10 +145,11 @@ class Trial(ExitStack):
             began = time.monotonic()
             return create(self.apis[at // 1_000 % len(self.nodes)], numbers[at : at + 1_000], start), time.monotonic() - began
 
-        began = time.monotonic()
+        began, own = time.monotonic(), time.process_time()
         with ThreadPoolExecutor(8) as pool:
             refused, times = zip(*pool.map(one, range(0, len(numbers), 1_000)), strict=True)
-        return {"creates/s": len(numbers) / (time.monotonic() - began), "slowest batch s": max(times), "refused": sum(refused)}
+        rate = len(numbers) / (time.monotonic() - began)
+        return {"creates/s": rate, "slowest batch s": max(times), "refused": sum(refused), "own CPU s": time.process_time() - own}
 
     def bench(self, options: str) -> Any:
         apis = ",".join(f"http://{api}" for api in self.apis[: min(3, len(self.nodes))])
@@ -218,6 +219,8 @@ def pending(trial: Trial) -> Figures:
     figures |= {name: max(step[name] for step in steps) for name in ("slowest batch s", "refused")}
     figures |= {"creates/s": statistics.harmonic_mean(step["creates/s"] for step in steps)}
     figures |= {"last/first": steps[-1]["creates/s"] / steps[0]["creates/s"], "import CPU us": trial.cpu_secs() / len(steps)}
+    # This script does the same work for every million, so its CPU time shows how the machine's speed has drifted.
+    figures["machine's speed, last/first"] = steps[0]["own CPU s"] / steps[-1]["own CPU s"]
     until(trial.is_idle)
     figures |= {"MB": trial.memory_mb(), "peak MB": trial.memory_mb("VmHWM")}
     figures |= {f"bytes in {path}": int(trial.run(f"du -sB1 {path}").split()[0]) / len(steps) / MILLION for path in ("data", "data/0/state")}
