@@ -3,6 +3,7 @@ package xcron;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.IntStream;
@@ -24,5 +25,14 @@ class SharingTest {
             assertEquals(new Deleted("no"), xcron.delete(id));
         }, work -> new Thread(work).start())).toList().forEach(CompletableFuture::join);
         assertFalse(xcron.request("GET", "/metrics", null).asText().contains("\"postTask\""));
+    }
+
+    @Test
+    void aDeleteThatFoundNoTaskIsNotSentAgain() {
+        Xcron single = node.client();
+        assertThrows(XcronException.Rejected.class, () -> single.withSharedRequests().delete("none"));
+        assertFalse(single.request("GET", "/metrics", null).asText().contains("\"dropTask\""));
+        assertThrows(XcronException.Rejected.class, () -> single.delete("none"));
+        assertTrue(single.request("GET", "/metrics", null).asText().contains("\"dropTask\""));
     }
 }
