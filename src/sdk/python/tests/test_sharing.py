@@ -48,3 +48,16 @@ def test_a_delete_that_finds_nothing_spares_the_create_after_it(together):
     together(lambda shared: [shared.delete_task("a"), shared.create_task(id="a", **TASK)])
     (task,), _ = together(lambda shared: [shared.get_task("a")])
     assert task["status"] == "pending"
+
+
+def test_the_writes_of_one_id_apply_in_the_order_of_the_calls(together):
+    def writes(shared):
+        yield shared.create_task(id="a:1", **TASK)
+        yield shared.delete_task("a:1")
+        yield shared.put_task("a:1", revive=True, **TASK)
+        yield shared.pause_task("a:1", note="last")
+
+    results, requests = together(writes)
+    (task,), _ = together(lambda shared: [shared.get_task("a:1")])
+    assert ([type(result) for result in results], requests) == ([dict] * 4, 4)
+    assert task["paused"]["note"] == "last"

@@ -25,9 +25,21 @@ export class Sharing {
   readonly #sender: Sender;
   #waiting: { json: string; resolve: (result?: Result) => void; reject: (error: unknown) => void }[] = [];
   #inFlight = 0;
+  readonly #lastWrites = new Map<string, Promise<unknown>>();
 
   constructor(sender: Sender) {
     this.#sender = sender;
+  }
+
+  /** Starts a write once the earlier ones of this id have ended. Otherwise it could overtake one in another batch. */
+  async inOrder<T>(id: string, write: () => Promise<T>): Promise<T> {
+    const own = this.#lastWrites.get(id)?.then(write, write) ?? write();
+    this.#lastWrites.set(id, own);
+    try {
+      return await own;
+    } finally {
+      if (this.#lastWrites.get(id) === own) this.#lastWrites.delete(id);
+    }
   }
 
   /** Returns `undefined` if the item was not applied, and is to be sent alone. */

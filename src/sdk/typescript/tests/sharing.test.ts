@@ -46,3 +46,11 @@ test("a delete that finds nothing spares the create after it", async () => {
   await Promise.allSettled([tasks.delete("next"), tasks.create(task("next"))]);
   expect(await tasks.get("next")).toMatchObject({ status: "pending" });
 });
+
+test("the writes of one id apply in the order of the calls", async () => {
+  const { tasks } = sharing();
+  const { id, ...definition } = task("a:1");
+  const calls = [tasks.create(task(id)), tasks.delete(id), tasks.put(id, definition, { revive: true }), tasks.pause(id, { note: "last" })];
+  await Promise.all(calls);
+  expect(await tasks.get(id)).toMatchObject({ paused: { note: "last" } });
+});

@@ -53,7 +53,7 @@ def _iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["Client", P],
 def _async_method(call: Callable[P, Call[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         made = call(*args, **kwargs)
-        if self._sharing and made.as_item:
+        if self._sharing:
             return cast(T, await self._sharing.get().send(made))
         return await send_async(self._transport, self._settings, made)
 

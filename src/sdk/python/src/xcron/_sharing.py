@@ -4,10 +4,12 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any
+from urllib.parse import unquote
+from weakref import WeakValueDictionary
 
 from . import _calls
 from ._errors import RejectedError, UnknownOutcomeError
-from ._exchange import Call, encode
+from ._exchange import Call, Effect, encode
 
 # Further calls gather while this many requests are in flight. A full batch leaves anyway.
 IN_FLIGHT = 4
@@ -24,8 +26,16 @@ class Sharing:
         self._send = send
         self._waiting: Waiting = []
         self._in_flight: set[asyncio.Task[None]] = set()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def send(self, call: Call[Any]) -> Any:
+        if not isinstance(task_id := _written_id(call), str):
+            return await self._send(call)
+        # The lock is fair. Without it, a write could overtake an earlier one in another batch.
+        async with self._locks.setdefault(task_id, asyncio.Lock()):
+            return await (self._share if call.as_item else self._send)(call)
+
+    async def _share(self, call: Call[Any]) -> Any:
         # Here, a value that is not JSON fails only its own call.
         if len(item := encode(call.as_item)) > ITEM_BYTES_MAX:
             return await self._send(call)
@@ -64,6 +74,14 @@ class Sharing:
             for (_, future), outcome in zip(calls, outcomes, strict=False):
                 if not future.done():
                     (future.set_exception if isinstance(outcome, Exception) else future.set_result)(outcome)
+
+
+def _written_id(call: Call[Any]) -> object:
+    if call.effect is Effect.READ:
+        return None
+    if call.path == "/v1/tasks" and isinstance(call.body, dict):
+        return call.body.get("id")
+    return unquote(call.path.split("/")[3]) if call.path.startswith("/v1/tasks/") else None
 
 
 def _outcome(result: Any) -> object:
