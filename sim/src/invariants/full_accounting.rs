@@ -30,15 +30,16 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         let url = spec.as_ref().map_or("", |spec| spec.definition.callback.url.as_str());
         // Its next due time stays the oldest that waits, until an attempt for the latest has ended.
         let is_recent = |attempt: &&Attempt| run.end_of(attempt).saturating_add(WAITS_US) > run.history.ended_us;
-        // So does a missed one that is made up for.
+        // So does a missed one that is made up for, and one that a replay's job has held up.
         let waits = |overlap, policy| match overlap {
             Overlap::QueueOne => true,
-            Overlap::Skip => policy == MisfirePolicy::All,
+            Overlap::Skip => policy == MisfirePolicy::All || was_behind_replay(state),
             Overlap::Allow => false,
         };
         let queues = (spec.as_ref()).is_some_and(|spec| waits(spec.definition.overlap, spec.definition.misfire.policy));
         let mut live = state.live.iter();
-        let is_open = live.any(|live| live.fire.trigger == Trigger::Schedule);
+        let is_open =
+            live.any(|live| live.fire.trigger == Trigger::Schedule) || state.tracking.holders().next().is_some();
         let is_busy = queues && (is_open || facts.all_attempts().iter().any(is_recent));
         let wrong = sums(state)
             .or_else(|| life(state))
@@ -48,6 +49,13 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         found.extend(wrong.map(|what| broken(NAME, facts.id, format!("{what}: {state:?}"))));
     }
     found
+}
+
+fn was_behind_replay(state: &TaskState) -> bool {
+    let has_held = |ended: &Outcome| {
+        ended.fire.trigger.is_replay() && ended.attempts > 0 && state.next_due_ms <= Some(ended.at_ms)
+    };
+    state.extract.has_exclusive_jobs && state.outcomes.iter().any(has_held)
 }
 
 fn sums(state: &TaskState) -> Option<String> {
