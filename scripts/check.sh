@@ -25,7 +25,14 @@ it=(cargo test --locked --workspace --config scripts/fast-engine.toml --test it)
 required_step 'build' "${it[@]}" --no-run
 required_step 'build: conformance' cargo build --locked --workspace --config scripts/fast-engine.toml --example conformance
 
-# These often wait for registries and elections, so they run side by side, and the lints get the time that they leave.
+# An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
+install_tools() { INSTALL_ONLY=1 "scripts/$1.sh" "$CARGO_TARGET_DIR/debug/xcron" >/dev/null; }
+for check in clients sdk-python sdk-typescript dashboard; do
+    in_background step "$check: tools" install_tools "$check"
+done
+wait_for_all
+
+# These often wait for elections, so they run side by side, and the lints get the time that they leave.
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do
     in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
 done

@@ -16,6 +16,7 @@ install_generators() {
         timeout 240 npm install --silent --no-audit --no-fund --ignore-scripts
 }
 install_generators || { echo 'NOT RUN: the client generators need python3, npm and their registries' && exit; }
+[ -z "${INSTALL_ONLY:-}" ] || exit 0
 PATH=$tools/venv/bin:$tools/node_modules/.bin:$PATH
 
 data=$(mktemp -d)

@@ -17,6 +17,7 @@ cp -r tests/dashboard/* src/dashboard/assets "$tools"
 cd "$tools"
 timeout 240 npm install --silent --no-audit --no-fund --no-package-lock --ignore-scripts ||
     { echo 'NOT RUN: the checks of the dashboard need the npm registry' && exit; }
+[ -z "${INSTALL_ONLY:-}" ] || exit 0
 PATH=$tools/node_modules/.bin:$PATH
 
 eslint --max-warnings 0 .

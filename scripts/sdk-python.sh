@@ -37,6 +37,7 @@ if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
     fi
     echo "$wanted" >"$tools/venv/installed"
 fi
+[ -z "${INSTALL_ONLY:-}" ] || exit 0
 PATH=$tools/venv/bin:$PATH
 work=$(mktemp -d) sdk=''
 trap 'rm -rf "$work"' EXIT

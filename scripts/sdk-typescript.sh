@@ -26,6 +26,7 @@ if ! cmp -s "$sdk/package.json" node_modules/.installed; then
     fi
     cp package.json node_modules/.installed
 fi
+[ -z "${INSTALL_ONLY:-}" ] || exit 0
 PATH=$tools/node_modules/.bin:$PATH
 
 # Both the copy and the app find the tools in the folder above them.
