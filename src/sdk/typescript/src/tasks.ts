@@ -54,12 +54,12 @@ export class Tasks {
   async create(task: NewTask, options?: WriteOptions): Promise<unknown> {
     // Without an id, only its own idempotency key makes a create safe to repeat.
     if (!this.#sharing || options || !task.id || "delete" in task) {
-      return this.#inOrder(task.id, () => this.#write("POST", "/v1/tasks", task, options));
+      return this.#write(task.id, "POST", "/v1/tasks", task, options);
     }
     const json = JSON.stringify(task);
     return this.#inOrder(task.id, async () => {
       const shared = await this.#sharing?.send(json);
-      if (!shared) return this.#write("POST", "/v1/tasks", new Serialized(json));
+      if (!shared) return this.#send("POST", "/v1/tasks", new Serialized(json));
       return { id: shared.id, revision: shared.revision, ...(shared.notes && { notes: shared.notes }) };
     });
   }
@@ -68,22 +68,23 @@ export class Tasks {
   put(id: string, definition: Definition, options: PutOptions & DryRun): Promise<Schemas["Explanation"]>;
   put(id: string, definition: Definition, options?: PutOptions): Promise<Written>;
   async put(id: string, definition: Definition, options?: WriteOptions): Promise<unknown> {
-    return this.#inOrder(id, () => this.#write("PUT", path(id), definition, options));
+    return this.#write(id, "PUT", path(id), definition, options);
   }
 
   /** Applies a JSON Merge Patch: omitted fields stay, and `null` restores the default. */
   patch(id: string, patch: DefinitionPatch, options: EditOptions & DryRun): Promise<Schemas["Explanation"]>;
   patch(id: string, patch: DefinitionPatch, options?: EditOptions): Promise<Written>;
   async patch(id: string, patch: DefinitionPatch, options?: WriteOptions): Promise<unknown> {
-    return this.#inOrder(id, () => this.#write("PATCH", path(id), patch, options));
+    return this.#write(id, "PATCH", path(id), patch, options);
   }
 
   /** Deletes a task. No attempt starts after the response, and `fired` says whether one was sent before. */
   async delete(id: string, options?: DeleteOptions): Promise<Schemas["TaskDeleted"]> {
     const target = path(id);
+    if (options) return this.#write(id, "DELETE", target, undefined, options);
     return this.#inOrder(id, async () => {
-      const shared = this.#sharing && !options && (await this.#sharing.send(JSON.stringify({ delete: id })));
-      if (!shared) return this.#write("DELETE", target, undefined, options);
+      const shared = await this.#sharing?.send(JSON.stringify({ delete: id }));
+      if (!shared) return this.#send("DELETE", target, undefined);
       return { deleted: true, ...(shared.fired && { fired: shared.fired }) };
     });
   }
@@ -102,11 +103,11 @@ export class Tasks {
   }
 
   async pause(id: string, pause: Schemas["PauseRequest"] = {}, options?: CallOptions): Promise<Revision> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/pause`, pause, options));
+    return this.#write(id, "POST", `${path(id)}/pause`, pause, options);
   }
 
   async resume(id: string, options?: CallOptions): Promise<Revision> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/resume`, {}, options));
+    return this.#write(id, "POST", `${path(id)}/resume`, {}, options);
   }
 
   /** Runs a task now, in addition to its schedule. */
@@ -115,21 +116,21 @@ export class Tasks {
     run: Schemas["RunTaskRequest"] = {},
     options?: CallOptions,
   ): Promise<Schemas["RunTaskResponse"]> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/run`, run, options));
+    return this.#write(id, "POST", `${path(id)}/run`, run, options);
   }
 
   /** Reschedules the next run. */
   async touch(id: string, when: Schemas["TouchRequest"], options?: CallOptions): Promise<Revision> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/touch`, when, options));
+    return this.#write(id, "POST", `${path(id)}/touch`, when, options);
   }
 
   async skipNext(id: string, options?: CallOptions): Promise<Revision> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/skip-next`, {}, options));
+    return this.#write(id, "POST", `${path(id)}/skip-next`, {}, options);
   }
 
   /** Cancels the runs that are running or waiting for a retry, or one of them. The schedule continues. */
   async cancelRun(id: string, which: Schemas["CancelRunRequest"] = {}, options?: CallOptions): Promise<Revision> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/cancel-run`, which, options));
+    return this.#write(id, "POST", `${path(id)}/cancel-run`, which, options);
   }
 
   /** Queues the runs of a past time range. If the response has `next_from`, continue from there. */
@@ -138,7 +139,7 @@ export class Tasks {
     range: Schemas["BackfillRequest"],
     options?: CallOptions,
   ): Promise<Schemas["BackfillResponse"]> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/backfill`, range, options));
+    return this.#write(id, "POST", `${path(id)}/backfill`, range, options);
   }
 
   /** The task's finished runs with their attempts, newest first. */
@@ -161,7 +162,7 @@ export class Tasks {
 
   /** Closes a period without a run. The note says why. */
   async resolvePeriod(id: string, period: string, note: string, options?: CallOptions): Promise<Revision> {
-    return this.#inOrder(id, () => this.#write("POST", `${path(id)}/periods/${segment(period)}/resolve`, { note }, options));
+    return this.#write(id, "POST", `${path(id)}/periods/${segment(period)}/resolve`, { note }, options);
   }
 
   /** Says in words what the task is waiting for, or what became of one due time. */
@@ -178,12 +179,19 @@ export class Tasks {
     return this.#sender.send("POST", "/v1/schedules:preview", { ...options, query, body, safety: "read" });
   }
 
+  #write<T>(id: string | null | undefined, method: Method, target: string, body: unknown, options?: WriteOptions): Promise<T> {
+    // The caller may change its objects while this write waits for its turn.
+    const json = body === undefined ? undefined : new Serialized(JSON.stringify(body));
+    const own = this.#sharing ? { ...options } : options;
+    return this.#inOrder(id, () => this.#send(method, target, json, own));
+  }
+
   #inOrder<T>(id: string | null | undefined, write: () => Promise<T>): Promise<T> {
     return this.#sharing && id ? this.#sharing.inOrder(id, write) : write();
   }
 
   /** A task remembers the keys of its writes, so all of them can be repeated. */
-  #write<T>(method: Method, target: string, body: unknown, options: WriteOptions = {}): Promise<T> {
+  #send<T>(method: Method, target: string, body: unknown, options: WriteOptions = {}): Promise<T> {
     const { ifMatch, ifAbsent, ifUnsent, openRuns, revive, restart, maxWait, dryRun, ...call } = options;
     return this.#sender.send(method, target, {
       ...call,

@@ -54,3 +54,12 @@ test("the writes of one id apply in the order of the calls", async () => {
   await Promise.all(calls);
   expect(await tasks.get(id)).toMatchObject({ paused: { note: "last" } });
 });
+
+test("a write that waits sends its definition as it was at the call", async () => {
+  const { tasks } = sharing();
+  const { id, ...definition } = task("a");
+  const calls = [tasks.create(task(id)), tasks.put(id, definition)];
+  definition.callback.url += "other";
+  await Promise.all(calls);
+  expect(await tasks.get(id)).toMatchObject({ callback: task(id).callback });
+});
