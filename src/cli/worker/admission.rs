@@ -58,9 +58,11 @@ impl Worker {
             Admitted::New(claimed) => timeout(RESPONSE_TIMEOUT, claimed).await.ok().and_then(Result::ok),
         };
         let text = match claimed.ok_or_else(|| unavailable(UNCONFIRMED))? {
-            Ok(response) if response.cancel => "not started: another worker has the run, or it has ended",
-            Ok(_) => "started",
-            Err(cause) => {
+            Claimed::Won { .. } => "started",
+            // The claim has won, so xcron waits for a report, which names the failure.
+            Claimed::Unsaved(why) => &format!("not started: {why}"),
+            Claimed::Lost => "not started: another worker has the run, or it has ended",
+            Claimed::Refused(cause) => {
                 return Err(unavailable(&format!(
                     "the worker's `origins` refuse the claim: {cause}"
                 )));

@@ -39,8 +39,18 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The resolution of `webhook-timestamp`.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 
-/// The response to a claim, or why every node refuses it.
-pub(super) type Claimed = Result<ClaimResponse, String>;
+/// How a claim has ended. A win is saved first, so that a repeated request or a restart cannot contradict "started".
+#[derive(Clone)]
+pub(super) enum Claimed {
+    Won {
+        fence: Option<u64>,
+    },
+    /// It has won, but the ledger cannot record that, so the run fails.
+    Unsaved(String),
+    Lost,
+    /// Every node refuses it.
+    Refused(String),
+}
 
 pub(super) struct Worker {
     config: Mutex<Arc<Config>>,
@@ -168,8 +178,11 @@ impl Run {
             claimed = self.claim() => {
                 // The request may have stopped waiting.
                 drop(respond.send(claimed.clone()));
-                let Ok(ClaimResponse { cancel: false, fence, .. }) = claimed else { return };
-                self.run_command(job, request, fence).await
+                match claimed {
+                    Claimed::Won { fence } => self.run_command(job, request, fence).await,
+                    Claimed::Unsaved(why) => failure(format!("the command has not started, because {why}")),
+                    Claimed::Lost | Claimed::Refused(_) => return,
+                }
             }
             // The claim may have won, and then xcron waits for a result.
             why = self.reason_to_stop(Some((limit, limit)), &never) => {
@@ -184,7 +197,7 @@ impl Run {
         self.report().await;
     }
 
-    /// Repeats the claim until it is decided, and forgets the run unless it has won.
+    /// Repeats the claim until it is decided. Records a win, and otherwise forgets the run.
     async fn claim(&self) -> Claimed {
         let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
         claim.message = Some("started".to_owned());
@@ -193,9 +206,9 @@ impl Run {
             let next_try = sleep(pause);
             let results = self.send(&self.record(), claim.clone()).await;
             let claimed = match decisive(&results) {
-                Some(Ok(response)) if !response.cancel => return Ok(*response),
-                Some(Ok(response)) => Ok(*response),
-                None => Err(causes(&results)),
+                Some(Ok(response)) if !response.cancel => return self.confirm(response.fence),
+                Some(Ok(_)) => Claimed::Lost,
+                None => Claimed::Refused(causes(&results)),
                 Some(Err(_)) => {
                     if pause == REPORT_BACKOFF.0 {
                         warn!(
@@ -215,12 +228,14 @@ impl Run {
         }
     }
 
-    async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
-        if let Err(cause) = self.worker.ledger(|ledger| ledger.confirm(&self.id)) {
-            return failure(format!(
-                "the command has not started, because the worker cannot save its state: {cause}"
-            ));
+    fn confirm(&self, fence: Option<u64>) -> Claimed {
+        match self.worker.ledger(|ledger| ledger.confirm(&self.id)) {
+            Ok(()) => Claimed::Won { fence },
+            Err(cause) => Claimed::Unsaved(format!("the worker cannot save its state: {cause}")),
         }
+    }
+
+    async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
         info!(job = request.job, id = self.id, "job started");
         let of_task = request.headers.timeout.map(|limit| (limit + TIMEOUT_MARGIN, limit));
         let timeout = of_task.into_iter().chain(job.timeout.map(|limit| (limit, limit))).min();

@@ -55,6 +55,24 @@ async fn a_lost_or_refused_claim_starts_nothing_and_is_forgotten() {
 }
 
 #[tokio::test]
+async fn a_worker_that_cannot_save_a_won_claim_does_not_say_that_it_has_started() {
+    let setup = Setup::start("", "").await;
+    *setup.node.response.lock() = (504, "");
+    let (response, ()) = tokio::join!(setup.send(FIRST), async {
+        setup.report(FIRST, |_| true).await;
+        // Every record is written to this path first.
+        fs::create_dir(setup.place.path("jobs.state/runs/draft")).expect("writable");
+        *setup.node.response.lock() = (200, CONTINUE);
+    });
+    let cause = "the worker cannot save its state";
+    assert!(response.starts_with(&format!("202 not started: {cause}")), "{response}");
+    let result = setup.result(FIRST).await;
+    assert_eq!(result["status"], "failed");
+    assert!(result["message"].to_string().contains(cause), "{result}");
+    assert!(!setup.place.path("starts").exists());
+}
+
+#[tokio::test]
 async fn a_claim_that_may_have_won_is_given_up_after_a_crash() {
     let mut setup = Setup::start("", "").await;
     *setup.node.response.lock() = (504, "");
