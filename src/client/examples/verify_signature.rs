@@ -56,7 +56,13 @@ pub async fn run(client: &Client, sign_with: &str) -> Result<String, BoxError> {
     };
     let created = client.create_task(&task).await?;
 
-    let connection = TokioIo::new(listener.accept().await?.0);
+    // A node may open a connection in advance, and close it without a request.
+    let connection = loop {
+        let (stream, _) = listener.accept().await?;
+        if stream.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0) {
+            break TokioIo::new(stream);
+        }
+    };
     let service = service_fn(|request| receive(&secret, request));
     let mut server = http1::Builder::new();
     server.keep_alive(false).serve_connection(connection, service).await?;

@@ -46,18 +46,22 @@ pub struct Expected {
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
     let (endpoint, due) = (clients.endpoint(site), clients.now() + expected.due_in);
     let until = async |ahead: Duration| sleep(due.saturating_sub(clients.now() + ahead.min(expected.ahead_max))).await;
-    let ahead = Ahead {
-        clients,
-        site,
-        endpoint: &endpoint,
-        due,
-    };
     until(expected.ahead_max).await;
     // The lookup is no part of later connections.
     clients.is_ready(&expected.url, expected.task_id.namespace()).await;
     let (last, is_recent) = endpoint.connect_time();
     // Some receivers accept a single connection, as `nc -l` does.
     let may_try = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
+    let is_untried = !is_recent && !may_try;
+    // Closing that connection on an attempt that is a little late would fail the run.
+    let may_be_the_only = is_untried && expected.connections == 1;
+    let ahead = Ahead {
+        clients,
+        site,
+        endpoint: &endpoint,
+        due,
+        grace: if may_be_the_only { UNUSED } else { MARGIN },
+    };
     let tries_two = site.has_tls() && endpoint.is_worth_a_trial();
     let connect_time = if !tries_two && (is_recent || !may_try) {
         last
@@ -85,13 +89,14 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         until((2 + rounds) * connect_time + MARGIN + HANDSHAKE * count).await;
         return ahead.open(held, connect_time).await;
     }
-    if connect_time > SLACK || !is_recent && !may_try {
+    if connect_time > SLACK || is_untried {
         until(connect_time + SLACK).await;
         let closing = async {
-            sleep((due + MARGIN).saturating_sub(clients.now())).await;
+            sleep((due + ahead.grace).saturating_sub(clients.now())).await;
             endpoint.close_expired();
+            Ok(())
         };
-        tokio::join!(ahead.open(limit.min(expected.connections), connect_time), closing).0?;
+        tokio::try_join!(ahead.open(limit.min(expected.connections), connect_time), closing)?;
     }
     Ok(())
 }
@@ -101,6 +106,8 @@ struct Ahead<'a> {
     site: &'a Site,
     endpoint: &'a Arc<Endpoint>,
     due: Duration,
+    /// How long after the due time a connection waits for its attempt, if it might block the target.
+    grace: Duration,
 }
 
 impl Ahead<'_> {
@@ -122,7 +129,9 @@ impl Ahead<'_> {
         });
         // Attempts wait for these, so they must not take much longer than new ones would.
         let opening = opening.buffer_unordered(self.endpoint.limit()).collect::<Vec<_>>();
-        let results = timeout(left + connect_time + MARGIN, opening).await.unwrap_or_default();
+        let results = timeout(left + connect_time + self.grace, opening)
+            .await
+            .unwrap_or_default();
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
@@ -134,7 +143,7 @@ impl Ahead<'_> {
             .filter(|_| may_hold || now + MARGIN >= self.due)
         {
             Some((coming, place)) => {
-                let until = now.max(self.due) + if may_hold { UNUSED } else { MARGIN };
+                let until = now.max(self.due) + if may_hold { UNUSED } else { self.grace };
                 coming.arrived(Link::new(connection, Some(place)), until);
             }
             None => connection.close(),

@@ -84,6 +84,23 @@ async fn no_connection_is_held_to_an_unknown_target() {
 }
 
 #[tokio::test]
+async fn the_only_connection_to_an_untried_target_waits_for_a_late_attempt() {
+    for (runs, sent_at_ms, is_kept) in [(1, 400, true), (1, 600, false), (2, 400, false)] {
+        let (target, clock) = (HostileTarget::start().await, Arc::new(MovedClock::default()));
+        let (url, entropy) = (target.url("/status/200"), Arc::new(SystemEntropy::default()));
+        let deliver = HttpDeliver::new(&DeliverOptions::default(), secret(), clock.clone(), entropy).expect("a client");
+        let without_trial = Expected {
+            ahead_max: Duration::from_millis(1_500),
+            ..expected(&url, runs)
+        };
+        assert_eq!(deliver.connect_ahead(without_trial).await, None);
+        clock.0.store(sent_at_ms, std::sync::atomic::Ordering::SeqCst);
+        assert_eq!(sent(&deliver, attempt(url)).await, status(200));
+        assert_eq!(target.connections() == runs, is_kept, "{runs} at {sent_at_ms} ms");
+    }
+}
+
+#[tokio::test]
 async fn a_target_that_cannot_be_reached_is_reported() {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
