@@ -38,8 +38,7 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         };
         let queues = (spec.as_ref()).is_some_and(|spec| waits(spec.definition.overlap, spec.definition.misfire.policy));
         let mut live = state.live.iter();
-        let is_open =
-            live.any(|live| live.fire.trigger == Trigger::Schedule) || state.tracking.holders().next().is_some();
+        let is_open = live.any(|live| live.fire.trigger == Trigger::Schedule);
         let is_busy = queues && (is_open || facts.all_attempts().iter().any(is_recent));
         let wrong = sums(state)
             .or_else(|| life(state))
