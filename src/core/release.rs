@@ -12,14 +12,16 @@ pub const FIRST: u16 = 1;
 pub const SECOND: u16 = 2;
 /// Version 0.3.0.
 pub const THIRD: u16 = 3;
+/// Version 0.4.0.
+pub const FOURTH: u16 = 4;
 
 /// The number of this release.
-pub const RELEASE: u16 = THIRD;
+pub const RELEASE: u16 = FOURTH;
 /// What a node with `allow_downgrade` announces.
 pub const PREVIOUS: u16 = RELEASE - 1;
 
 /// The version of each release, from [`FIRST`] on.
-pub const VERSIONS: [&str; RELEASE as usize] = ["0.1.0", "0.2.0", "0.3.0"];
+pub const VERSIONS: [&str; RELEASE as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 macro_rules! features {
     ($($(#[$about:meta])* $name:ident since $release:ident,)+) => {
@@ -76,13 +78,15 @@ features! {
     Templates since SECOND,
     /// Run ids that survive edits, claims, open failures, the alert condition `lost`, and `if_unsent`.
     Tracking since THIRD,
-/// Alert events that rules share, edits of single rules, messages that are given up, the quota on output, and measurements.
-Charging since THIRD,
+    /// Alert events that rules share, edits of single rules, messages that are given up, the quota on output, and measurements.
+    Charging since THIRD,
     ResourceOwners since THIRD,
     /// `period` and `needs`.
     Periods since THIRD,
     /// Reads of the logs for a backup, freezes, withheld runs, and sampled forecasts.
     Continuity since THIRD,
+    /// `overdue_after`, alerts for overdue work, and the requests behind the health report.
+    Overdue since FOURTH,
 }
 
 impl Feature {
@@ -123,7 +127,7 @@ mod tests {
     #[test]
     fn a_published_release_gains_no_feature() {
         let count = |release| SINCE.iter().filter(|since| **since == release).count();
-        assert_eq!((FIRST..RELEASE).map(count).collect::<Vec<_>>(), [1, 22]);
+        assert_eq!((FIRST..RELEASE).map(count).collect::<Vec<_>>(), [1, 22, 5]);
     }
 
     #[test]
