@@ -52,6 +52,7 @@ mod tests {
             (true, "", RELEASE - 1),
             (true, "0.1.0", 1),
             (false, "0.2.0", 2),
+            (false, "0.3.0", 3),
         ] {
             let config = Config {
                 allow_downgrade,
