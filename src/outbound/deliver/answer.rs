@@ -7,13 +7,14 @@ use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_types::instant::http_date_ms;
 use xcron_types::webhook;
 
-/// The headers that are read here and in `body.rs`. The response to a callback has no others.
-pub(super) const READ_HEADERS: [&str; 5] = [
+/// The headers that are read here, in `body.rs` and in `capture.rs`. The response to a callback has no others.
+pub(super) const READ_HEADERS: [&str; 6] = [
     "retry-after",
     webhook::STOP,
     webhook::DELIVERY,
     "content-type",
     "content-encoding",
+    "location",
 ];
 
 /// The parts of a response that matter for the decision.

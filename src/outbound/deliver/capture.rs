@@ -5,14 +5,14 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use http::Response;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, LOCATION};
 use tokio::time::Sleep;
 
 use crate::deliver::body::{ReadBody, ResponseBody, read_and_drop};
 use crate::deliver::redact::Secrets;
 use xcron_core::batch;
 use xcron_core::retry::TargetAnswer;
-use xcron_core::task::{BodyFault, Callback, Captured, Success, SuccessIf, Trigger};
+use xcron_core::task::{BodyFault, Callback, Captured, Success, SuccessIf, Trigger, secret};
 use xcron_types::id::FireId;
 use xcron_types::limits::{ANSWER_BYTES_MAX, CAPTURED_BYTES_MAX, CAPTURED_TYPE_BYTES_MAX};
 use xcron_types::task::Capture;
@@ -141,7 +141,21 @@ impl Reading {
         let rejection = condition.and_then(|condition| end.and_then(|()| condition.check(&body)).err());
         let captured = self.keeps(status, rejection.is_some()).then(|| {
             let content_type = response.headers().get(CONTENT_TYPE);
-            let (body, is_truncated) = secrets.redact(&body, CAPTURED_BYTES_MAX, end.is_ok());
+            let has_failed = rejection.is_some() || !self.is_success(status);
+            let (body, is_truncated) = match response.headers().get(LOCATION) {
+                Some(target) if has_failed && response.status().is_redirection() => {
+                    let target = secret::masked(&String::from_utf8_lossy(target.as_bytes()));
+                    // A binary body would be shown in Base64, and make the target unreadable too.
+                    let text = body.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+                    let is_whole = end.is_ok() && text.len() == body.len();
+                    secrets.redact(
+                        format!("Location: {target}\n{text}").as_bytes(),
+                        CAPTURED_BYTES_MAX,
+                        is_whole,
+                    )
+                }
+                _ => secrets.redact(&body, CAPTURED_BYTES_MAX, end.is_ok()),
+            };
             Box::new(Captured::Response {
                 status,
                 content_type: content_type.map(|text| secrets.redact_text(text.as_bytes(), CAPTURED_TYPE_BYTES_MAX)),

@@ -252,3 +252,23 @@ async fn a_report_is_kept_without_the_credentials_of_its_target() {
         "tenant ***"
     );
 }
+
+#[tokio::test]
+async fn a_failed_redirect_keeps_its_target_without_secrets() {
+    let head = "302 Found\r\nlocation: /in/hush-hush?token=abcdef";
+    let (_, captured) = said(head, b"moved", keeping(Capture::Failures)).await;
+    assert_eq!(parts(captured).0, "Location: /in/***?token=***\nmoved");
+}
+
+#[tokio::test]
+async fn the_target_of_a_redirect_is_bounded_like_a_body() {
+    let head = format!("301 Moved\r\nlocation: /{}", "a".repeat(3 * CAPTURED_BYTES_MAX));
+    let (body, is_truncated, _) = parts(said(&head, b"", keeping(Capture::Failures)).await.1);
+    assert_eq!((body.len(), is_truncated), (CAPTURED_BYTES_MAX, true));
+}
+
+#[tokio::test]
+async fn the_location_of_a_success_is_not_kept() {
+    let (_, captured) = said("201 Created\r\nlocation: /7", b"made", keeping(Capture::Always)).await;
+    assert_eq!(parts(captured).0, "made");
+}
