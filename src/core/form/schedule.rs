@@ -3,7 +3,9 @@
 use crate::form::callback::check_name;
 use crate::form::range::{duration_within, integer_within};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
-use xcron_schedule::{Cron, CronError, DayChoice, LocalClock, Seed, Series, Timetable, is_classic, split_timezone};
+use xcron_schedule::{
+    Cron, CronError, DayChoice, LocalClock, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
+};
 use xcron_types::instant::{Written, duration};
 use xcron_types::json::{Fault, Invalid, ScheduleTime, malformed, must_be};
 use xcron_types::limits::{
@@ -302,7 +304,12 @@ fn is_in_seconds(schedule: &Schedule) -> bool {
 pub fn first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
     let first = timetable.and_then(|timetable| Some((timetable, timetable.next_after(after_ms)?)));
     let (timetable, due_ms) = first.ok_or_else(|| {
-        let why = if bounds.calendar.is_some() {
+        let why = if let Some(Rhythm::Single(Series::Cron(cron))) = timetable.map(|timetable| &timetable.rhythm)
+            && cron.next_after(after_ms).is_none()
+            && cron.next_after(0).is_some()
+        {
+            "`schedule.cron` has no future runs: its years are over"
+        } else if bounds.calendar.is_some() {
             "the schedule has no future run on a business day of its calendar"
         } else if bounds.exclude.is_empty() {
             "the schedule has no future runs"
@@ -334,7 +341,7 @@ pub struct ScheduleNames<'a> {
     pub zone: &'a str,
 }
 
-/// Checks a cron expression of the original API, which must match after `now_ms`, and its time zone. Returns both.
+/// Checks a cron expression of the original API, and its time zone. Returns both.
 pub fn crontab(
     expression: &str,
     timezone: Option<&str>,
@@ -356,7 +363,8 @@ pub fn crontab(
     Ok((expression.to_owned(), timezone.to_owned()))
 }
 
-/// Reads an expression that must match after now. Also returns its field `timezone`.
+/// Reads an expression that matches at some time, and returns it with its time zone. That time may be past, because a stored
+/// definition must stay readable. [`first_due`] refuses a new schedule that has no future run as a whole.
 fn series<'r>(expression: &str, names: &ScheduleNames<'_>, reading: Reading<'r>) -> Result<(Series, &'r str), Invalid> {
     let (
         ScheduleNames { line, zone },
@@ -385,13 +393,9 @@ fn series<'r>(expression: &str, names: &ScheduleNames<'_>, reading: Reading<'r>)
     if let Series::Cron(cron) = &series
         && !expression.contains('~')
         && cron.next_after(now_ms).is_none()
+        && cron.next_after(0).is_none()
     {
-        let why = if cron.next_after(0).is_some() {
-            "its years are over"
-        } else {
-            "no date has this day and month"
-        };
-        return Err(bad(format!("`{line}` never matches: {why}")));
+        return Err(bad(format!("`{line}` never matches: no date has this day and month")));
     }
     Ok((series, timezone))
 }
