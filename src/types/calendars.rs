@@ -33,7 +33,7 @@ pub struct Calendar {
     /// When the calendar was last changed. Absent in a dry run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updated_at: Option<Timestamp>,
-    /// Present from 30 days before `valid_until`.
+    /// Present from 30 days before `valid_until`, or, without that field, before a year for which the holidays have run out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a leader.

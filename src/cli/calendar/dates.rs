@@ -113,12 +113,19 @@ impl Dates {
             .copied()
             .collect();
         // A file often ends with the next New Year, and says nothing else of that year.
-        let year_end = Date(last.0.saturating_sub(1.month()).max(first.0).last_of_year());
+        let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
         let end = if self.covers.is_some() {
             last
         } else {
             last.max(year_end)
         };
+        // All dates of a calendar without `valid_until` count, and an import must not cut off the later ones.
+        let counted = stored
+            .holidays
+            .iter()
+            .chain(&stored.workdays)
+            .filter(|_| stored.valid_until.is_none());
+        let end = counted.copied().fold(end, Date::max);
         self.valid_until = self.valid_until.or(stored
             .valid_until
             .max(Some(end).filter(|_| has_holidays || stored.holidays.is_empty())));

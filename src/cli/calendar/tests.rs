@@ -181,10 +181,20 @@ fn a_file_replaces_only_the_dates_from_its_first_to_its_last() {
 #[test]
 fn the_next_new_year_does_not_make_its_year_valid() {
     let stored = CalendarDefinition::default();
-    let dates = parse(b"2027-05-01\n2028-01-01", None)
-        .expect("valid")
-        .replacing_span(&stored);
-    assert_eq!(dates.applied_to(&stored).valid_until, Some(date("2028-01-01")));
+    for file in ["2027-05-01\n2028-01-01", "2028-01-01"] {
+        let dates = parse(file.as_bytes(), None).expect("valid").replacing_span(&stored);
+        assert_eq!(dates.applied_to(&stored).valid_until, Some(date("2028-01-01")));
+    }
+}
+
+#[test]
+fn an_import_does_not_cut_off_later_holidays() {
+    let stored = CalendarDefinition {
+        holidays: vec![date("2028-05-01")],
+        ..CalendarDefinition::default()
+    };
+    let dates = parse(b"2028-01-01", None).expect("valid").replacing_span(&stored);
+    assert_eq!(dates.applied_to(&stored).valid_until, Some(date("2028-05-01")));
 }
 
 #[test]

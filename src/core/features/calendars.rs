@@ -149,5 +149,30 @@ pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: La
     (last.0 - today.0 <= CALENDAR_WARNING_DAYS.into()).then(|| warning.with(name).with(last).into())
 }
 
+/// The last date that the calendar covers, from [`CALENDAR_WARNING_DAYS`] before that date on. It is `valid_until`, or else the
+/// 31 December before a year without holidays. A calendar that has no earlier holidays either never runs out.
+pub fn runs_out_after(days: &BusinessDays, now_ms: u64) -> Option<Day> {
+    let today = Day::at(now_ms);
+    let horizon = Day(today.0 + i64::from(CALENDAR_WARNING_DAYS));
+    if let Some(last) = days.valid_until {
+        return (last <= horizon).then_some(last);
+    }
+    [today, Day(horizon.0 + 1)].into_iter().find_map(|day| {
+        let date = day.date().0;
+        let (first, last) = (Day::of(date.first_of_year()), Day::of(date.last_of_year()));
+        let latest_holiday = days.holidays.iter().rfind(|holiday| **holiday <= last)?;
+        (*latest_holiday < first).then_some(Day(first.0 - 1))
+    })
+}
+
+/// Like [`expiry_warning`], but also warns of a year without holidays in a calendar that has no `valid_until`.
+pub fn running_out_warning(name: &str, days: &BusinessDays, now_ms: u64, language: Language) -> Option<String> {
+    let year = runs_out_after(days, now_ms)?.date().0.year() + 1;
+    expiry_warning(name, days, now_ms, language).or_else(|| {
+        let warning = language.t("Calendar {} has no holidays in {}, so only its weekend counts then. Add that year's holidays. If the calendar is complete, set valid_until to 2199-12-31.");
+        Some(warning.with(name).with(year).into())
+    })
+}
+
 #[cfg(test)]
 mod tests;

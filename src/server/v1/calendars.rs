@@ -9,7 +9,7 @@ use crate::http::{ApiError, Operation, Routes};
 use crate::v1::directory::ResourceCall;
 use crate::v1::resource::{self, Served};
 use xcron_core::directory::resource::Resource;
-use xcron_core::features::calendars::{CalendarId, expiry_warning};
+use xcron_core::features::calendars::{CalendarId, running_out_warning};
 use xcron_core::op::calendar::CalendarUpdate;
 use xcron_types::calendars::Calendar;
 use xcron_types::json::Timestamp;
@@ -83,7 +83,7 @@ impl Served for xcron_schedule::Calendar {
             name: name.to_owned(),
             definition: self.show(),
             updated_at: Some(Timestamp::from_millis(self.since_ms)),
-            warning: expiry_warning(name, &self.days, call.api.clock.wall_ms(), Language::English),
+            warning: running_out_warning(name, &self.days, call.api.clock.wall_ms(), Language::English),
             unconfirmed_groups: Vec::new(),
             effect: None,
         };

@@ -152,6 +152,33 @@ fn the_warning_begins_thirty_days_before_the_last_valid_day() {
     assert!(warning(10).contains("is valid until 2027-02-10") && warning(41).contains("was valid"));
 }
 
+#[test]
+fn a_calendar_without_an_end_runs_out_before_a_year_without_holidays() {
+    let day = |text: &str| Day::of(text.parse().expect("a date"));
+    for (holidays, valid_until, today, expected) in [
+        ("2026-05-01", None, "2026-11-30", None),
+        ("2026-05-01", None, "2026-12-01", Some("2026-12-31")),
+        ("2026-05-01 2028-05-01", None, "2027-12-20", Some("2026-12-31")),
+        ("2026-05-01 2027-05-01", None, "2026-12-20", None),
+        ("2026-05-01", Some("2199-12-31"), "2026-12-20", None),
+        ("2100-05-01", None, "2026-12-20", None),
+        ("", None, "2026-12-20", None),
+    ] {
+        let days = BusinessDays {
+            weekend: 0,
+            holidays: holidays.split_whitespace().map(day).collect(),
+            workdays: Vec::new(),
+            valid_until: valid_until.map(day),
+        };
+        let now_ms = day(today).0.unsigned_abs() * 86_400_000;
+        assert_eq!(
+            runs_out_after(&days, now_ms),
+            expected.map(day),
+            "{holidays} on {today}"
+        );
+    }
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes
         .iter()
