@@ -6,6 +6,7 @@ mod notes;
 mod periods;
 
 pub use notes::{notes, unlimited_flow, without_effect};
+pub use periods::opening_dues;
 
 use crate::reason::{NoAnswer, Reason};
 use crate::task::{

@@ -84,6 +84,22 @@ pub(crate) fn uses_due_date(callback: &Callback, test: impl Fn(&[Shift]) -> bool
     })
 }
 
+/// Whether the format of a placeholder has one of the `wanted` strftime letters, and none of the `absent` ones, beside one of the
+/// letters in `year`.
+pub(crate) fn formats_year_with(callback: &Callback, year: &str, wanted: &str, absent: &str) -> bool {
+    uses(callback, |found| {
+        let directives = found
+            .format
+            .unwrap_or_default()
+            .split("%%")
+            .flat_map(|part| part.split('%').skip(1));
+        // Flags and a width may precede the letter, as in `%-V`.
+        let letters = directives.filter_map(|directive| directive.chars().find(char::is_ascii_alphabetic));
+        let has = |any: &str| letters.clone().any(|letter| any.contains(letter));
+        has(year) && has(wanted) && !has(absent)
+    })
+}
+
 fn uses(callback: &Callback, test: impl Fn(&placeholder::Placeholder<'_>) -> bool) -> bool {
     let mut is_used = false;
     rewritten(callback, |_, _, text| {

@@ -63,6 +63,9 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
     {
         notes.push(language.t("The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.").with(item).into());
     }
+    if let Some(item) = long_step(split_timezone(text.trim_ascii()).1, dialect) {
+        notes.push(language.t("The step in {} is longer than its field, so only the first value matches. For a fixed interval, use `every`.").with(item).into());
+    }
     if dialect != Dialect::Linux || fields.len() < 5 {
         return notes;
     }
@@ -86,6 +89,18 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
         }
     }
     notes
+}
+
+/// The first item of a valid expression whose step is longer than its field.
+fn long_step(expression: &str, dialect: Dialect) -> Option<&str> {
+    use Field::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second};
+    let (expression, dialect) =
+        argument_of("cron", expression).map_or((expression, dialect), |inner| (inner, Dialect::Aws));
+    let texts = expression.split_ascii_whitespace();
+    let lacks_seconds = dialect == Dialect::Aws || texts.clone().count() == 5;
+    let fields = [Second, Minute, Hour, DayOfMonth, Month, DayOfWeek].into_iter();
+    let mut fields = fields.skip(lacks_seconds.into()).zip(texts);
+    fields.find_map(|(field, text)| text.split(',').find(|item| field.has_long_step(item)))
 }
 
 /// Whether a valid expression keeps to Vixie cron and the extensions that release 0.1.0 and the original API accept.

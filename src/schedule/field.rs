@@ -62,6 +62,12 @@ impl Field {
         (low..=high).fold(0, |bits, value| bits | 1 << value)
     }
 
+    /// Whether the item's step is longer than the whole field, as in `*/90` for minutes.
+    pub(super) fn has_long_step(self, item: &str) -> bool {
+        let step = item.split_once('/').and_then(|(_, step)| number(step));
+        step.is_some_and(|step| step > self.full().count_ones() as usize)
+    }
+
     fn refuse(self, item: &str, problem: Problem) -> CronError {
         CronError::Field {
             field: self,

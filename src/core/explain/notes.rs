@@ -1,7 +1,7 @@
 //! Points out what an accepted schedule does that people often mean otherwise.
 
-use crate::task::{Bounds, Definition, Schedule};
-use crate::template::has_placeholder;
+use crate::task::{BodyForm, Bounds, Callback, Definition, Schedule};
+use crate::template::{formats_year_with, has_placeholder};
 use xcron_schedule::other_meanings;
 use xcron_types::language::Language;
 
@@ -60,6 +60,7 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
     if !callback.is_template() && texts.any(has_placeholder) {
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
+    notes.extend(of_callback(callback, language));
     notes.extend(crate::features::periods::notes::of_definition(task, language));
     notes.extend(
         task.flow
@@ -70,9 +71,68 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
     notes
 }
 
+/// Points out a callback that is valid, but probably not what its receiver expects.
+fn of_callback(callback: &Callback, language: Language) -> Vec<String> {
+    let mut notes = Vec::new();
+    if callback.is_template() && formats_year_with(callback, "Yy", "V", "Gg") {
+        notes.push(language.t("A placeholder combines the calendar year with the ISO week (%V), which names the wrong year around New Year. Use %G with %V.").into());
+    }
+    if callback.is_template() && formats_year_with(callback, "Gg", "mbBh", "YyF") {
+        notes.push(language.t("A placeholder combines the ISO week's year (%G) with a month, which names the wrong year around New Year. Use %Y with a month.").into());
+    }
+    if callback.form == BodyForm::Json && callback.body.starts_with(b"\"") {
+        let content_type = callback.content_type().to_ascii_lowercase();
+        if ["x-www-form-urlencoded", "/form-data", "/xml", "+xml"]
+            .iter()
+            .any(|kind| content_type.contains(kind))
+        {
+            notes.push(language.t("`callback.body` is sent as JSON, so this string arrives in quotes. To send a form or XML as it is, use `callback.body_text`.").into());
+        }
+    }
+    notes
+}
+
 pub fn unlimited_flow(name: &str, language: Language) -> String {
     language
         .t("The flow {} has no limits. Check its name, or set them with 'xcron flow set'.")
         .with(name)
         .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn notes_of(mut callback: Value) -> String {
+        callback["url"] = json!("http://h/");
+        let task = json!({"schedule": {"every": "1d"}, "callback": callback}).to_string();
+        let task = crate::form::read::whole(task.as_bytes(), "default", 0).expect("valid");
+        without_effect(&task, |_| true, Language::English).concat()
+    }
+
+    #[test]
+    fn only_a_format_with_the_wrong_kind_of_year_has_a_note() {
+        let notes = |format: &str| notes_of(json!({"template": true, "body": format!("{{{{due:{format}}}}}")}));
+        for (format, advice) in [("%Y-W%V", "Use %G"), ("%y%-V", "Use %G"), ("%G-%m-%d", "Use %Y")] {
+            assert!(notes(format).contains(advice), "{format}");
+        }
+        for format in ["%G-W%V", "%Y-%m", "%Y-%m %G-W%V", "%Y%%V", "%Y-%W"] {
+            assert_eq!(notes(format), "", "{format}");
+        }
+    }
+
+    #[test]
+    fn only_a_json_string_sent_as_a_form_or_xml_has_a_note() {
+        for (field, content_type, has_note) in [
+            ("body", "application/x-www-form-urlencoded", true),
+            ("body", "application/SOAP+XML; charset=utf-8", true),
+            ("body", "application/json", false),
+            ("body_text", "text/xml", false),
+        ] {
+            let notes = notes_of(json!({field: "a=1", "content_type": content_type}));
+            assert_eq!(notes.contains("body_text"), has_note, "{field} as {content_type}");
+        }
+    }
 }

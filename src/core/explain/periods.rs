@@ -1,11 +1,38 @@
 //! Explains `period`, `needs` and what periods are waiting for.
 
+use crate::features::periods::dates::Dates;
+use crate::features::periods::ledger::Mark;
 use crate::features::periods::list::waits;
+use crate::features::periods::notes::clock_of;
 use crate::task::TaskView;
 use xcron_schedule::period::Unit;
+use xcron_schedule::{Day, Timetable};
 use xcron_types::language::Language;
 
 const WAITS_TOLD: usize = 3;
+/// Days that are searched for due times that open a period. `period.first` may be a year ahead.
+const DAYS_SEARCHED: usize = 2 * 366;
+
+/// The task's next due times that open a period; its other due times send nothing. `None` for a task without `period`.
+pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
+    let TaskView { task, state } = view;
+    let (ledger, dates, clock) = (state.ledger.as_deref()?, Dates::of(task)?, clock_of(&task.definition)?);
+    let (mut next_ms, mut unreached) = (state.next_due_ms, ledger.next);
+    let days = std::iter::from_fn(move || {
+        let due_ms = next_ms?;
+        // A rescheduled run stands for the due time that it replaces, or for the last one that it has passed.
+        let scheduled_ms = timetable
+            .previous(due_ms.max(state.moved_from_ms) + 1)
+            .unwrap_or(due_ms);
+        let own = dates.own(scheduled_ms);
+        let opens = (unreached..=own).any(|index| ledger.mark(index) == Mark::Unopened);
+        unreached = unreached.max(own + 1);
+        // All due times of one day belong to the same period.
+        next_ms = timetable.next_after(dates.start_ms(Day(clock.day(scheduled_ms).0 + 1)) - 1);
+        Some(opens.then_some(due_ms))
+    });
+    Some(days.take(DAYS_SEARCHED).flatten())
+}
 
 pub(super) fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> {
     let Some(rule) = &view.task.definition.period else {

@@ -101,3 +101,20 @@ fn a_zone_by_another_name_gets_a_suggestion() {
         assert!(refusal.contains("did you mean Asia/Shanghai"), "{refusal}");
     }
 }
+
+#[test]
+fn only_a_step_that_is_longer_than_its_field_has_a_note() {
+    for (dialect, expression, has_note) in [
+        (Linux, "*/90 * * * *", true),
+        (Linux, "TZ=Asia/Tokyo 0 1,*/36 * * *", true),
+        (Linux, "0 0 */45 * *", true),
+        (Linux, "cron(0 0/36 * * ? *)", true),
+        (Quartz, "0/90 * * * * ?", true),
+        (Linux, "*/60 */24 * */12 */7", false),
+        (Spring, "0 */36 * * * *", false),
+        (Aws, "0 0 1 1 ? 2030/10", false),
+    ] {
+        let notes = other_meanings(expression, dialect, Language::English).concat();
+        assert_eq!(notes.contains("use `every`"), has_note, "{expression}");
+    }
+}

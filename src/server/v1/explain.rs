@@ -14,8 +14,8 @@ use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
-use xcron_core::explain::{explain, explain_due, schedule};
-use xcron_core::features::calendars::expiry_warning;
+use xcron_core::explain::{explain, explain_due, opening_dues, schedule};
+use xcron_core::features::calendars::running_out_warning;
 use xcron_core::flow::{flow_key_of, parts_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
@@ -130,15 +130,11 @@ pub(super) async fn explanation(
     language: Language,
 ) -> Result<Explanation, ApiError> {
     let now_ms = api.clock.wall_ms();
-    let mut usual = explain(view, now_ms, language);
-    usual.retain(|sentence| !text.contains(sentence));
-    text.append(&mut usual);
-    text.extend(limits(api, view, language));
-    text.extend(alert_rules(api, view, language));
+    let mut unlisted: Option<String> = None;
     let timetable = match view.task.timetable() {
         // A task that has finished may name a deleted calendar.
         Err(error @ CronError::UnknownCalendar { .. }) => {
-            text.push(language.t("Its runs cannot be listed: {}.").with(error).into());
+            unlisted = Some(language.t("Its runs cannot be listed: {}.").with(error).into());
             None
         }
         read => read.map_err(|error| unreadable(&error))?,
@@ -147,15 +143,27 @@ pub(super) async fn explanation(
         0 => DUES_SHOWN,
         runs_max => usize::try_from(u64::from(runs_max).saturating_sub(view.state.begun)).unwrap_or(DUES_SHOWN),
     };
-    let (searched_in, first_ms) = (timetable.clone(), view.state.next_due_ms);
+    let (searched_in, task, count) = (timetable.clone(), view.clone(), DUES_SHOWN.min(runs_left));
     let search = move || {
         // A stored task is explained however long its searches are: with the due times that were found.
         let mut found = Vec::new();
-        let dues = dues(searched_in.as_ref(), first_ms, DUES_SHOWN.min(runs_left));
-        steps::within(REQUEST_STEPS_MAX, || found.extend(dues));
+        let opening = searched_in.as_ref().and_then(|table| opening_dues(&task, table));
+        steps::within(REQUEST_STEPS_MAX, || match opening {
+            Some(opening) => found.extend(opening.take(count)),
+            None => found.extend(dues(searched_in.as_ref(), task.state.next_due_ms, count)),
+        });
         Ok(found)
     };
     let dues_ms = searched(api, view.task.id.namespace(), search).await?;
+    // With `period`, the next run can be later than the next due time.
+    let mut told = view.clone();
+    told.state.next_due_ms = dues_ms.first().copied().or(view.state.next_due_ms);
+    let mut usual = explain(&told, now_ms, language);
+    usual.retain(|sentence| !text.contains(sentence));
+    text.append(&mut usual);
+    text.extend(limits(api, view, language));
+    text.extend(alert_rules(api, view, language));
+    text.extend(unlisted);
     let timetable = timetable.as_ref();
     let next = shown(timetable, &dues_ms, view.state.delay_ms);
     let Definition { schedule, bounds, .. } = &view.task.definition;
@@ -234,7 +242,7 @@ fn notes(
         .calendar
         .as_deref()
         .and_then(|used| Some((&used.name, used.attached.as_ref()?)));
-    notes.extend(calendar.and_then(|(name, calendar)| expiry_warning(name, &calendar.days, now_ms, language)));
+    notes.extend(calendar.and_then(|(name, calendar)| running_out_warning(name, &calendar.days, now_ms, language)));
     notes
 }
 
