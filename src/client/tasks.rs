@@ -20,10 +20,10 @@ use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList
 use xcron_types::periods::{
     BackfillRange, Backfilled, PeriodFields, PeriodList, PeriodQuery, ResolvePeriod, RunPeriod,
 };
-use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask};
+use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask, TaskSpec};
 use xcron_types::tasks::{
     BackfillRequest, BackfillResponse, BatchResponse, BatchResult, Filter, PauseRequest, Task, TaskCounts, TaskDeleted,
-    TaskDeletion, TaskPage, TaskRevision, TouchRequest,
+    TaskDeletion, TaskInfo, TaskInfoPage, TaskPage, TaskRevision, TouchRequest,
 };
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::widened::Widened;
@@ -31,16 +31,34 @@ use xcron_types::widened::Widened;
 /// Single tasks.
 impl Client {
     /// Creates a task. If an identical task has this id, the request succeeds with status 200 instead of 201.
-    pub fn create_task(&self, task: &NewTask) -> Request<TaskRevision> {
+    pub fn submit_task(&self, task: &TaskSpec) -> Request<TaskRevision> {
         (self.scoped(Method::POST, "/v1/tasks").body(task)).repeat(Repeat::WithKey)
     }
 
     /// Reads a task: its definition, its next run and its latest outcomes.
+    pub fn read_task(&self, id: &str) -> Request<TaskInfo> {
+        self.get_task(id).decode_as()
+    }
+
+    /// Creates the task with this id, or replaces its whole definition.
+    pub fn put_task(&self, id: &str, task: &TaskSpec) -> Request<TaskRevision> {
+        let mut task = task.clone();
+        // The API takes the id from the path. A different one stays in the body, so that the node refuses the request.
+        task.id.take_if(|own| own == id);
+        self.task(Method::PUT, id, "").body(&task)
+    }
+
+    /// Like [`submit_task`](Self::submit_task), but only with the fields of release 0.2.0.
+    pub fn create_task(&self, task: &NewTask) -> Request<TaskRevision> {
+        (self.scoped(Method::POST, "/v1/tasks").body(task)).repeat(Repeat::WithKey)
+    }
+
+    /// Like [`read_task`](Self::read_task), but only with the fields of release 0.2.0.
     pub fn get_task(&self, id: &str) -> Request<Task> {
         self.task(Method::GET, id, "").repeat(Repeat::Always)
     }
 
-    /// Creates a task, or replaces its whole definition.
+    /// Like [`put_task`](Self::put_task), but only with the fields of release 0.2.0.
     pub fn replace_task(&self, id: &str, definition: &Definition) -> Request<TaskRevision> {
         self.task(Method::PUT, id, "").body(definition)
     }
@@ -172,7 +190,7 @@ impl Request<TaskRevision> {
         self.param("dry_run", true).read_only().decode_as()
     }
 
-    /// Adds `period` and `needs` to a create, replace or update. To read them, decode a task as a `WithPeriod<Task>`.
+    /// Adds `period` and `needs` to a create, replace or update. A [`TaskSpec`] has them already.
     pub fn with_period(self, fields: &PeriodFields) -> Self {
         self.with_fields(fields)
     }
@@ -196,6 +214,11 @@ impl Request<TaskRevision> {
 /// Many tasks.
 impl Client {
     /// Lists the tasks that match. Await it for one page, or use [`items`](Request::items) for all.
+    pub fn list_task_infos(&self, filter: &Filter) -> Request<TaskInfoPage> {
+        self.list_tasks(filter).decode_as()
+    }
+
+    /// Like [`list_task_infos`](Self::list_task_infos), but only with the fields of release 0.2.0.
     pub fn list_tasks(&self, filter: &Filter) -> Request<TaskPage> {
         self.scoped(Method::GET, "/v1/tasks").query(filter)
     }

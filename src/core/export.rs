@@ -23,8 +23,7 @@ use crate::form::show;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
-use xcron_types::periods::WithPeriod;
-use xcron_types::task::{NewTask, Progress, Schedule};
+use xcron_types::task::{Progress, Schedule, TaskSpec};
 use xcron_types::text::{escaped_json, is_control};
 
 pub const LINE_V1: u32 = 1;
@@ -34,7 +33,7 @@ pub const LINE_V1: u32 = 1;
 pub struct Line<'a> {
     v: u32,
     /// `namespace` is left out if it is `default`.
-    task: WithPeriod<NewTask>,
+    task: TaskSpec,
     state: StateLine<'a>,
     /// The exact text of a JSON body with control characters. In `task`, [`text`] turns them into spaces and escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -186,16 +185,12 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let touched = state.next_due_ms.filter(|_| state.is_touched && is_periodic);
     let moved_from_ms = touched.and(Some(state.moved_from_ms)).filter(|from_ms| *from_ms > 0);
     let body = str::from_utf8(&stored.callback.body).ok();
+    let mut spec = show::complete(definition, stored).with_id(task.id.id());
+    spec.namespace = task.id.other_namespace().map(str::to_owned);
+    spec.ledger = exported_fields(stored, state).ledger;
     Ok(Line {
         v: LINE_V1,
-        task: WithPeriod::new(
-            NewTask {
-                id: Some(task.id.id().to_owned()),
-                namespace: task.id.other_namespace().map(str::to_owned),
-                ..definition.into()
-            },
-            exported_fields(stored, state),
-        ),
+        task: spec,
         state: StateLine {
             life: life.name(),
             revision: state.revision,

@@ -11,7 +11,7 @@ use xcron_types::calendars::Calendar;
 use xcron_types::flows::Flow;
 use xcron_types::runs::Run;
 use xcron_types::task::Verdict;
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 
 /// Findings of one kind. Their pages have the rest.
 pub(crate) const EACH_MAX: usize = 4;
@@ -19,14 +19,14 @@ pub(crate) const EACH_MAX: usize = 4;
 const OVERDUE_MS: u64 = 15_000;
 
 /// The recurring tasks whose last run failed, and then the other failed runs that nobody has retried.
-pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> Vec<Finding> {
+pub(crate) fn of_failures(v: &Visit, failing: &[TaskInfo], failures: &Failures) -> Vec<Finding> {
     let periods = of_periods(v, failures);
-    let failing: Vec<&Task> = failing
+    let failing: Vec<&TaskInfo> = failing
         .iter()
         .filter(|task| periods.iter().all(|found| found.task.as_ref() != Some(&task.id)))
         .collect();
     let named = &failing[..failing.len().min(EACH_MAX)];
-    let of_task = |task: &Task| {
+    let of_task = |task: &TaskInfo| {
         let last = runs_of(task).into_iter().rfind(|run| run.verdict == Verdict::Failed);
         let reason = v.reason(last.map_or("unknown", |last| &last.reason));
         let what = match task.consecutive_failures {
@@ -131,7 +131,7 @@ pub(crate) fn of_retried(v: &Visit, failures: &Failures) -> Option<Finding> {
 }
 
 /// One finding for each target whose runs are being retried, apart from the tasks that are failing anyway.
-pub(crate) fn of_retries(v: &Visit, retrying: &[Run], failing: &[Task]) -> Vec<Finding> {
+pub(crate) fn of_retries(v: &Visit, retrying: &[Run], failing: &[TaskInfo]) -> Vec<Finding> {
     let mut runs: Vec<&Run> = retrying
         .iter()
         .filter(|run| failing.iter().all(|task| task.id != run.task))
@@ -177,7 +177,7 @@ pub(crate) fn of_calendar(v: &Visit, calendar: &Calendar) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, what, v.t("Add holidays"), page))
 }
 
-pub(crate) fn of_overdue(v: &Visit, first: &Task) -> Option<Finding> {
+pub(crate) fn of_overdue(v: &Visit, first: &TaskInfo) -> Option<Finding> {
     let start = first
         .next_start()
         .filter(|start| start.as_millis() + OVERDUE_MS < v.host.now_ms())?;

@@ -12,9 +12,8 @@ use crate::format::{short, title_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::RenderedRequest;
 use xcron_types::language::Phrase;
-use xcron_types::periods::WithPeriod;
 use xcron_types::task::Method;
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 
 #[derive(Template)]
 #[template(path = "confirm.html")]
@@ -42,7 +41,7 @@ struct ManualRun {
 }
 
 impl ManualRun {
-    async fn of(v: &Visit, task: &Task) -> Result<Self, PageError> {
+    async fn of(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let open = failed::of_task(v, &task.id).await?.pop();
         let times = v.times.of(&task.definition.schedule);
         Ok(Self {
@@ -71,9 +70,9 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 
 async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Question<'a>, PageError> {
     let (id, fire_id) = name.split_once(' ').unwrap_or((name, ""));
-    let task = v.scoped(v.api.get_task(id)).decode_as::<WithPeriod<Task>>().await?;
+    let task = v.scoped(v.api.read_task(id)).await?;
     let (schedule, (title, effect, button)) = (&task.definition.schedule, wording(v, what, &task)?);
-    let effect = match (what, &task.fields.period) {
+    let effect = match (what, &task.definition.period) {
         ("run", Some(_)) => v.t("This runs the oldest period that has failed or was missed."),
         ("pause" | "skip-next", Some(_)) => v.t("No period is lost: a later due time catches up."),
         _ => effect,
@@ -91,7 +90,7 @@ async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Qu
         button,
         is_destructive: ["delete", "cancel-run"].contains(&what),
         action: v.task(id, ""),
-        run: if what == "run" && task.fields.period.is_none() {
+        run: if what == "run" && task.definition.period.is_none() {
             Some(ManualRun::of(v, &task).await?)
         } else {
             None
@@ -106,7 +105,7 @@ async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Qu
 }
 
 /// The title, the effect and the button.
-fn wording<'a>(v: &'a Visit, what: &str, task: &Task) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
+fn wording<'a>(v: &'a Visit, what: &str, task: &TaskInfo) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
     let (schedule, callback) = (&task.definition.schedule, &task.definition.callback);
     let next = task
         .next_due_at

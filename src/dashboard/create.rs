@@ -16,7 +16,7 @@ use crate::{list, task_form};
 use xcron_types::explain::{Explanation, Preview, PreviewRequest};
 use xcron_types::json::Timestamp;
 use xcron_types::task::NewTask;
-use xcron_types::tasks::{Filter, Task};
+use xcron_types::tasks::{Filter, TaskInfo};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::tokens::Scope;
 
@@ -29,7 +29,7 @@ pub(crate) struct FormPage<'a> {
     v: &'a Visit,
     form: Form,
     /// The task that is edited.
-    stored: Option<&'a Task>,
+    stored: Option<&'a TaskInfo>,
     /// The schedule's preview, and whether its first second is crowded.
     preview: Option<Result<(Preview, bool), PageError>>,
     pub(crate) tested: Option<TestCallResult>,
@@ -46,7 +46,7 @@ pub(crate) struct Review {
 }
 
 /// An empty form. `own` is the calendar of an edited task.
-pub(crate) async fn empty_form(v: &Visit, own: Option<&Task>) -> Form {
+pub(crate) async fn empty_form(v: &Visit, own: Option<&TaskInfo>) -> Form {
     let list = v.scoped(v.api.list_calendars()).await.unwrap_or_default();
     let named = own.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
     let mut names: Vec<&str> = list.calendars.iter().map(|calendar| calendar.name.as_str()).collect();
@@ -125,13 +125,13 @@ async fn preview(v: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, b
         due_before: second(1),
         ..Filter::default()
     };
-    let others = v.scoped(v.api.list_tasks(&same_second)).page_size(CROWD);
+    let others = v.scoped(v.api.list_task_infos(&same_second)).page_size(CROWD);
     let others = list::tasks(others, None, CROWD).await;
     Ok((preview, others.is_ok_and(|others| others.entries.len() >= CROWD)))
 }
 
 impl<'a> FormPage<'a> {
-    pub(crate) async fn new(v: &'a Visit, form: Form, stored: Option<&'a Task>) -> Self {
+    pub(crate) async fn new(v: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
         let (kind, id) = (
             form.get("kind"),
             stored.map(|task| task.id.as_str()).or(v.fields.given("id")),

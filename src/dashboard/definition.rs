@@ -10,14 +10,14 @@ use crate::fields::{flag, quoted};
 use crate::visit::Visit;
 use xcron_types::json::merge::canonical;
 use xcron_types::json::{JsonMembers, RawJson};
-use xcron_types::periods::WithPeriod;
 use xcron_types::task::SuccessIf;
 use xcron_types::text::{JSON_BLANKS, escaped_except};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 30] = [
+const FLAGS: [(&str, &str); 31] = [
     ("name", "name"),
     ("flow", "flow"),
+    ("overdue_after", "overdue-after"),
     ("period.unit", "period"),
     ("period.offset", "period-offset"),
     ("period.first", "first-period"),
@@ -60,8 +60,8 @@ pub(crate) struct Difference {
 }
 
 impl DefinitionText {
-    pub(crate) fn of_task(task: &WithPeriod<xcron_types::tasks::Task>) -> Self {
-        Self::of(&WithPeriod::new(&task.definition, task.fields.clone()))
+    pub(crate) fn of_task(task: &xcron_types::tasks::TaskInfo) -> Self {
+        Self::of(&task.definition)
     }
 
     fn of(definition: &impl serde::Serialize) -> Self {

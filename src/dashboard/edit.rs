@@ -17,15 +17,14 @@ use crate::task_form::kind_of;
 use crate::times::zone_of;
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::merge::{canonical, merge};
-use xcron_types::periods::WithPeriod;
 use xcron_types::task::{Definition, DefinitionPatch};
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 
 #[derive(Template)]
 #[template(path = "edit.html")]
 struct TextPage<'a> {
     v: &'a Visit,
-    task: &'a Task,
+    task: &'a TaskInfo,
     text: &'a str,
     review: Option<Review>,
 }
@@ -34,7 +33,7 @@ fn is_text(v: &Visit) -> bool {
     v.fields.is("as", "json") || v.fields.given("text").is_some()
 }
 
-async fn stored_form(v: &Visit, task: &WithPeriod<Task>) -> Form {
+async fn stored_form(v: &Visit, task: &TaskInfo) -> Form {
     let (mut form, schedule) = (empty_form(v, Some(task)).await, &task.definition.schedule);
     form.fill(
         DefinitionText::of_task(task).as_str(),
@@ -45,7 +44,7 @@ async fn stored_form(v: &Visit, task: &WithPeriod<Task>) -> Form {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.get_task(&v.id)).decode_as::<WithPeriod<Task>>().await?;
+    let task = v.scoped(v.api.read_task(&v.id)).await?;
     if is_text(&v) {
         let stored = DefinitionText::of_task(&task).indented();
         let text = v.fields.given("text").unwrap_or(&stored);
@@ -67,12 +66,12 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(show(&v, &task, &FormPage::new(&v, form, Some(&task)).await))
 }
 
-fn show(v: &Visit, task: &Task, page: &impl Template) -> axum::response::Response {
+fn show(v: &Visit, task: &TaskInfo, page: &impl Template) -> axum::response::Response {
     v.show_in(section_of(task), v.t("Edit {}").with(title_of(task)), page)
 }
 
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.get_task(&v.id)).decode_as::<WithPeriod<Task>>().await?;
+    let task = v.scoped(v.api.read_task(&v.id)).await?;
     let saved = || Ok(redirect(&v.task(&v.id, "?done=edit")));
     let parse = |text: &str| {
         DefinitionText::parse(text).map_err(|error| PageError::bad_request(v.t("Invalid JSON: {}").with(error)))
@@ -114,7 +113,7 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
 /// Saves the change if the visitor has reviewed it, and otherwise returns its review.
 async fn save(
     v: &Visit,
-    task: &WithPeriod<Task>,
+    task: &TaskInfo,
     before: &DefinitionText,
     after: &DefinitionText,
 ) -> Result<Option<Review>, PageError> {

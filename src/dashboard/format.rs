@@ -5,7 +5,7 @@ use std::fmt::Display;
 use crate::arg::Arg;
 use xcron_types::instant::duration;
 use xcron_types::json::Timestamp;
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 use xcron_types::text::{escaped, escaped_except};
 
 /// Enough digits of a node id to tell nodes apart.
@@ -38,7 +38,7 @@ pub(crate) fn short(id: &str) -> &str {
 }
 
 /// What people call a task.
-pub(crate) fn title_of(task: &Task) -> &str {
+pub(crate) fn title_of(task: &TaskInfo) -> &str {
     task.definition.name.as_deref().unwrap_or(&task.id)
 }
 

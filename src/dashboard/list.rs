@@ -9,7 +9,7 @@ use crate::error::PageError;
 use xcron_client::Request;
 use xcron_types::common::{MissingGroup, Page};
 use xcron_types::task::Callback;
-use xcron_types::tasks::{Task, TaskPage};
+use xcron_types::tasks::{TaskInfo, TaskInfoPage};
 
 /// The limits on reading more pages after the first.
 const PAGES_MAX: usize = 40;
@@ -67,11 +67,11 @@ pub(crate) async fn read<P: Page + Send + 'static>(
 
 /// Like [`read`], but keeps only the URL of each callback. Lists show no bodies, which would take most of their memory.
 pub(crate) async fn tasks(
-    request: Request<TaskPage>,
+    request: Request<TaskInfoPage>,
     token: Option<&str>,
     count: usize,
-) -> Result<List<Task>, PageError> {
-    let url_only = |mut task: Task| {
+) -> Result<List<TaskInfo>, PageError> {
+    let url_only = |mut task: TaskInfo| {
         task.definition.callback = Callback::new(task.definition.callback.url);
         task
     };

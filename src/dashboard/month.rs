@@ -17,7 +17,7 @@ use xcron_types::instant::read_date;
 use xcron_types::json::{Bounded, Timestamp};
 use xcron_types::problem::Code;
 use xcron_types::task::{Schedule, Trigger, Verdict};
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 
 /// The runs that are read at once. A day that has more shows a lower bound.
 const PREVIEW_RUNS: u64 = 100;
@@ -93,7 +93,7 @@ pub(crate) fn is_day_off(calendar: &CalendarDefinition, date: impl Arg<Date>) ->
 
 impl Month {
     /// The month of the parameter `day` or `month`, or else the current one.
-    pub(crate) async fn read(v: &Visit, task: &Task) -> Result<Self, PageError> {
+    pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let date = |name| {
             let read = v.fields.given(name).map(read_date).transpose();
             read.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
@@ -120,7 +120,7 @@ impl Month {
         Ok(month)
     }
 
-    async fn add_past(&mut self, v: &Visit, task: &Task) -> Result<(), PageError> {
+    async fn add_past(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         if self.first > self.times.today() {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl Month {
     }
 
     /// The next run may have been moved by hand, so the schedule counts only after it.
-    async fn add_coming(&mut self, v: &Visit, task: &Task) -> Result<(), PageError> {
+    async fn add_coming(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         let Some(next) = task.next_due_at else { return Ok(()) };
         let (schedule, end) = (&task.definition.schedule, self.times.start_of(self.shifted(1)));
         self.add(next, end);
@@ -274,7 +274,7 @@ impl Month {
 }
 
 /// The due times of the task's schedule from this time on.
-async fn preview(v: &Visit, task: &Task, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
+async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
     let mut schedule: Schedule = task.definition.schedule.clone();
     let has_ended = schedule
         .end_at

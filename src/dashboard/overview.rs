@@ -21,7 +21,7 @@ use xcron_client::Error;
 use xcron_types::cluster::ClusterStatus;
 use xcron_types::fires::FailedFilter;
 use xcron_types::runs::{RunFilter, RunStatus, Stats, StatsQuery};
-use xcron_types::tasks::{Filter, KindFilter, ListOrder, Task};
+use xcron_types::tasks::{Filter, KindFilter, ListOrder, TaskInfo};
 use xcron_types::tokens::Scope;
 
 const JOBS: usize = 6;
@@ -40,8 +40,8 @@ struct Overview<'a> {
     findings: Vec<Finding>,
     /// `None`: it could not be read, as for the next two.
     stats: Option<Stats>,
-    running: Option<List<Task>>,
-    upcoming: Option<Vec<Task>>,
+    running: Option<List<TaskInfo>>,
+    upcoming: Option<Vec<TaskInfo>>,
 }
 
 /// Reads what it can in time, and remembers whether that was everything.
@@ -79,19 +79,22 @@ impl Reader<'_> {
     }
 
     /// The next tasks that are due. A page that is mostly of the other kind makes the API look for recurring ones by their index.
-    async fn next_due(&self, kind: Option<KindFilter>) -> Option<List<Task>> {
+    async fn next_due(&self, kind: Option<KindFilter>) -> Option<List<TaskInfo>> {
         let filter = Filter {
             kind,
             order: Some(ListOrder::Due),
             ..Filter::default()
         };
-        let request = self.v.scoped(self.v.api.list_tasks(&filter)).page_size(2 * SCHEDULES);
+        let request = self
+            .v
+            .scoped(self.v.api.list_task_infos(&filter))
+            .page_size(2 * SCHEDULES);
         self.list(list::tasks(request, None, SCHEDULES)).await
     }
 
     /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
-    async fn with_health(&self, health: &str, count: usize) -> Option<List<Task>> {
-        let request = self.v.scoped(self.v.api.list_tasks(&Filter::default()));
+    async fn with_health(&self, health: &str, count: usize) -> Option<List<TaskInfo>> {
+        let request = self.v.scoped(self.v.api.list_task_infos(&Filter::default()));
         let request = request.param("health", health).page_size(count);
         self.list(async {
             match list::tasks(request.clone().param("order", "name"), None, count).await {
@@ -157,15 +160,15 @@ impl Reader<'_> {
     }
 
     /// The first few schedules and timers. Millions of timers must not bury the schedules.
-    async fn upcoming(&self) -> Option<Vec<Task>> {
+    async fn upcoming(&self) -> Option<Vec<TaskInfo>> {
         let (schedules, all) = join(self.next_due(Some(KindFilter::Periodic)), self.next_due(None)).await;
         let timers = all?
             .entries
             .into_iter()
             .filter(|task| !task.definition.schedule.is_recurring());
         let schedules = schedules?.entries.into_iter().take(SCHEDULES);
-        let mut tasks: Vec<Task> = schedules.chain(timers.take(TIMERS)).collect();
-        tasks.sort_by_key(Task::next_start);
+        let mut tasks: Vec<TaskInfo> = schedules.chain(timers.take(TIMERS)).collect();
+        tasks.sort_by_key(TaskInfo::next_start);
         Some(tasks)
     }
 }

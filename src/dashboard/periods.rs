@@ -8,10 +8,8 @@ use crate::arg::Arg;
 use crate::error::PageError;
 use crate::status::Badge;
 use crate::visit::Visit;
-use xcron_types::periods::{
-    PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodUnit, TasksWithPeriod, WithPeriod,
-};
-use xcron_types::tasks::{Filter, Task};
+use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodUnit};
+use xcron_types::tasks::{Filter, TaskInfo};
 
 /// The tasks that are searched for children, and the rows of a pipeline.
 const TASKS_READ: usize = 250;
@@ -35,7 +33,7 @@ pub(crate) struct PeriodRow {
 }
 
 impl Periods {
-    pub(crate) async fn read(v: &Visit, task: &WithPeriod<Task>) -> Result<Self, PageError> {
+    pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let mut query = PeriodQuery::default();
         query.state = vec![
             PeriodState::Waiting,
@@ -62,7 +60,7 @@ impl Periods {
         let rows = pipeline(v, task)
             .await?
             .into_iter()
-            .filter_map(|task| Some((task.base.id, task.fields.period?.unit)))
+            .filter_map(|task| Some((task.id, task.definition.period?.unit)))
             .map(async |(task, unit)| {
                 let request = v
                     .scoped(v.api.list_periods(&task, &PeriodQuery::default()))
@@ -118,15 +116,19 @@ impl PeriodRow {
 }
 
 /// The task, and those that `needs` connects with it.
-async fn pipeline(v: &Visit, task: &WithPeriod<Task>) -> Result<Vec<WithPeriod<Task>>, PageError> {
+async fn pipeline(v: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
     let list = v
-        .scoped(v.api.list_tasks(&Filter::default()))
+        .scoped(v.api.list_task_infos(&Filter::default()))
         .param("with_period", true)
         .page_size(TASKS_READ);
-    let mut others = list.decode_as::<TasksWithPeriod>().await?.tasks;
+    let mut others = list.await?.tasks;
     others.retain(|other| other.id != task.id);
-    let needs = |child: &WithPeriod<Task>, parent: &WithPeriod<Task>| {
-        child.fields.needs.iter().any(|needs| needs.tasks.contains(&parent.id))
+    let needs = |child: &TaskInfo, parent: &TaskInfo| {
+        child
+            .definition
+            .needs
+            .iter()
+            .any(|needs| needs.tasks.contains(&parent.id))
     };
     let (mut found, mut sorted) = (vec![task.clone()], Vec::new());
     while found.len() < PIPELINE_ROWS

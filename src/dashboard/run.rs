@@ -20,7 +20,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
 use xcron_types::task::{Delivery, Trigger, Verdict};
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
 /// The history is searched in pages of this size, up to the most that a task can keep.
@@ -34,7 +34,7 @@ const ATTEMPTS_SHOWN: usize = 20;
 struct RunPage<'a> {
     v: &'a Visit,
     times: Times,
-    task: Task,
+    task: TaskInfo,
     due_at: Timestamp,
     trigger: Trigger,
     found: Found,
@@ -117,7 +117,7 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let (task, found) = join(v.scoped(v.api.get_task(&v.id)).into_future(), find(&v)).await;
+    let (task, found) = join(v.scoped(v.api.read_task(&v.id)).into_future(), find(&v)).await;
     let (task, found) = match (task.map_err(PageError::from), found) {
         (Ok(task), Ok(found)) => (task, found),
         (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => return listed(&v).await,

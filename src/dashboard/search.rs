@@ -12,7 +12,7 @@ use crate::status::{runs_of, tone};
 use crate::tasks::rows;
 use crate::visit::{PageResult, Visit};
 use xcron_types::id::TaskId;
-use xcron_types::tasks::Task;
+use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
 const ROWS: usize = 10;
@@ -22,8 +22,8 @@ const ROWS: usize = 10;
 struct Search<'a> {
     v: &'a Visit,
     text: &'a str,
-    schedules: List<Task>,
-    timers: List<Task>,
+    schedules: List<TaskInfo>,
+    timers: List<TaskInfo>,
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
@@ -40,7 +40,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         [("kind", "one_shot"), ("id_prefix", text)],
     );
     let (is_exact, schedules, timers) = join3(
-        async { is_id && v.scoped(v.api.get_task(text)).await.is_ok() },
+        async { is_id && v.scoped(v.api.read_task(text)).await.is_ok() },
         rows(&v, &by_name, None, ROWS),
         // Names have no index, and there may be millions of timers.
         async {

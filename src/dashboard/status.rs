@@ -5,7 +5,7 @@ use crate::format::grouped;
 use crate::visit::Visit;
 use xcron_types::runs::{Run, RunStatus};
 use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::tasks::{Health, Task};
+use xcron_types::tasks::{Health, TaskInfo};
 
 pub(crate) struct Badge {
     /// A class of the style sheet, and an icon: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
@@ -34,12 +34,12 @@ pub(crate) fn is_run(outcome: &Outcome) -> bool {
     outcome.trigger != Trigger::Result && !is_replaced
 }
 
-pub(crate) fn runs_of(task: &Task) -> Vec<&Outcome> {
+pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
     task.outcomes.iter().filter(|outcome| is_run(outcome)).collect()
 }
 
 impl Visit {
-    pub(crate) fn health(&self, task: &Task) -> Badge {
+    pub(crate) fn health(&self, task: &TaskInfo) -> Badge {
         let is_proven = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
         match task.health {
             Health::Scheduled if is_proven && task.definition.schedule.is_recurring() => {
@@ -90,7 +90,7 @@ impl Visit {
     }
 
     /// What the dots of a task's latest runs show.
-    pub(crate) fn tally(&self, task: &Task) -> String {
+    pub(crate) fn tally(&self, task: &TaskInfo) -> String {
         let runs = runs_of(task);
         let count = |verdict| grouped(runs.iter().filter(|run| run.verdict == verdict).count());
         let text = self.t("Last {} runs: {} delivered, {} failed").with(runs.len());

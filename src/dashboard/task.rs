@@ -22,9 +22,9 @@ use xcron_types::explain::{ExplainQuery, Explanation};
 use xcron_types::failures::{ResolveRequest, TrackedOutcome};
 use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::json::Timestamp;
-use xcron_types::periods::{RunPeriod, WithPeriod};
+use xcron_types::periods::RunPeriod;
 use xcron_types::task::{Trigger, Verdict};
-use xcron_types::tasks::{Fired, PauseRequest, RunCounts, Task, TaskStatus};
+use xcron_types::tasks::{Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
 use xcron_types::tokens::Scope;
 
 type Fire = xcron_types::fires::Fire<TrackedOutcome>;
@@ -37,7 +37,7 @@ struct TaskDetails<'a> {
     v: &'a Visit,
     times: Times,
     definition: DefinitionText,
-    task: WithPeriod<Task>,
+    task: TaskInfo,
     periods: Option<Periods>,
     /// `None` if the task is a stale read, because its group has no leader.
     explanation: Option<Explanation>,
@@ -85,7 +85,7 @@ fn quote(log: &[Attempt]) -> String {
 }
 
 /// The list that has this task.
-pub(crate) fn section_of(task: &Task) -> &'static str {
+pub(crate) fn section_of(task: &TaskInfo) -> &'static str {
     if task.definition.schedule.is_recurring() {
         "/schedules"
     } else {
@@ -98,10 +98,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         language: Some(v.locale.0.into()),
         due: v.instant("due")?,
     };
-    let task = v
-        .scoped(v.api.get_task(&v.id))
-        .param("describe", v.locale.tag())
-        .decode_as::<WithPeriod<Task>>();
+    let task = v.scoped(v.api.read_task(&v.id)).param("describe", v.locale.tag());
     let fires = v
         .scoped(v.api.list_fires(&v.id))
         .page_size(HISTORY_ROWS)
@@ -134,7 +131,8 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         Err(error) => return Err(error),
     };
     let schedule = &task.definition.schedule;
-    let reading = (task.fields.period.is_some() && explanation.is_some()).then(|| Box::pin(Periods::read(&v, &task)));
+    let reading =
+        (task.definition.period.is_some() && explanation.is_some()).then(|| Box::pin(Periods::read(&v, &task)));
     let periods = optional(&v, reading).await;
     // The script leaves the month alone.
     let has_month =

@@ -358,6 +358,13 @@ fn organization(v: &Visit) -> Vec<Field> {
         Field::new("flow", "flow", Kind::Text, v.t("Flow")).help(v.t("Tasks of one flow share its limits.")),
         Field::new("owner", "owner", Kind::Text, v.t("Owner"))
             .help(v.t("What manages the task, such as a repository.")),
+        Field::new(
+            "overdue_after",
+            "overdue_after",
+            Kind::Text,
+            v.t("Report unfinished work after"),
+        )
+        .example("15m"),
         Field::new("retention", "retention", Kind::Text, v.t("Keep the finished task for")).example("1d"),
         Field::new("history_for", "history.for", Kind::Text, v.t("Keep the history for")).example("7d"),
         Field::new(

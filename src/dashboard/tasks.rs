@@ -15,7 +15,7 @@ use crate::visit::{PageResult, Visit};
 use xcron_types::language::Phrase;
 use xcron_types::limits::LISTED_OUTCOMES_MAX;
 use xcron_types::query;
-use xcron_types::tasks::{Filter, Health, Task, TaskCounts};
+use xcron_types::tasks::{Filter, Health, TaskCounts, TaskInfo};
 use xcron_types::tokens::Scope;
 
 /// The parameters of `GET /v1/tasks` that these pages pass on. They ignore others.
@@ -64,7 +64,7 @@ struct Tasks<'a> {
     /// Those of the URL and of the view.
     filters: Vec<(&'a str, &'a str)>,
     /// `None` if the list failed: the filters stay, so that they can be corrected.
-    page: Option<List<Task>>,
+    page: Option<List<TaskInfo>>,
     /// There are too many schedules to sort.
     is_unsorted: bool,
 }
@@ -80,8 +80,8 @@ pub(crate) async fn rows(
     pairs: &[(&str, &str)],
     token: Option<&str>,
     count: usize,
-) -> Result<List<Task>, PageError> {
-    let request = v.scoped(v.api.list_tasks(&filter(pairs)?)).page_size(count);
+) -> Result<List<TaskInfo>, PageError> {
+    let request = v.scoped(v.api.list_task_infos(&filter(pairs)?)).page_size(count);
     let request = request
         .param("outcomes", LISTED_OUTCOMES_MAX)
         .param("describe", v.locale.tag());
@@ -215,7 +215,7 @@ impl<'a> Tasks<'a> {
         view: View,
         tabs: Vec<Tab>,
         filters: Vec<(&'a str, &'a str)>,
-        page: Result<List<Task>, PageError>,
+        page: Result<List<TaskInfo>, PageError>,
     ) -> Self {
         let page = page.map_err(|error| v.fail(error)).ok();
         Self {

@@ -127,7 +127,7 @@ impl PeriodFields {
     }
 }
 
-/// A task, or its definition, together with `period` and `needs`.
+/// A task, or its definition, together with `period` and `needs`. Prefer [`crate::task::TaskSpec`] and [`crate::tasks::TaskInfo`].
 pub type WithPeriod<T> = Widened<T, PeriodFields>;
 
 named_enum! {

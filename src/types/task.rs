@@ -1,6 +1,6 @@
 //! The definition of a task, as requests and responses have it, and the outcome of a run.
 //!
-//! A field is declared once, and appears in [`Definition`], [`NewTask`] and [`DefinitionPatch`]. Its doc comment is its description in
+//! A field is declared once, and appears in [`TaskSpec`] and in the released types. Its doc comment is its description in
 //! the OpenAPI document. The node checks ranges, and rules that involve several fields.
 
 mod callback;
@@ -9,6 +9,7 @@ mod definition;
 mod outcome;
 mod retry;
 mod schedule;
+mod spec;
 
 pub use callback::{
     Batching, BatchingPatch, Callback, CallbackPatch, Capture, Completion, CompletionPatch, Method, NotifyOn, OnResult,
@@ -17,7 +18,7 @@ pub use callback::{
 pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
 pub use definition::{
     BatchItem, Definition, DefinitionPatch, DeleteTask, Delivery, History, HistoryPatch, Misfire, MisfirePatch,
-    MisfirePolicy, NewTask, Overlap, Progress,
+    MisfirePolicy, NewTask, Overlap, Progress, TaskSpec,
 };
 pub use outcome::{Outcome, ResultNotification, Trigger, Verdict};
 pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};

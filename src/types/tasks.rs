@@ -12,7 +12,9 @@ use crate::{flattened, named_enum};
 
 mod actions;
 mod batch;
+mod info;
 mod list;
+
 impl Task {
     /// Its fields besides the definition and the namespace.
     pub const READ_ONLY: [&str; 16] = [
@@ -48,6 +50,7 @@ pub use actions::{
     TouchRequest,
 };
 pub use batch::{BatchResponse, BatchResult};
+pub use info::{TaskInfo, TaskInfoPage, UnfinishedWork};
 pub use list::{CountQuery, Filter, Health, KindFilter, ListDetails, ListOrder, StatusFilter, TaskCounts, TaskPage};
 
 /// A task with its definition, its state and its latest outcomes.

@@ -176,6 +176,7 @@ pub(super) fn spec(task: &Task, created_ms: u64) -> StoredTask {
         definition: Definition {
             outset: None,
             period: None,
+            overdue_after_ms: None,
             owner: None,
             name: String::new(),
             labels: Vec::new(),

@@ -13,8 +13,7 @@ use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
 use xcron_core::directory::resource::RESOURCES;
 use xcron_core::task::{HIDDEN, secret};
-use xcron_types::periods::{TasksWithPeriod, WithPeriod};
-use xcron_types::task::Definition;
+use xcron_types::task::TaskSpec;
 use xcron_types::tasks::{Filter, StatusFilter};
 
 /// A file is read as a whole, so it cannot hold more.
@@ -54,18 +53,14 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
 }
 
 /// The pending tasks by id, and the number of those that are left out because they have `after`.
-async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, WithPeriod<Definition>)>, u64)> {
+async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, TaskSpec)>, u64)> {
     let filter = Filter {
         status: Some(StatusFilter::Pending),
         owner: owner.map(str::to_owned),
         ..Filter::default()
     };
     let (mut pages, mut tasks, mut countdowns) = (
-        client
-            .list_tasks(&filter)
-            .page_size(1_000)
-            .decode_as::<TasksWithPeriod>()
-            .pages(),
+        client.list_task_infos(&filter).page_size(1_000).pages(),
         Vec::new(),
         0_u64,
     );
@@ -74,14 +69,14 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
             page.value.incomplete.is_empty(),
             "cannot list all tasks: some groups have no leader"
         );
-        for WithPeriod { base: task, fields } in page.value.tasks {
+        for task in page.value.tasks {
             countdowns += u64::from(task.definition.schedule.after.is_some());
             tasks.extend(
                 task.definition
                     .schedule
                     .after
                     .is_none()
-                    .then(|| (task.id, WithPeriod::new(for_git(task.definition), fields))),
+                    .then(|| (task.id, for_git(task.definition))),
             );
         }
         anyhow::ensure!(
@@ -93,7 +88,7 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
     Ok((tasks, countdowns))
 }
 
-fn for_git(mut definition: Definition) -> Definition {
+fn for_git(mut definition: TaskSpec) -> TaskSpec {
     let callback = &mut definition.callback;
     for url in callback
         .on_result
@@ -105,10 +100,8 @@ fn for_git(mut definition: Definition) -> Definition {
             *url = secret::masked(url);
         }
     }
-    Definition {
-        owner: None,
-        ..definition
-    }
+    definition.owner = None;
+    definition
 }
 
 /// Each object with its name as the first member.

@@ -11,8 +11,8 @@ use xcron_client::Client;
 use xcron_core::features::periods::notes::ADVICE;
 use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::fires::FailedFilter;
-use xcron_types::periods::{PeriodQuery, TasksWithPeriod, WithPeriod};
-use xcron_types::tasks::{Filter, Task};
+use xcron_types::periods::PeriodQuery;
+use xcron_types::tasks::{Filter, TaskInfo};
 
 /// Deleted tasks whose state is read.
 const TASKS_MAX: usize = 200;
@@ -27,8 +27,8 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
         .collect();
     let mut has_periods = false;
     for id in tasks.iter().take(TASKS_MAX) {
-        let task = client.get_task(id).decode_as::<WithPeriod<Task>>().await?;
-        has_periods |= task.fields.period.is_some();
+        let task = client.read_task(id).await?;
+        has_periods |= task.definition.period.is_some();
         plan.notes.extend(
             of_state(client, &task)
                 .await?
@@ -59,8 +59,8 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
     Ok(())
 }
 
-async fn of_state(client: &Client, task: &WithPeriod<Task>) -> anyhow::Result<Vec<String>> {
-    if task.fields.period.is_some() {
+async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
+    if task.definition.period.is_some() {
         let list = client
             .list_periods(&task.id, &PeriodQuery::default())
             .page_size(1)
@@ -105,22 +105,21 @@ async fn users(
         .map(|rule| (("alert", rule.name), rule.definition.matches.tasks.unwrap_or_default()))
         .collect();
     let mut pages = client
-        .list_tasks(&Filter::default())
+        .list_task_infos(&Filter::default())
         .param("with_period", true)
         .page_size(1_000)
-        .decode_as::<TasksWithPeriod>()
         .pages();
     while has_periods && let Some(page) = pages.try_next().await? {
         users.extend(
             page.value
                 .tasks
                 .into_iter()
-                .filter_map(|task| Some((("task", task.base.id), task.fields.needs?.tasks))),
+                .filter_map(|task| Some((("task", task.id), task.definition.needs?.tasks))),
         );
     }
     for item in items {
         let named = match &item.body {
-            Body::Task(task) => parents(&task.fields),
+            Body::Task(task) => parents(task),
             Body::Resource(_, json) => serde_json::from_str(json.as_str())
                 .ok()
                 .and_then(|rule: AlertRuleDefinition| rule.matches.tasks),

@@ -18,8 +18,7 @@ use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
 use xcron_types::json::{Invalid, JsonMembers, RawJson};
-use xcron_types::periods::{PeriodFields, WithPeriod};
-use xcron_types::task::NewTask;
+use xcron_types::task::{NewTask, TaskSpec};
 use xcron_types::text_file::{self, Comments};
 
 /// Errors that one message lists.
@@ -64,7 +63,7 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(super) enum Body {
     Resource(&'static ResourceKind, RawJson),
-    Task(Box<WithPeriod<NewTask>>),
+    Task(Box<TaskSpec>),
 }
 
 #[derive(Debug)]
@@ -293,7 +292,7 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
                 "would run again at each deploy: use `at`, or create this task from code",
             ),
             ("owner", task.owner.is_some(), "comes from --owner"),
-            ("ledger", task.fields.ledger.is_some(), "is only for 'xcron import'"),
+            ("ledger", task.ledger.is_some(), "is only for 'xcron import'"),
         ];
         if let Some((field, _, why)) = refused.into_iter().find(|(_, is_set, _)| *is_set) {
             return Err(place.error(Some(field), format!("`{field}` {why}")));
@@ -311,9 +310,7 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
 fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
     Ok(match kind.resource() {
         Some(kind) => Body::Resource(kind, (kind.parse)(json)?),
-        None => Body::Task(Box::new(xcron_core::form::read::with_period(JsonMembers::parse(
-            json,
-        )?)?)),
+        None => Body::Task(Box::new(xcron_types::json::from_members(JsonMembers::parse(json)?)?)),
     })
 }
 
@@ -395,7 +392,7 @@ pub(super) fn schema() -> serde_json::Value {
     }
     let mut generator = SchemaSettings::draft07().into_generator();
     generator.subschema_for::<NewTask>();
-    xcron_types::widened::widen::<PeriodFields>(&mut generator, &["NewTask"], &["period", "needs"]);
+    xcron_types::widened::widen::<TaskSpec>(&mut generator, &["NewTask"], TaskSpec::LATER_FIELDS);
     generator.definitions_mut().remove("ExportedLedger");
     let mut schema = generator.into_root_schema_for::<File>().to_value();
     let named = [

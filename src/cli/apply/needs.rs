@@ -7,22 +7,20 @@ use crate::resource::found;
 use xcron_client::Client;
 use xcron_core::features::periods::form;
 use xcron_core::features::periods::needs::Ancestors;
-use xcron_types::periods::{PeriodFields, WithPeriod};
-use xcron_types::tasks::Task;
+use xcron_types::task::TaskSpec;
 
 /// `None` without `period`.
-pub(super) fn parents(fields: &PeriodFields) -> Option<Vec<String>> {
-    fields
-        .period
+pub(super) fn parents(task: &TaskSpec) -> Option<Vec<String>> {
+    task.period
         .as_ref()
-        .map(|_| fields.needs.clone().unwrap_or_default().tasks)
+        .map(|_| task.needs.clone().unwrap_or_default().tasks)
 }
 
 /// The number of ancestors of each task that has some. A parent has fewer than its child.
 pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
     let tasks = items.iter().filter_map(|item| {
         if let Body::Task(task) = &item.body {
-            Some((item, parents(&task.fields)))
+            Some((item, parents(task)))
         } else {
             None
         }
@@ -37,8 +35,8 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
         let mut walk = Ancestors::new(&item.name, own.into_iter());
         while let Some(name) = walk.wanted().cloned() {
             if !known.contains_key(&name) {
-                let stored = found(client.get_task(&name).decode_as::<WithPeriod<Task>>().await)?;
-                known.insert(name.clone(), stored.and_then(|task| parents(&task.fields)));
+                let stored = found(client.read_task(&name).await)?;
+                known.insert(name.clone(), stored.and_then(|task| parents(&task.definition)));
             }
             walk.found(known[&name].clone())
                 .map_err(|why| refusal(&[item.error(Some("needs.tasks"), why)]))?;

@@ -15,9 +15,8 @@ use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::explain::{Explanation, TaskDiff};
 use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
-use xcron_types::periods::WithPeriod;
 use xcron_types::problem::Code;
-use xcron_types::task::{Definition, NewTask};
+use xcron_types::task::{Definition, TaskSpec};
 use xcron_types::tasks::TaskRevision;
 
 /// Requests in flight.
@@ -212,18 +211,16 @@ fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
 pub(super) fn put(
     client: &Client,
     id: &str,
-    task: &WithPeriod<NewTask>,
+    task: &TaskSpec,
     is_new: bool,
 ) -> serde_json::Result<Request<TaskRevision>> {
-    let paused = if is_new { task.paused.clone() } else { Patch::Keep };
-    let json = serde_json::to_string(&NewTask {
-        paused,
-        ..task.base.clone()
-    })?;
+    let mut task = task.clone();
+    if !is_new {
+        task.paused = Patch::Keep;
+    }
     Ok(client
         .replace_task(id, &Definition::default())
-        .json(json)
-        .with_period(&task.fields))
+        .json(serde_json::to_string(&task)?))
 }
 
 impl Planner<'_> {
@@ -296,7 +293,7 @@ impl Planner<'_> {
         Ok(comparison)
     }
 
-    async fn compare_task(&self, id: &str, task: &mut WithPeriod<NewTask>) -> Result<Comparison, Failure> {
+    async fn compare_task(&self, id: &str, task: &mut TaskSpec) -> Result<Comparison, Failure> {
         let is_in_file = task
             .schedule
             .calendar
@@ -370,7 +367,7 @@ impl Planner<'_> {
     async fn keep_stored(
         &self,
         id: &str,
-        task: &mut NewTask,
+        task: &mut TaskSpec,
         changes: &[FieldChange],
     ) -> Result<Option<String>, Failure> {
         let keeps_body = task.callback.body.is_some()
@@ -411,13 +408,13 @@ impl Planner<'_> {
     }
 
     /// The node does not know the parents that come with this apply. `needs.rs` has checked them.
-    async fn dry_run(&self, id: &str, task: &WithPeriod<NewTask>) -> serde_json::Result<Result<Explanation, Error>> {
+    async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
         let first = self.rehearse(id, task).await?;
         if !first.as_ref().is_err_and(|error| error.code() == Some(&Code::BadNeeds)) {
             return Ok(first);
         }
         let mut alone = task.clone();
-        let needs = alone.fields.needs.take();
+        let needs = alone.needs.take();
         let mut second = self.rehearse(id, &alone).await?;
         if let Ok(Explanation { diff: Some(diff), .. }) = &mut second {
             let from = diff
@@ -435,7 +432,7 @@ impl Planner<'_> {
     }
 
     /// `paused` counts only if the task is new.
-    async fn rehearse(&self, id: &str, task: &WithPeriod<NewTask>) -> serde_json::Result<Result<Explanation, Error>> {
+    async fn rehearse(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
         let first = put(self.client, id, task, false)?.revive().dry_run().await;
         if task.paused.is_keep() || !first.as_ref().is_ok_and(|explanation| explanation.diff.is_none()) {
             return Ok(first);
@@ -444,7 +441,7 @@ impl Planner<'_> {
     }
 
     /// The node cannot compare a task whose calendar comes with this apply. Apart from that, it has found the task valid.
-    async fn diff_before_calendar(&self, id: &str, task: &WithPeriod<NewTask>) -> Result<Option<TaskDiff>, Failure> {
+    async fn diff_before_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, Failure> {
         let Some(old) = found(self.client.get_task(id).await)? else {
             return Ok(None);
         };
@@ -474,7 +471,7 @@ impl Planner<'_> {
 }
 
 /// Whether the node has refused a recurring task only because it is over.
-fn has_ended(task: &NewTask, now: Timestamp, detail: &str) -> bool {
+fn has_ended(task: &TaskSpec, now: Timestamp, detail: &str) -> bool {
     let has_end = task.schedule.end_at.is_some() || task.schedule.any.iter().flatten().any(|entry| entry.at.is_some());
     let has_begun = task
         .schedule

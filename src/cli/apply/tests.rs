@@ -36,7 +36,7 @@ fn a_number_keeps_its_digits() {
         panic!("no task")
     };
     assert_eq!(
-        task.base.callback.body.expect("a body").as_str(),
+        task.callback.body.expect("a body").as_str(),
         r#"[19.90,12345678901234567890123,"007"]"#
     );
 }

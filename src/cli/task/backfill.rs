@@ -7,7 +7,7 @@ use crate::exit::Exit;
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::checked;
-use xcron_types::periods::{BackfillRange, DateOrTime, WithPeriod};
+use xcron_types::periods::{BackfillRange, DateOrTime};
 
 /// How long to wait when the task's queue of runs is full.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
@@ -33,12 +33,8 @@ impl Backfill {
         let (id, mut from, to, mut runs) = (checked(&self.id)?, self.from, self.to, 0);
         if api.refuse_curl().is_ok()
             && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
-            && let Ok(task) = api
-                .lookup()
-                .get_task(id)
-                .decode_as::<WithPeriod<xcron_types::tasks::Task>>()
-                .await
-            && task.fields.period.is_none()
+            && let Ok(task) = api.lookup().read_task(id).await
+            && task.definition.period.is_none()
         {
             let open = (task.running.iter().map(|run| run.due_at))
                 .chain(task.retrying.iter().map(|run| run.due_at))

@@ -29,6 +29,9 @@ pub(super) struct DefinitionFlags {
     /// Retry policy: `none`, `quick` (for seconds) or `patient` (for a day)
     #[arg(long, value_name = "PRESET")]
     retry: Option<RetryPreset>,
+    /// Report a run as overdue if it is unfinished this long after its due time [default: 15m, unless it is making progress]
+    #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
+    overdue_after: Option<Duration>,
     /// Display name
     #[arg(long)]
     name: Option<String>,
@@ -129,6 +132,7 @@ pub(super) enum Reset {
     Any,
     Period,
     Needs,
+    OverdueAfter,
 }
 
 impl Reset {
@@ -158,7 +162,15 @@ impl DefinitionFlags {
     /// The fields that the patch and the definition lack.
     pub(super) fn more(&self, resets: &[Reset]) -> anyhow::Result<serde_json::Map<String, serde_json::Value>> {
         let mut fields = self.period.fields();
-        for (reset, name) in [(Reset::Period, "period"), (Reset::Needs, "needs")] {
+        fields.extend(
+            self.overdue_after
+                .map(|after| ("overdue_after".to_owned(), after.to_string().into())),
+        );
+        for (reset, name) in [
+            (Reset::Period, "period"),
+            (Reset::Needs, "needs"),
+            (Reset::OverdueAfter, "overdue_after"),
+        ] {
             if reset.or(resets, fields.get(name))? == Patch::Reset {
                 fields.insert(name.to_owned(), serde_json::Value::Null);
             }

@@ -16,10 +16,11 @@ use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, Fire, ReportedStatus};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
-use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod, WithPeriod};
+use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun, Task};
+use xcron_types::tasks::TaskInfo;
+use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun};
 use xcron_types::text::escaped;
 
 /// The first and the longest pause between two looks at the task.
@@ -101,13 +102,13 @@ async fn look_patiently(client: &Client, id: &str, started: Followed<'_>) -> any
 }
 
 async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<Look> {
-    let task = match client.get_task(id).decode_as::<WithPeriod<Task>>().await {
+    let task = match client.read_task(id).await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
         }
         task => task?,
     };
-    let has_period = task.fields.period.is_some();
+    let has_period = task.definition.period.is_some();
     if has_period {
         let mut query = PeriodQuery::default();
         query.state = vec![PeriodState::Waiting, PeriodState::Running];
@@ -155,7 +156,7 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
 }
 
 /// What the run is doing, if it has no outcome yet.
-fn state(task: &Task, (started, trigger): Followed<'_>) -> Option<String> {
+fn state(task: &TaskInfo, (started, trigger): Followed<'_>) -> Option<String> {
     // Runs outside the schedule have the number 0.
     let is_own = |due_at, run| due_at == started.due_at && run == 0;
     let running = task.running.iter().filter(|job| is_own(job.due_at, job.run));

@@ -52,6 +52,7 @@ fn task(spec: &old::Spec) -> Task {
     let definition = Definition {
         outset: None,
         period: None,
+        overdue_after_ms: None,
         owner: None,
         schedule: match spec.schedule.clone() {
             old::Schedule::Once { at_ms } => Schedule::Once { at_ms },

@@ -34,6 +34,7 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
                 .iter()
                 .any(|name| json::fields(patch.as_bytes()).contains_key(*name)),
         ),
+        Feature::Overdue.used_if(json::fields(patch.as_bytes()).contains_key("overdue_after")),
         Feature::SecretMarks.used_if(has_hidden_url(patch)),
     ])
 }

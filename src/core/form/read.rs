@@ -3,7 +3,6 @@
 //! A patch is applied to the JSON of the stored definition, and the result is read like a new one. So a field has one reader, and
 //! the task as a whole is always valid.
 
-use crate::features::periods::form::period_fields;
 use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{json, outset, schedule, show, sizes};
@@ -15,7 +14,8 @@ use xcron_types::json::merge::merge;
 use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members, malformed, must_be, parse};
 use xcron_types::limits::{HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX};
 use xcron_types::periods::{PeriodFields, WithPeriod};
-use xcron_types::task::{self as api, DefinitionPatch, DeleteTask, NewTask, RetryRule};
+use xcron_types::task::{self as api, DefinitionPatch, DeleteTask, NewTask, RetryRule, TaskSpec};
+use xcron_types::tasks::{Task, UnfinishedWork};
 
 #[doc(hidden)]
 pub use crate::compat::patch_needs_second_release;
@@ -23,10 +23,10 @@ pub use crate::form::callback::{check_url, refuse_hidden};
 
 /// Reads a new task of this namespace, and its id if the client has chosen one. The caller checks its [`sizes`].
 pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
-    read_new(with_period(JsonMembers::parse(bytes)?)?, namespace, now_ms)
+    read_new(from_members(JsonMembers::parse(bytes)?)?, namespace, now_ms)
 }
 
-/// Parses a new task strictly.
+/// Parses a new task strictly, with the fields of release 0.3.0 only.
 pub fn with_period(mut members: JsonMembers<'_>) -> Result<WithPeriod<NewTask>, Invalid> {
     Ok(WithPeriod {
         fields: PeriodFields::take(&mut members)?,
@@ -34,14 +34,10 @@ pub fn with_period(mut members: JsonMembers<'_>) -> Result<WithPeriod<NewTask>, 
     })
 }
 
-fn read_new(
-    WithPeriod { base: mut task, fields }: WithPeriod<NewTask>,
-    namespace: &Namespace,
-    now_ms: u64,
-) -> Result<(Option<TaskId>, Definition), Invalid> {
+fn read_new(mut task: TaskSpec, namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     check_namespace(task.namespace.as_deref(), namespace.as_str())?;
     let (id, outset) = (task.id.take(), outset::read(task.paused.value(), task.progress.take())?);
-    let mut definition = definition(task.into(), fields, now_ms)?;
+    let mut definition = definition(task, now_ms)?;
     if let Some(outset) = outset {
         outset::check(&outset, &definition)?;
         definition.outset = Some(outset);
@@ -89,7 +85,7 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
         let DeleteTask { delete } = from_members(members)?;
         return Ok(BatchItem::Delete(check_name("delete", &delete)?.within(namespace)));
     }
-    let task = with_period(members).map_err(|error| match parse::<DeleteTask>(bytes) {
+    let task = from_members(members).map_err(|error| match parse::<DeleteTask>(bytes) {
         // A new task has at least two fields.
         Err(misspelt) if is_alone && misspelt.meant().is_some() => misspelt,
         _ => error,
@@ -101,8 +97,8 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
 
 /// Reads the whole definition of a task whose id is in the path. The caller checks its [`sizes`].
 pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, Invalid> {
-    let WithPeriod { base: task, fields } =
-        with_period(JsonMembers::parse(bytes)?).or_else(|error| of_response(bytes).unwrap_or(Err(error)))?;
+    let task: TaskSpec =
+        from_members(JsonMembers::parse(bytes)?).or_else(|error| of_response(bytes).unwrap_or(Err(error)))?;
     check_namespace(task.namespace.as_deref(), namespace)?;
     if task.id.is_some() {
         return Err(malformed("`id` belongs in the path, not in the body"));
@@ -120,24 +116,24 @@ pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, I
     }
     Ok(Definition {
         outset,
-        ..definition(task.into(), fields, now_ms)?
+        ..definition(task, now_ms)?
     })
 }
 
 /// Reads what `GET` has returned, without what only the node sets. `None` if it is no such response.
-fn of_response(bytes: &[u8]) -> Option<Result<WithPeriod<NewTask>, Invalid>> {
+fn of_response(bytes: &[u8]) -> Option<Result<TaskSpec, Invalid>> {
     let mut members = JsonMembers::parse(bytes).ok()?;
     members.get("revision").and(members.get("status"))?;
     members
         .0
-        .retain(|(name, _)| !xcron_types::tasks::Task::READ_ONLY.contains(&&**name));
-    Some(with_period(members))
+        .retain(|(name, _)| !Task::READ_ONLY.contains(&&**name) && !UnfinishedWork::FIELDS.contains(&&**name));
+    Some(from_members(members))
 }
 
 /// Checks the names of the fields in a merge patch, and returns its text. The result of the patch is checked when it is applied.
 pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
     let mut patch = JsonMembers::parse(bytes)?;
-    patch.0.retain(|(name, _)| name != "period" && name != "needs");
+    patch.0.retain(|(name, _)| !TaskSpec::LATER_FIELDS.contains(&&**name));
     check_fields::<DefinitionPatch>(&patch, None)?;
     let in_body = patch.get("namespace").filter(|raw| raw.get() != "null");
     check_namespace(
@@ -161,10 +157,7 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     let has_schedule = changes.iter().any(|(name, _)| name == "schedule");
     let form = show::public(old, |url| url.into())
         .map_err(|error| malformed(format!("the stored body is corrupt: {error}")))?;
-    let form = WithPeriod {
-        base: form,
-        fields: period_fields(old),
-    };
+    let form = show::complete(form, old);
     let mut text = serde_json::to_string(&form).expect("checked JSON encodes");
     if has_schedule {
         text = merge(&text, r#"{"schedule":null}"#);
@@ -191,8 +184,8 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     if keeps_marks && !old.callback.secret_headers.is_empty() {
         text = merge(&text, r#"{"callback":{"secret_headers":null}}"#);
     }
-    let merged = with_period(JsonMembers::parse(merge(&text, patch).as_bytes())?)?;
-    let mut new = definition(merged.base.into(), merged.fields, now_ms)?;
+    let merged = from_members(JsonMembers::parse(merge(&text, patch).as_bytes())?)?;
+    let mut new = definition(merged, now_ms)?;
     if keeps_marks {
         let marked = old.callback.secret_headers.iter();
         new.callback.secret_headers = marked.filter(|name| new.callback.has_header(name)).cloned().collect();
@@ -240,7 +233,11 @@ pub fn add_options(bytes: &[u8], definition: &mut Definition) -> Result<(), Inva
     refuse_hidden(&mut definition.callback, None)
 }
 
-fn definition(given: api::Definition, fields: PeriodFields, now_ms: u64) -> Result<Definition, Invalid> {
+fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
+    let mut fields = PeriodFields::new(given.period.take(), given.needs.take());
+    fields.ledger = given.ledger.take();
+    let overdue_after_ms = duration_within("overdue_after", given.overdue_after, 1_000..=RETENTION_MS_MAX)
+        .map_err(|_| must_be("overdue_after", r#"a duration from 1s to 365d, such as "15m""#))?;
     let api::Definition {
         name,
         labels,
@@ -254,7 +251,7 @@ fn definition(given: api::Definition, fields: PeriodFields, now_ms: u64) -> Resu
         owner,
         retention,
         history,
-    } = given;
+    } = given.into();
     let callback = callback::read(callback)?;
     let (schedule, bounds) = schedule::read(schedule, now_ms)?;
     if callback.is_template() {
@@ -269,6 +266,7 @@ fn definition(given: api::Definition, fields: PeriodFields, now_ms: u64) -> Resu
     crate::form::handling::check_batch(&callback, delivery)?;
     let mut definition = Definition {
         period: None,
+        overdue_after_ms,
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,
         misfire: self::misfire(misfire.unwrap_or_default(), schedule.is_periodic())?,

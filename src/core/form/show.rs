@@ -39,6 +39,7 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
         retention_ms,
         outset: _,
         period: _,
+        overdue_after_ms: _,
     } = stored;
     Ok(api::Definition {
         name: (!name.is_empty()).then(|| name.clone()),
@@ -62,6 +63,14 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
     })
 }
 
+/// Adds the fields that the frozen [`api::Definition`] lacks to the result of [`whole`] or [`public`].
+pub fn complete(shown: api::Definition, stored: &Definition) -> api::TaskSpec {
+    let (mut spec, periods) = (api::TaskSpec::from(shown), period_fields(stored));
+    (spec.period, spec.needs) = (periods.period, periods.needs);
+    spec.overdue_after = stored.overdue_after_ms.map(Duration::from_millis);
+    spec
+}
+
 /// What differs between two definitions. Secrets are compared, but not shown.
 pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, serde_json::Error> {
     let literal = |definition| whole(definition, |url| secret::literal(url).into());
@@ -83,9 +92,10 @@ pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, s
             to: Some(secret.clone()),
         })
     };
+    let later_fields = |stored| complete(api::Definition::default(), stored);
     let all = diff::changes(&literal(old)?, &literal(new)?)?.into_iter().map(show);
     Ok(all
-        .chain(diff::changes(&period_fields(old), &period_fields(new))?)
+        .chain(diff::changes(&later_fields(old), &later_fields(new))?)
         .collect())
 }
 

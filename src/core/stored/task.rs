@@ -63,6 +63,7 @@ sections! {
     OUTSET = 32 in InitialState,
     OWNER = 33 in Owners,
     PERIOD = 34 in Periods,
+    OVERDUE_AFTER = 35 in Overdue,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -180,6 +181,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             outset: _,
             owner: _,
             period: _,
+            overdue_after_ms: _,
         } = definition;
         let Callback {
             url,
@@ -304,6 +306,7 @@ impl Definition {
             outset: sections.get(WHAT, OUTSET)?,
             owner: sections.get(WHAT, OWNER)?,
             period: sections.get(WHAT, PERIOD)?,
+            overdue_after_ms: sections.get(WHAT, OVERDUE_AFTER)?,
         })
     }
 }
@@ -322,6 +325,7 @@ fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
     sections.put(OUTSET, definition.outset.as_ref());
     sections.put(OWNER, definition.owner.as_ref());
     sections.put(PERIOD, definition.period.as_ref());
+    sections.put(OVERDUE_AFTER, definition.overdue_after_ms);
 }
 
 #[inline]

@@ -43,6 +43,8 @@ pub struct Definition {
     /// Only in a request, for the case that it creates the task. It is not stored.
     pub outset: Option<Box<Outset>>,
     pub period: Option<Box<PeriodRule>>,
+    /// How long after its due time unfinished work is overdue, in milliseconds. `None` means the default, with its exemptions.
+    pub overdue_after_ms: Option<u64>,
 }
 
 impl Definition {

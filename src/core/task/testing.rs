@@ -26,6 +26,7 @@ pub fn once(at_ms: u64, url: &str) -> Definition {
         retention_ms: None,
         outset: None,
         period: None,
+        overdue_after_ms: None,
         owner: None,
         flow: None,
         history: HistoryLimit::default(),

@@ -169,6 +169,7 @@ impl CreateFields<'_> {
         let definition = Definition {
             outset: None,
             period: None,
+            overdue_after_ms: None,
             owner: None,
             name: String::new(),
             labels: Vec::new(),

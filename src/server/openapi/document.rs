@@ -15,8 +15,10 @@ use crate::openapi::normalize::{Normalize, without_null};
 use crate::openapi::renamed;
 use crate::openapi::webhooks::webhooks;
 use crate::routes;
-use xcron_types::periods::{Backfilled, PeriodFields};
+use xcron_types::periods::Backfilled;
 use xcron_types::problem::{self, Code, Problem, Retry};
+use xcron_types::task::TaskSpec;
+use xcron_types::tasks::UnfinishedWork;
 use xcron_types::widened::{Notes, widen};
 
 /// The tags, by the beginning of their paths.
@@ -74,13 +76,14 @@ impl Schemas {
     /// A type that is both sent and received gets its request schema, which requires fewer fields, so clients have one type for it.
     fn into_components(mut self) -> Map<String, Value> {
         for generator in [&mut self.requests, &mut self.responses] {
-            widen::<PeriodFields>(
+            widen::<TaskSpec>(
                 generator,
-                &["Definition", "DefinitionPatch", "Task"],
-                &["period", "needs"],
+                &["Definition", "DefinitionPatch", "NewTask", "Task"],
+                TaskSpec::LATER_FIELDS,
             );
-            widen::<PeriodFields>(generator, &["NewTask"], &PeriodFields::NAMES);
-            widen::<PeriodFields>(generator, &["TestCallRequest"], &["period"]);
+            widen::<TaskSpec>(generator, &["NewTask"], &["ledger"]);
+            widen::<TaskSpec>(generator, &["TestCallRequest"], &["period"]);
+            widen::<UnfinishedWork>(generator, &["Task"], UnfinishedWork::FIELDS);
             widen::<xcron_types::periods::OfPeriod>(generator, &["ResultNotification"], &["period"]);
             widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
             widen::<Notes>(generator, &["TaskRevision", "Calendar"], &["notes"]);

@@ -25,7 +25,7 @@ use xcron_types::failures::TrackedOutcome;
 use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
 use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX};
-use xcron_types::periods::{PeriodFilter, WithPeriod};
+use xcron_types::periods::PeriodFilter;
 use xcron_types::problem::Code;
 use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter, TaskPage};
 
@@ -240,7 +240,7 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
 fn encode(
     mut page: StoredPage,
     tokens: &PageTokens<'_>,
-    mut show: impl FnMut(&TaskView) -> Result<WithPeriod<tasks::Task<TrackedOutcome>>, ApiError>,
+    mut show: impl FnMut(&TaskView) -> Result<tasks::TaskInfo<TrackedOutcome>, ApiError>,
 ) -> Result<(Vec<u8>, Option<String>), ApiError> {
     const START: &[u8] = br#"{"tasks":["#;
     let mut json = START.to_vec();

@@ -23,10 +23,9 @@ use xcron_core::task::TaskView;
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns, TrackedOutcome};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
-use xcron_types::periods::WithPeriod;
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
-use xcron_types::tasks::{ReadQuery, Task, TaskDeleted, TaskRevision, WriteQuery, WriteResponse};
+use xcron_types::tasks::{ReadQuery, TaskDeleted, TaskInfo, TaskRevision, WriteQuery, WriteResponse};
 
 mod arming;
 mod dry_run;
@@ -109,7 +108,7 @@ async fn get(
     sight: Sight,
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
-) -> Result<Tagged<Json<WithPeriod<Task<TrackedOutcome>>>>, ApiError> {
+) -> Result<Tagged<Json<TaskInfo<TrackedOutcome>>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
     let task = view::described(&stored, sight, query.describe)?;

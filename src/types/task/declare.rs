@@ -9,6 +9,7 @@ pub const NAMESPACE_PATTERN: &str = "^[a-z0-9-]{1,32}$";
 ///
 /// With `field: Type => Patched`, the patch struct that follows has the field as `Patch<Patched>`, after its own fields. A third struct
 /// gets its own fields and then those of the first, and converts from and into it. serde's `flatten` cannot do that for a request.
+/// A fourth struct gets all fields of the third, followed by its own.
 macro_rules! object {
     ($(#[$meta:meta])* pub struct $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* }) => {
         #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
@@ -36,13 +37,20 @@ macro_rules! object {
         $(#[$meta:meta])* pub struct $name:ident { $($(#[$about:meta])* $field:ident: $type:ty => $patched:ty,)* }
         $(#[$patch_meta:meta])* pub struct $patch:ident { $($own:tt)* }
         $(#[$wider_meta:meta])* pub struct $wider:ident { $($more:tt)* }
+        $(#[$complete_meta:meta])* pub struct $complete:ident { $($later:tt)* }
     ) => {
         object! {
             $(#[$meta])* pub struct $name { $($(#[$about])* $field: $type => $patched,)* }
             $(#[$patch_meta])* pub struct $patch { $($own)* }
         }
         object! { $(#[$wider_meta])* pub struct $wider { $($more)* $($(#[$about])* $field: $type,)* } }
-
+        object! {
+            $(#[$complete_meta])* pub struct $complete { $($more)* $($(#[$about])* $field: $type,)* $($later)* }
+        }
+        object! { @convert $name, $wider, $($field)* }
+        object! { @convert $name, $complete, $($field)* }
+    };
+    (@convert $name:ident, $wider:ident, $($field:ident)*) => {
         impl From<$name> for $wider {
             fn from(narrow: $name) -> Self {
                 Self { $($field: narrow.$field,)* ..Self::default() }

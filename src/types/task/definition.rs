@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::{Duration, Patch, RawJson, Timestamp, last_key_wins};
 use crate::limits::{HISTORY_FIRES_MAX, LABELS_MAX, NAME_CHARS_MAX};
 use crate::named_enum;
+use crate::periods::{ExportedLedger, Needs, PeriodPolicy};
 use crate::task::callback::{Callback, CallbackPatch};
 use crate::task::declare::{ID_PATTERN, NAMESPACE_PATTERN, object};
 use crate::task::retry::{RetryPatch, RetryRule, flatten_union};
@@ -75,6 +76,22 @@ object! {
         /// If given, it must match the `namespace` query parameter.
         #[schemars(pattern(NAMESPACE_PATTERN))]
         namespace: Option<String>,
+    }
+
+    /// A task with every field that a client can set. Start with [`TaskSpec::new`], and add options with the `with_` methods.
+    ///
+    /// New fields are added only here. [`Definition`] and [`NewTask`] are frozen, and convert into this type.
+    #[non_exhaustive]
+    pub struct TaskSpec {
+        /// Runs the task once for each day, business day, week or month.
+        period: Option<PeriodPolicy>,
+        /// The tasks whose periods come first. Requires `period`.
+        needs: Option<Needs>,
+        /// The periods that an imported task has done. `xcron import` sets it.
+        ledger: Option<ExportedLedger>,
+        /// How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is
+        /// cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+        overdue_after: Option<Duration>,
     }
 }
 

@@ -17,6 +17,7 @@ impl Definition {
             owner,
             outset,
             period,
+            overdue_after_ms,
             name: _,
             labels: _,
             misfire: _,
@@ -32,6 +33,7 @@ impl Definition {
             callback.feature(),
             Feature::Owners.used_if(owner.is_some()),
             Feature::Periods.used_if(period.is_some()),
+            Feature::Overdue.used_if(overdue_after_ms.is_some()),
             Feature::InitialState.used_if(outset.is_some()),
         ])
     }

@@ -13,8 +13,7 @@ use xcron_cluster::router::details::NEWEST;
 use xcron_core::form::show;
 use xcron_core::task::{Outcome, TaskView};
 use xcron_types::failures::TrackedOutcome;
-use xcron_types::periods::WithPeriod;
-use xcron_types::tasks::{ListDetails, Task};
+use xcron_types::tasks::{ListDetails, TaskInfo};
 
 /// A history needs its group's leader, and the list does not. After this time, the remaining tasks keep the outcomes of their state.
 const HISTORY_TIME: Duration = Duration::from_secs(1);
@@ -46,7 +45,7 @@ pub(super) fn task(
     outcomes: Option<Vec<Outcome>>,
     details: ListDetails,
     sight: Sight,
-) -> Result<WithPeriod<Task<TrackedOutcome>>, ApiError> {
+) -> Result<TaskInfo<TrackedOutcome>, ApiError> {
     let (mut task, key) = (view::described(stored, sight, details.describe)?, stored.task.id.key());
     if let Some(outcomes) = outcomes {
         task.outcomes = outcomes

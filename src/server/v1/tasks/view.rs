@@ -3,16 +3,14 @@
 use crate::auth::url_visibility::Sight;
 use crate::http::ApiError;
 use xcron_core::explain;
-use xcron_core::features::periods::form::period_fields;
 use xcron_core::form::show;
 use xcron_core::task::{Life, LiveFire, Phase, TaskView};
 use xcron_schedule::Seed;
 use xcron_types::explain::TextLanguage;
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::json::Timestamp;
-use xcron_types::periods::WithPeriod;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskStatus};
+use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskInfo, TaskStatus};
 
 pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<Task<TrackedOutcome>, ApiError> {
     let definition = show::public(&task.definition, |url| sight.url(url)).map_err(|error| {
@@ -66,7 +64,7 @@ pub(crate) fn described(
     stored: &TaskView,
     sight: Sight,
     language: Option<TextLanguage>,
-) -> Result<WithPeriod<Task<TrackedOutcome>>, ApiError> {
+) -> Result<TaskInfo<TrackedOutcome>, ApiError> {
     let (own, mut task) = (&stored.task, task(stored, sight)?);
     if let Some(language) = language {
         let (definition, seed) = (&own.definition, Seed::of(own.id.key()));
@@ -78,7 +76,10 @@ pub(crate) fn described(
             language.into(),
         );
     }
-    Ok(WithPeriod::new(task, period_fields(&own.definition)))
+    let definition = show::complete(std::mem::take(&mut task.definition), &own.definition);
+    let mut task = TaskInfo::from(task);
+    task.definition = definition;
+    Ok(task)
 }
 
 fn queued(live: &LiveFire) -> Option<QueuedRun> {
