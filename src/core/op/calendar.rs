@@ -22,6 +22,12 @@ pub enum CalendarOp {
         tasks: Vec<TaskKey>,
         at_ms: u64,
     },
+    /// Like [`Self::Warn`], for a calendar without `valid_until` whose holidays run out.
+    WarnOfMissingYear {
+        seen: SeenCalendar,
+        tasks: Vec<TaskKey>,
+        at_ms: u64,
+    },
 }
 
 /// A version of a calendar in the directory.

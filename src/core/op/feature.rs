@@ -66,6 +66,7 @@ impl Op<'_> {
                 | CalendarOp::Remove { .. }
                 | CalendarOp::Move { .. }
                 | CalendarOp::Warn { .. } => Feature::Calendars,
+                CalendarOp::WarnOfMissingYear { .. } => Feature::Overdue,
             },
             Self::With(_, op) => op.feature().max(Feature::Calendars),
             Self::Period(_) => Feature::Periods,

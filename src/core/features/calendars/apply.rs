@@ -26,7 +26,7 @@ impl<V: View> Batch<'_, V> {
                 // A write that has found its task behind the calendar is then decided again.
                 return Ok(Reply::Changed);
             }
-            CalendarOp::Warn { seen, tasks, at_ms } => {
+            CalendarOp::Warn { seen, tasks, at_ms } | CalendarOp::WarnOfMissingYear { seen, tasks, at_ms } => {
                 if let Some(copy) = self.unchanged(*seen)?.filter(|copy| copy.warned_ms < *at_ms) {
                     self.warn_of_expiry(&copy, tasks, *at_ms)?;
                     self.put_row(
