@@ -347,7 +347,12 @@ impl<V: View> Decider<'_, V> {
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let after_ms = self.received_ms.max(fired_ms);
         let search = if is_stored { first_due } else { first_due_of_new };
-        Ok(search(timetable.as_ref(), &definition.bounds, after_ms).map_err(Rejection::BadSchedule)?)
+        // The gaps between runs change over time, so an import must not check its accepted jitter against them again.
+        let mut bounds = std::borrow::Cow::Borrowed(&definition.bounds);
+        if self.outset().is_some_and(|outset| outset.created_ms.is_some()) {
+            bounds.to_mut().jitter_ms = 0;
+        }
+        Ok(search(timetable.as_ref(), &bounds, after_ms).map_err(Rejection::BadSchedule)?)
     }
 
     /// The due times that passed during a pause. Reads the task only if there are any.

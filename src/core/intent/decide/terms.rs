@@ -72,7 +72,7 @@ impl<V: View> Decider<'_, V> {
         Ok(Cow::Owned(definition))
     }
 
-    fn outset(&self) -> Option<&Outset> {
+    pub(super) fn outset(&self) -> Option<&Outset> {
         match self.request.intent.bare() {
             Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
                 definition.outset.as_deref()
