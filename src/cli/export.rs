@@ -13,7 +13,7 @@ use futures_util::TryStreamExt;
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
 use crate::online::{Api, Online};
-use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, limit_lines, text};
+use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, ledger_text, limit_lines, text};
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
@@ -102,6 +102,15 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     let mut pages = api.sdk().export(args.finished).pages();
     while let Some(page) = pages.try_next().await? {
         out.write_all(&page.body)?;
+    }
+    let mut ledgers = api.sdk().list_ledgers().items();
+    loop {
+        match ledgers.try_next().await.map_err(anyhow::Error::from) {
+            Ok(Some(ledger)) => out.write_all(ledger_text(&ledger).as_bytes())?,
+            // A node of an older release has no such route.
+            Err(error) if Exit::of_error(&error) != Exit::NotFound => return Err(error),
+            Ok(None) | Err(_) => break,
+        }
     }
     if !are_limits_known {
         complain("not exported: any flows with their pauses, quotas and tokens. The node did not list them");
@@ -198,13 +207,21 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
         )?;
     }
     node.each_task(|task, state| -> anyhow::Result<()> {
-        if is_exported(state.life, args.finished) && wanted.contains(groups.group_of(task.id.key().shard())) {
+        if is_exported(state.life, args.finished || state.ledger.is_some())
+            && wanted.contains(groups.group_of(task.id.key().shard()))
+        {
             anyhow::ensure!(
                 !task.definition.callback.has_sealed(),
                 "the export is incomplete: the headers of task {} are encrypted; pass their key with --header-key-file",
                 task.id
             );
             out.write_all(text(&task, &state)?.as_bytes())?;
+        }
+        Ok(())
+    })?;
+    node.each_retired_ledger(|key, ledger| -> anyhow::Result<()> {
+        if wanted.contains(groups.group_of(key.shard())) {
+            out.write_all(ledger_text(&ledger).as_bytes())?;
         }
         Ok(())
     })?;

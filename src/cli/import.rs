@@ -1,4 +1,4 @@
-//! `xcron import`: creates the tasks, flows, quotas, calendars, channels and alert rules of an export through the public API. It changes no existing task.
+//! `xcron import`: creates the tasks, flows, quotas, calendars, channels and alert rules of an export through the public API. It changes no existing definition.
 //! `import/foreign.rs` does the same for the jobs of another scheduler.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
@@ -31,6 +31,7 @@ mod crontab;
 mod dkron;
 mod foreign;
 mod found;
+mod ledgers;
 mod limits;
 mod named;
 mod parts;
@@ -168,7 +169,8 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     });
     let parts = parts.map(|part| async {
         let (mut part, flows) = part?;
-        let tasks = position::create_tasks(client, &mut part).await?;
+        let mut tasks = position::create_tasks(client, &mut part).await?;
+        ledgers::import(client, std::mem::take(&mut part.ledgers), &mut tasks).await?;
         anyhow::Ok((part, flows, tasks))
     });
     let mut parts = std::pin::pin!(parts.buffered(PARTS_AT_ONCE));
@@ -180,7 +182,15 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
         tally.has_alerting |= part.named.iter().any(|named| named.kind.word != "calendar");
         tally.has_calendars |= part.named.iter().any(|named| named.kind.word == "calendar");
         for (name, result) in tasks {
-            if let Some(why) = count(&mut tally, &result) {
+            if result
+                .as_ref()
+                .is_err_and(|refused| refused.code == Code::BadSchedule && refused.detail.contains("future run"))
+            {
+                let warning = format!(
+                    "warning: {name} is not imported, because its schedule has ended; runs that were due since the export are not sent"
+                );
+                progress.suspend(|| complain(&warning));
+            } else if let Some(why) = count(&mut tally, &result) {
                 refuse(&name, &why);
             }
             progress.inc(1);

@@ -102,6 +102,20 @@ enum Command {
     History(History),
     /// List the days, weeks or months of a task with --period, newest first
     Periods(periods::Periods),
+    /// List the ledgers of tasks that were deleted or have lost their --period
+    Ledgers {
+        /// Maximum number of ledgers to list
+        #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
+    /// Discard the ledger of a task that was deleted or has lost its --period, with its unfinished periods
+    PurgeLedger {
+        #[command(flatten)]
+        tasks: Ids,
+        /// Why it is no longer needed, for the audit log
+        #[arg(long)]
+        note: String,
+    },
     /// Update a task; options that are not given keep their values
     #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
     Update(Box<Update>),
@@ -164,10 +178,11 @@ enum Command {
     Failed(Failed),
     /// Retry failed runs with their original webhook-id
     Redrive(Redrive),
-    /// Retry the open failure of one task with its original webhook-id and day
+    /// Retry a task's failed run now, with its original webhook-id and day, even if it is waiting for its next attempt
     Retry(retry::Retry),
     /// Close open failures without sending anything
     #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
+    #[command(mut_arg("in_doubt", |flag| flag.hide(true)))]
     Resolve {
         #[command(flatten)]
         runs: Redrive,
@@ -222,6 +237,13 @@ impl Command {
             }
             Self::History(history) => history.run(api, show).await,
             Self::Periods(periods) => periods.run(api, show).await,
+            Self::Ledgers { limit } => periods::list_ledgers(api, show, limit).await,
+            Self::PurgeLedger { tasks, note } => {
+                act(show, &tasks.ids, "purged the ledger of", |id| {
+                    sdk.purge_ledger(id, &note)
+                })
+                .await
+            }
             Self::Update(update) => update.run(api, show).await,
             Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
             Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,

@@ -16,6 +16,7 @@ use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, Red
 use xcron_types::forecast::Forecast;
 use xcron_types::imports::{RaisedGenerations, TaskPosition};
 use xcron_types::json::Duration;
+use xcron_types::ledgers::{LedgerContent, LedgerPage, LedgerPreview, PurgeLedger};
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
 use xcron_types::periods::{
     BackfillRange, Backfilled, PeriodFields, PeriodList, PeriodQuery, ResolvePeriod, RunPeriod,
@@ -136,6 +137,28 @@ impl Client {
     pub fn resolve_period(&self, id: &str, label: &str, note: &str) -> Request<TaskRevision> {
         self.task(Method::POST, id, &format!("/periods/{}/resolve", segment(label)))
             .body(&ResolvePeriod { note: note.to_owned() })
+    }
+
+    /// Lists the ledgers of tasks that were deleted or have lost their `period`.
+    pub fn list_ledgers(&self) -> Request<LedgerPage> {
+        self.scoped(Method::GET, "/v1/ledgers")
+    }
+
+    /// Fills the unused ledger of a task, or keeps an exported ledger for a task that does not exist.
+    pub fn import_ledger(&self, id: &str, content: &LedgerContent) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/import-ledger").body(content)
+    }
+
+    /// Discards the ledger of a task that was deleted or has lost its `period`. The note goes into the audit log.
+    pub fn purge_ledger(&self, id: &str, note: &str) -> Request<TaskRevision> {
+        let mut request = PurgeLedger::default();
+        note.clone_into(&mut request.note);
+        self.task(Method::POST, id, "/purge-ledger").body(&request)
+    }
+
+    /// Says which periods a delete would leave unfinished, and deletes nothing.
+    pub fn preview_delete(&self, id: &str) -> Request<LedgerPreview> {
+        self.delete_task(id).param("dry_run", true).read_only().decode_as()
     }
 
     /// Skips the next run.

@@ -38,13 +38,17 @@ use crate::peer::BoxFuture;
 use crate::raft::Group;
 use crate::router::details::DeletedAt;
 use xcron_core::intent::{Rejection, Request, Written};
+use xcron_core::op::Op;
+use xcron_core::op::ledger::LedgerOp;
+use xcron_core::op::tracking::TrackingOp;
 use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
 use xcron_core::release::{FIRST, Feature};
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
-use xcron_core::task::TaskView;
+use xcron_core::task::{TaskState, TaskView};
 use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
+use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
 
 pub use backups::{BackupCursor, BackupPage, BackupViews};
@@ -185,6 +189,21 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// The state of a deleted task that has left a ledger.
+    fn deleted_with_ledger(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Up to `limit` retired ledgers of a namespace or of all, and where the list continues.
+    fn retired_ledgers(
+        &self,
+        _namespace: Option<Namespace>,
+        _from: Cursor,
+        _limit: usize,
+    ) -> BoxFuture<'_, CallResult<(Vec<RetiredLedger>, Option<Cursor>)>> {
+        Box::pin(std::future::ready(Ok((Vec::new(), None))))
+    }
+
     /// A page of the periods of a task.
     fn periods(&self, _id: TaskId, _query: PeriodQuery) -> BoxFuture<'_, CallResult<PeriodList>> {
         Box::pin(std::future::ready(Ok(PeriodList::default())))
@@ -252,6 +271,16 @@ pub trait LeaderHints: Send + Sync + 'static {
     fn may_record(&self, group: &Group) -> bool {
         let knows_all = || group.members().members.keys().all(|node| self.knows(*node));
         self.supports(Feature::Runs) && (group.store().is_recording() || knows_all())
+    }
+
+    /// The operation with which the group begins the newest behaviour that all of its members have, if it has yet to.
+    fn start_op(&self, group: &Group) -> Option<Op<'static>> {
+        let is_wanted = !group.store().has_started_ledgers() && self.supports(Feature::Ledgers);
+        if is_wanted && group.members().members.keys().all(|node| self.knows(*node)) {
+            return Some(LedgerOp::start());
+        }
+        self.must_start_tracking(group)
+            .then(|| Op::Tracking(Box::new(TrackingOp::Start)))
     }
 
     /// Whether the group has yet to start tracking runs, and all of its members can.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
+use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept};
 use crate::directory::Directory;
 use crate::features::runs::HourCounts;
 use crate::flow::FlowTurns;
@@ -27,6 +27,7 @@ mod changes;
 mod digest;
 pub(crate) mod failures;
 pub(crate) mod fire;
+mod ledger;
 mod lifecycle;
 pub(crate) mod outcomes;
 pub(crate) mod replay;
@@ -63,6 +64,11 @@ pub trait View {
     /// Whether the group keeps [`crate::task::tracking`].
     fn is_tracking(&self) -> Result<bool, Self::Error> {
         Ok(self.auxiliary(&GroupTracking::key([], self.home()))?.is_some())
+    }
+
+    /// Whether the group upgrades its ledgers, because every replica has [`crate::release::Feature::Ledgers`].
+    fn keeps_ledgers(&self) -> Result<bool, Self::Error> {
+        Ok(self.auxiliary(&LedgersKept::key([], self.home()))?.is_some())
     }
 
     /// A key in this group: the home of the auxiliary rows that are about the whole group.
@@ -171,6 +177,9 @@ impl<'v, V: View> Batch<'v, V> {
         if op.starts_tracking() {
             self.start_tracking()?;
         }
+        if matches!(op, Op::Ledger(_)) {
+            self.put_row(LedgersKept::key([], self.view.home()), &LedgersKept)?;
+        }
         let before = self.before(op)?;
         let reply = self.execute(op)?;
         let defined = self.defined.take();
@@ -210,6 +219,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Runs(op) => self.runs(op),
             Op::Tracking(op) => self.tracking(op),
             Op::Period(op) => self.period(op),
+            Op::Ledger(op) => self.ledger(op),
             Op::ChangeSchedule(replace, change) => self.change_schedule(replace, change),
             Op::Lifecycle(op) => self.lifecycle(op),
             Op::Calendar(op) => self.calendar(op),
@@ -255,7 +265,7 @@ impl<'v, V: View> Batch<'v, V> {
 
     /// Adds the state of a task from a backup.
     pub fn restore(&mut self, key: TaskKey, state: TaskState) -> Result<(), V::Error> {
-        if let Some(ledger) = &state.ledger {
+        if let Some(ledger) = state.any_ledger() {
             self.note_restored(ledger)?;
         }
         self.restore_exactly(key, state)
@@ -312,11 +322,18 @@ impl<'v, V: View> Batch<'v, V> {
     }
 
     /// Removes the record of a task whose retention has passed.
-    fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
+    pub(crate) fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
+        if self.outlive_expiry(key, at_ms)? {
+            return Ok(Reply::Done);
+        }
         let (touched, _) = self.touch(key)?;
         let is_over = |state: &mut TaskState| state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
         let Some(TaskState {
-            pages, details, ledger, ..
+            pages,
+            details,
+            ledger,
+            retired_ledger,
+            ..
         }) = touched.after.take_if(is_over)
         else {
             return Ok(Reply::Changed);
@@ -325,7 +342,7 @@ impl<'v, V: View> Batch<'v, V> {
             .pages
             .extend((pages.first..pages.end).map(|number| (number, None)));
         (touched.task, touched.outcomes_seen) = (TaskChange::Drop, 0);
-        if let Some(ledger) = ledger {
+        if let Some(ledger) = ledger.or(retired_ledger) {
             self.drop_ledger(key, &ledger)?;
         }
         for attempt in details {

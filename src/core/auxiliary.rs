@@ -57,11 +57,13 @@ pub enum AuxKind {
     RestoredLedgers,
     /// Whether the group is frozen.
     Freeze,
+    /// Present once every node can read [`crate::release::Feature::Ledgers`]. From then on, operations upgrade the ledgers that they touch.
+    LedgersKept,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -82,6 +84,7 @@ impl AuxKind {
         Self::ClosedPeriod,
         Self::RestoredLedgers,
         Self::Freeze,
+        Self::LedgersKept,
     ];
 }
 
@@ -130,6 +133,14 @@ pub struct Recording;
 
 impl AuxRow for Recording {
     const KIND: AuxKind = AuxKind::Recording;
+}
+
+/// The row of [`AuxKind::LedgersKept`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LedgersKept;
+
+impl AuxRow for LedgersKept {
+    const KIND: AuxKind = AuxKind::LedgersKept;
 }
 
 /// The row of [`AuxKind::Tracking`].

@@ -200,6 +200,7 @@ impl BackupCheck {
                         | AuxKind::Calendar
                         | AuxKind::FlowTurns
                         | AuxKind::RestoredLedgers
+                        | AuxKind::LedgersKept
                         | AuxKind::Freeze
                 )
             };

@@ -23,6 +23,7 @@ use crate::form::show;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
+use xcron_types::ledgers::RetiredLedger;
 use xcron_types::task::{Progress, Schedule, TaskSpec};
 use xcron_types::text::{escaped_json, is_control};
 
@@ -179,6 +180,9 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     // A task whose schedule is over may still have open runs.
     let life = if due_ms.is_some() || state.extract.stays_pending {
         state.life
+    } else if state.ledger.is_some() && (stored.bounds.runs_max == 0 || state.begun < stored.bounds.runs_max.into()) {
+        // An import creates the task without a due time, so that its periods can still be run and its children can ask for them.
+        Life::Pending
     } else {
         Life::Finished
     };
@@ -226,7 +230,8 @@ fn original(task: &Task, state: &TaskState, schedule: Schedule, going_on: &Sched
             .filter(|_| is_template)
             .map(Timestamp::from_millis),
     };
-    let has_progress = stored.is_periodic() && (schedule != *going_on || has_interval || is_template);
+    let has_progress = stored.is_periodic()
+        && (schedule != *going_on || has_interval || is_template || task.definition.bounds.jitter_ms != 0);
     has_progress.then_some(Original { schedule, progress })
 }
 
@@ -249,6 +254,19 @@ fn go_on(schedule: &mut Schedule, created_ms: u64, begun: u64) {
 /// The [`line()`] of a task as exactly one line of text, with its end.
 pub fn text(task: &Task, state: &TaskState) -> Result<String, serde_json::Error> {
     Ok(escaped_json(&serde_json::to_string(&line(task, state)?)?) + "\n")
+}
+
+/// The line of a retired ledger, with its end. It has the form of a finished task, which older releases skip.
+pub fn ledger_text(retired: &RetiredLedger) -> String {
+    let RetiredLedger {
+        id,
+        namespace,
+        content,
+        unfinished,
+        ..
+    } = retired;
+    let task = serde_json::json!({"id": id, "namespace": namespace, "period": {"unit": content.unit}, "ledger": content.ledger});
+    format!(r#"{{"v":{LINE_V1},"task":{task},"state":{{"life":"finished","open_failures":{unfinished}}}}}"#) + "\n"
 }
 
 #[cfg(test)]

@@ -8,11 +8,13 @@ mod reject;
 
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
 pub use decide::{Decision, Moment, Sends, Undecided, decide, decide_unread, decide_with, is_past, passed};
-pub use rehearse::{rehearse, rehearse_with};
+pub use rehearse::{rehearse, rehearse_over, rehearse_with};
 pub use reject::Rejection;
 
 use serde::{Deserialize, Serialize};
 
+use crate::features::periods::packed::PackedLedger;
+use crate::features::periods::rule::PeriodRule;
 use crate::form::feature::of_patch;
 use crate::release::Feature;
 use crate::stored::as_record;
@@ -84,6 +86,10 @@ pub enum Intent {
     RunPeriod(RunPeriod),
     /// Close the period with this label, with a note.
     ResolvePeriod(String, String),
+    /// Fill the unused ledger of the task, or keep this one as a retired ledger.
+    ImportLedger(Box<PackedLedger>),
+    /// Remove the retired ledger.
+    PurgeLedger,
 }
 
 impl Intent {
@@ -92,6 +98,14 @@ impl Intent {
         match self {
             Self::WithOpenRuns(intent, _) => intent,
             intent => intent,
+        }
+    }
+
+    /// The `period` of the whole definition that this intent sets.
+    pub fn period(&self) -> Option<&PeriodRule> {
+        match self.bare() {
+            Self::Create(new) | Self::Put(new, _) | Self::Arm(new, ..) => new.period.as_deref(),
+            _ => None,
         }
     }
 
@@ -105,6 +119,7 @@ impl Intent {
             }
             Self::Patch(patch, condition) => of_patch(patch).max(condition.feature()),
             Self::RunPeriod(_) | Self::ResolvePeriod(..) => Feature::Periods,
+            Self::ImportLedger(_) | Self::PurgeLedger => Feature::Ledgers,
             Self::Delete(condition) => condition.feature(),
             Self::Resolve(..) | Self::Position { .. } | Self::DeleteIfUnsent(_) => Feature::Tracking,
             Self::WithOpenRuns(intent, _) => intent.feature().max(Feature::Tracking),

@@ -15,6 +15,7 @@ mod entry;
 mod feature;
 mod fire;
 pub mod job;
+pub mod ledger;
 mod lifecycle;
 pub mod period;
 pub mod runs;
@@ -106,6 +107,7 @@ pub enum Op<'a> {
     /// Replaces a definition by one with another schedule. Its runs keep their ids.
     ChangeSchedule(#[serde(borrow)] Replace<'a>, Box<tracking::ScheduleChange>),
     Period(Box<period::PeriodOp>),
+    Ledger(Box<ledger::LedgerOp>),
 }
 
 impl<'a> Op<'a> {
@@ -163,7 +165,7 @@ impl<'a> Op<'a> {
     pub fn starts_tracking(&self) -> bool {
         matches!(
             self.bare(),
-            Self::Tracking(_) | Self::ChangeSchedule(..) | Self::Period(_)
+            Self::Tracking(_) | Self::ChangeSchedule(..) | Self::Period(_) | Self::Ledger(_)
         )
     }
 
@@ -184,6 +186,7 @@ impl<'a> Op<'a> {
             Self::Lifecycle(op) => op.ends_fires_of(),
             Self::With(_, op) => op.ends_fires_of(),
             Self::Period(op) => Some(op.key),
+            Self::Ledger(op) => op.key,
             Self::Resume(resume) => Some(resume.key),
             Self::SkipNext(skip) => Some(skip.key),
             Self::Lead { .. }

@@ -87,6 +87,8 @@ features! {
     Continuity since THIRD,
     /// `overdue_after`, alerts for overdue work, and the requests behind the health report.
     Overdue since FOURTH,
+    /// Ledgers that outlive their definition and store ranges, and a retry or a resolve between two attempts.
+    Ledgers since FOURTH,
 }
 
 impl Feature {

@@ -109,6 +109,13 @@ pub const WITH_PERIOD: u64 = 1;
 pub const WITH_OPEN_PERIOD: u64 = 2;
 pub const BLOCKED: u64 = 3;
 pub const UNCHECKED: u64 = 4;
+/// Stands for a label of the tasks whose upgraded ledger has a period that is opened and not closed. Deleted tasks have it too.
+pub const WITH_UNFINISHED_PERIOD: u64 = 5;
+
+/// The hash by which the retired ledgers of a namespace, or of all namespaces, are found.
+pub fn retired_ledgers(namespace: Option<&str>) -> u64 {
+    namespace.map_or(6, |name| label("\u{5}", name))
+}
 
 /// The text by which ids are sorted: those of a namespace are together. `namespace`: `None` for `default`. It is stored, so it is
 /// frozen.
@@ -121,7 +128,7 @@ pub fn listed_id(state: &TaskState) -> Option<&TaskId> {
     state.extract.id.as_ref().filter(|_| state.life != Life::Deleted)
 }
 
-/// All facets of a task. A deleted task has none.
+/// All facets of a task. A deleted task has only those of its retired ledger.
 pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
     let is_listed = state.life != Life::Deleted;
     let labels = state.extract.labels.iter().map(|label| Facet::Label(*label));
@@ -157,7 +164,15 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
                 .flat_map(|id| [id.users(), id.users_as_of(state.calendar_ms)]),
         )
         .chain(instants);
-    all.filter(move |_| is_listed)
+    let unfinished = state
+        .any_ledger()
+        .filter(|ledger| ledger.is_upgraded() && ledger.oldest_unclosed().is_some());
+    let retired = state
+        .retired_ledger
+        .iter()
+        .flat_map(move |_| [None, Some(own)].map(retired_ledgers));
+    let lasting = retired.chain(unfinished.map(|_| WITH_UNFINISHED_PERIOD));
+    all.filter(move |_| is_listed).chain(lasting.map(Facet::Label))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub mod lifecycle;
 mod outcome;
 mod outset;
 mod policy;
+mod retrying;
 pub mod secret;
 mod start;
 mod state;

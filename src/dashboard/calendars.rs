@@ -46,7 +46,7 @@ fn path(v: &Visit, name: &str, rest: &str) -> String {
 
 fn validity(v: &Visit, calendar: &Calendar) -> Badge {
     match calendar.definition.valid_until {
-        None => Badge::new("idle", v.t("No end date")),
+        None => Badge::new(calendar.warning.as_ref().map_or("idle", |_| "warn"), v.t("No end date")),
         Some(day) if day.0 < v.times.today() => Badge::new("bad", v.t("Expired on {}").with(v.times.date(day.0))),
         Some(day) => {
             let tone = if calendar.warning.is_some() { "warn" } else { "good" };

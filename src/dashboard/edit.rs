@@ -138,7 +138,15 @@ async fn save(
             "callback.body",
             body(after.as_str()),
         );
-        v.api.replace_task(&v.id, &Definition::default()).json(whole)
+        // A replace keeps a `period` that it omits.
+        let has_period = xcron_types::json::JsonMembers::parse(whole.as_bytes())
+            .is_ok_and(|members| members.get("period").is_some());
+        let replace = v.api.replace_task(&v.id, &Definition::default()).json(whole);
+        if has_period {
+            replace
+        } else {
+            replace.with_fields(&serde_json::json!({"period": null}))
+        }
     } else {
         let detail = v.t("A null in the body can be saved only by replacing the task, which would restart its delay.");
         return Err(PageError::bad_request(detail));

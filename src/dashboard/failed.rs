@@ -157,10 +157,10 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     if v.fields.is("do", "all") {
         let mut dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
-        // The former must be chosen, because their work may be done. The latter start by themselves.
+        // A run in doubt must be chosen by itself, because its work may be done. A waiting period starts without a retry.
         dry_run
             .entries
-            .retain(|fire| !["restored", "waiting_for_parent"].contains(&fire.outcome.reason.as_str()));
+            .retain(|fire| !fire.outcome.in_doubt && fire.outcome.reason != "waiting_for_parent");
         return Ok(v.show_in("/runs", v.t("Retry all failed runs"), &Confirm { v: &v, dry_run }));
     }
     let mut selected: Vec<_> = v.fields.all("fire").filter_map(|fire| fire.split_once(' ')).collect();
@@ -169,7 +169,7 @@ pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
         None => Failures::default(),
     };
     let shown = v.instant("shown")?.unwrap_or_default();
-    let groups = failures.groups(|fire| fire.outcome.at <= shown);
+    let groups = failures.groups(|fire| fire.outcome.at <= shown && !fire.outcome.in_doubt);
     for group in groups
         .iter()
         .filter(|group| v.fields.all("group").any(|key| key == group.key()))

@@ -226,8 +226,12 @@ impl RunPage<'_> {
         self.outcome().is_some_and(|outcome| outcome.open)
     }
 
+    fn is_between_attempts(&self) -> bool {
+        self.trigger != Trigger::Result && self.found.open.as_ref().is_some_and(|open| open.retry_at.is_some())
+    }
+
     fn can_retry(&self) -> bool {
-        self.is_open() && !self.outcome().is_some_and(failed::is_count)
+        self.is_between_attempts() || (self.is_open() && !self.outcome().is_some_and(failed::is_count))
     }
 
     fn resolved(&self, resolution: &FailureResolution) -> Phrase<'static> {

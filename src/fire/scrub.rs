@@ -15,6 +15,7 @@ use xcron_cluster::raft::Groups;
 use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::drift::corrected;
+use xcron_core::op::ledger::LedgerOp;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{Op, Reschedule};
 use xcron_core::task::{Task, TaskState};
@@ -55,7 +56,13 @@ impl Scrub {
     async fn keep(self: Arc<Self>, group: LedGroup, log: Arc<LogLimit<()>>) -> Result<Infallible, StoreError> {
         let corrections = self.trusted_clock.corrections();
         // A check begins again when the clock was corrected, or when the group can index a task anew.
-        let epoch = || (*corrections.borrow(), group.store().has_started_tracking());
+        let epoch = || {
+            (
+                *corrections.borrow(),
+                group.store().has_started_tracking(),
+                group.store().has_started_ledgers(),
+            )
+        };
         loop {
             let (began, mut next) = (epoch(), Some(Vec::new()));
             while let Some(from) = next.as_ref().filter(|_| epoch() == began) {
@@ -96,6 +103,10 @@ impl Scrub {
     ) -> Result<usize, StoreError> {
         let (store, mut ops) = (group.store(), Vec::new());
         for (_, key, state) in states {
+            // This also finds the ledgers of deleted tasks, which release 0.3.0 has not indexed.
+            if state.any_ledger().is_some_and(|ledger| !ledger.is_upgraded()) && store.has_started_ledgers() {
+                group.commit(LedgerOp::upgrade(*key, now_ms)).await;
+            }
             // A one-shot that is due or over need not be read.
             if state.next_due_ms.is_none_or(|due_ms| due_ms <= now_ms) && state.pause.is_none() && state.dues_past < 2 {
                 continue;

@@ -318,6 +318,7 @@ impl Node {
         let is_too_new = self.groups.iter().any(|group| {
             (group.store().is_recording() && !Feature::Runs.is_read_by(release))
                 || (group.store().has_started_tracking() && !Feature::Tracking.is_read_by(release))
+                || (group.store().has_started_ledgers() && !Feature::Ledgers.is_read_by(release))
         });
         if is_too_new {
             return Err(NodeError::TooLateToDowngrade(self.config.downgrade_to.to_string()));

@@ -21,6 +21,7 @@ pub mod instant;
 pub mod jobs;
 pub mod json;
 pub mod language;
+pub mod ledgers;
 pub mod limits;
 pub mod measured;
 pub mod namespaces;

@@ -278,6 +278,8 @@ pub const FAILED_KEPT: usize = 32;
 pub const PERIODS_UNFINISHED_MAX: usize = 1_000;
 /// How far back a ledger may begin, in days: ten years.
 pub const PERIOD_FIRST_DAYS_MAX: i64 = 3_653;
+/// The number of retired ledgers from which a namespace can begin no further ledger. Each group enforces an equal share.
+pub const RETIRED_LEDGERS_MAX: usize = 16_384;
 /// How long a ledger outlives its task, in milliseconds.
 pub const LEDGER_KEPT_MS: u64 = 90 * 24 * 60 * 60 * 1_000;
 /// The tasks that one task needs; and all that it needs directly or indirectly.

@@ -34,7 +34,7 @@ pub struct PeriodPolicy {
     /// The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that has begun. Down to -31.
     #[serde(default, skip_serializing_if = "is_default")]
     pub offset: Option<i32>,
-    /// The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default: that of the first due time.
+    /// The label of the first period that is owed, at most ten years back. It can be corrected until a period has been opened. Default: that of the first due time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first: Option<String>,
     /// How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31.
@@ -85,6 +85,9 @@ pub struct ExportedLedger {
     /// If its next run was rescheduled: the new time, and the due time that it replaces.
     #[serde(default, skip_serializing_if = "is_default")]
     pub touched: Option<[Timestamp; 2]>,
+    /// The first and the last due time of each series of runs that the task has made without `period`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ran_without_period: Vec<[Timestamp; 2]>,
 }
 
 /// The fields of a task that [`crate::task::Definition`] lacks, since a released struct gets no new ones.
@@ -175,10 +178,13 @@ pub struct PeriodStatus {
     /// Its work may have been done, in part or in full.
     #[serde(default, skip_serializing_if = "is_default")]
     pub in_doubt: bool,
+    /// The time of its next attempt, if the last one has failed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retry_at: Option<Timestamp>,
     /// What it waits for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waits_for: Option<PeriodWait>,
-    /// What the person wrote who has resolved it or run it.
+    /// What the person wrote who has resolved it or run it, or why xcron has not run it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub note: String,
 }
@@ -194,6 +200,7 @@ impl PeriodStatus {
             ended_at: None,
             reason: None,
             in_doubt: false,
+            retry_at: None,
             waits_for: None,
             note: String::new(),
         }
@@ -208,7 +215,8 @@ impl PeriodStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodWait {
-    /// `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period) or `turn`.
+    /// `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn`,
+    /// or `definition` (the task is deleted or has no `period`).
     pub cause: String,
     /// The parent's id, once it has been asked.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -229,6 +237,7 @@ impl PeriodWait {
             ("job_in_doubt", _, Some(period)) => language.t("the job of period {}, which is in doubt").with(period),
             (.., Some(period)) => language.t("the earlier period {}").with(period),
             ("parent", ..) => language.t("the tasks that it needs"),
+            ("definition", ..) => language.t("a task with this id and a period"),
             ("pause", ..) => language.t("the end of the pause"),
             ("due_time", ..) => language.t("the next due time"),
             ("end", ..) => language.t("the end of the period"),

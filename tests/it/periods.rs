@@ -7,6 +7,9 @@ use xcron_types::json::merge::merge;
 use crate::failures::{Setup, daily};
 use crate::harness::node::Place;
 
+mod deploys;
+mod retries;
+
 impl Setup {
     /// A daily task whose requests have their period in the query, with this merge patch.
     fn definition(&self, path: &str, patch: &Value) -> Value {

@@ -4,6 +4,7 @@ use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
+use crate::import::ledgers::Ledger;
 use crate::import::named::Named;
 use xcron_core::directory::resource::RESOURCES;
 use xcron_core::export::{
@@ -40,6 +41,8 @@ pub(super) struct Part {
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,
     pub(super) losses: Vec<(String, Loss)>,
+    /// Each with the name of its task, and whether that task is imported too.
+    pub(super) ledgers: Vec<(String, Ledger, bool)>,
     lines: usize,
     bytes: usize,
 }
@@ -102,6 +105,12 @@ impl<'a, R: BufRead> Parts<'a, R> {
             let plan = plan(&line, self.overdue, self.clock.wall_ms()).with_context(is_line)?;
             part.losses
                 .extend(plan.losses.iter().map(|loss| (plan.name.clone(), *loss)));
+            if line.task.get().contains(r#""ledger""#)
+                && JsonMembers::parse(line.task.get().as_bytes())?.get("ledger").is_some()
+            {
+                let ledger = serde_json::from_str(line.task.get()).with_context(is_line)?;
+                part.ledgers.push((plan.name.clone(), ledger, plan.task.is_some()));
+            }
             part.tasks.extend(plan.task.map(|task| (plan.name, task)));
         } else {
             let members = JsonMembers::parse(&text)?;

@@ -8,7 +8,7 @@ use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::task::attempts::{block, excerpt};
 use crate::task::paging::{Items, require_all_groups};
-use crate::task::retry::only_open;
+use crate::task::retry::only_unfinished;
 use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
 use xcron_runtime::clock::{Clock, SystemClock};
@@ -45,6 +45,9 @@ pub(super) struct Redrive {
     /// List the runs without retrying them
     #[arg(long)]
     dry_run: bool,
+    /// With --since, also retry the runs that are in doubt, whose work may be done already
+    #[arg(long, requires = "since")]
+    in_doubt: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -219,23 +222,6 @@ async fn note_open(api: &Api, filter: &FailedFilter, is_meant: fn(&TrackedOutcom
     }
 }
 
-async fn note_doubts(api: &Api, filter: &FailedFilter) {
-    note_open(
-        api,
-        filter,
-        |open| open.reason == "restored",
-        "has periods in doubt, which run only if you name them",
-    )
-    .await;
-    note_open(
-        api,
-        filter,
-        |open| open.in_doubt && open.reason != "restored",
-        "has a job that may have done its work",
-    )
-    .await;
-}
-
 /// The list of failed runs has no responses, so they come from each task's history. Without it the runs are still listed.
 async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
     match api.sdk().list_fires(id).page_size(LIST_TASKS_MAX).await {
@@ -251,21 +237,23 @@ impl Redrive {
     /// With `note` it resolves the runs instead.
     pub(super) async fn run(mut self, api: &Api, show: Show, note: Option<&str>) -> anyhow::Result<()> {
         if let ([task], Some(_)) = (&self.run[..], note) {
-            self.run.extend(only_open(api, task, "resolve").await?.outcome.fire_id);
+            self.run.push(only_unfinished(api, task, "resolve").await?.fire_id);
         }
         if self.run.len() == 1 {
             return Err(usage(
                 "give the run's webhook-id after the task id, as 'xcron task failed' lists it, or use --since",
             ));
         }
-        if note.is_none() && self.run.is_empty() {
+        if note.is_none() && self.run.is_empty() && !self.in_doubt {
             let filter = FailedFilter {
                 verdict: None,
                 since: self.filter.since,
                 label: Vec::from_iter(self.filter.label.clone()),
                 target: self.filter.target.clone(),
             };
-            note_doubts(api, &filter).await;
+            let text =
+                "has runs in doubt, whose work may be done: they are retried only if you name them or pass --in-doubt";
+            note_open(api, &filter, |open| open.in_doubt, text).await;
         }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {
@@ -286,7 +274,13 @@ impl Redrive {
                     .await?;
                 (response.value, response.body)
             } else {
-                let response = api.sdk().redrive(&request).send().await?;
+                let redrive = api.sdk().redrive(&request);
+                let redrive = if self.in_doubt {
+                    redrive.param("in_doubt", true)
+                } else {
+                    redrive
+                };
+                let response = redrive.send().await?;
                 (response.value.into(), response.body)
             };
             for run in &page.refused {

@@ -9,6 +9,7 @@ use crate::task::ids::checked;
 use crate::task::paging::Items;
 use xcron_types::json::Duration;
 use xcron_types::language::Language;
+use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus, PeriodUnit, RunPeriod};
 
 #[derive(Debug, clap::Args)]
@@ -116,6 +117,7 @@ pub(super) fn details(period: &PeriodStatus) -> String {
     let parts = [
         wait,
         period.reason.clone(),
+        period.retry_at.map(|at| format!("next attempt at {at}")),
         period.in_doubt.then(|| "may have done its work".to_owned()),
         (!period.note.is_empty()).then(|| format!("note: {}", period.note)),
     ];
@@ -142,4 +144,22 @@ impl Periods {
         }
         Ok(())
     }
+}
+
+const LEDGERS: Table<RetiredLedger> = Table {
+    columns: &[
+        Column::id("task", |one| one.id.clone()),
+        Column::text("namespace", |one| one.namespace.clone()),
+        Column::text("first", |one| one.content.ledger.first.clone()),
+        Column::text("next", |one| one.content.ledger.next.clone()),
+        Column::text("unfinished", |one| one.unfinished.to_string()),
+    ],
+    id: |one| one.id.clone(),
+    if_empty: "no retired ledgers",
+};
+
+pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::Result<()> {
+    Items::read(api.sdk().list_ledgers(), "ledgers", limit)
+        .await?
+        .print(show, &LEDGERS)
 }

@@ -1,4 +1,4 @@
-//! `xcron task retry`: sends the open failure of one task again.
+//! `xcron task retry`: sends the open failure of one task again, or brings its next attempt forward.
 
 use crate::complain;
 use crate::exit::{CliError, Exit};
@@ -8,6 +8,10 @@ use crate::task::ids::checked;
 use crate::task::wait;
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest};
+use xcron_types::json::Timestamp;
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
+use xcron_types::periods::{PeriodQuery, PeriodState};
+use xcron_types::problem::Code;
 use xcron_types::task::Trigger;
 use xcron_types::tasks::StartedRun;
 
@@ -23,54 +27,59 @@ pub(super) struct Retry {
     wait: bool,
 }
 
+/// An open failure, or a run that waits for its next attempt.
+pub(super) struct Unfinished {
+    pub(super) fire_id: String,
+    period: Option<String>,
+    due_at: Timestamp,
+    reason: String,
+    in_doubt: bool,
+    /// False between two attempts.
+    is_final: bool,
+    /// The trigger that the outcome of a retry will have.
+    trigger: Trigger,
+}
+
 impl Retry {
-    /// The open failure that is meant, if it is listed, and its id.
-    async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<TrackedOutcome>, String)> {
-        let failure = match &self.fire_id {
-            Some(_) => open(api, id)
-                .await?
-                .into_iter()
-                .find(|open| open.fire_id == self.fire_id || open.period == self.fire_id),
-            None => Some(only_open(api, id, "retry").await?),
+    /// The run that is meant, if it is listed, and its id.
+    async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<Unfinished>, String)> {
+        let Some(name) = &self.fire_id else {
+            let only = only_unfinished(api, id, "retry").await?;
+            let fire_id = only.fire_id.clone();
+            if !only.in_doubt {
+                return Ok((Some(only), fire_id));
+            }
+            let why = only.period.map_or(
+                format!("the job due at {} may have done its work", only.due_at),
+                |label| format!("the work of period {label} may have been done"),
+            );
+            let next =
+                format!("check that; then 'xcron task retry {id} {fire_id}' or 'xcron task resolve {id} --note TEXT'");
+            return Err(CliError::new(Exit::Conflict, why).next(next).into());
         };
-        let fire_id = failure
-            .as_ref()
-            .and_then(|failure| failure.fire_id.clone())
-            .or(self.fire_id.clone())
-            .unwrap_or_default();
-        if failure.is_none() && fire_id.contains('-') {
-            return Err(CliError::new(
-                Exit::Conflict,
-                format!("period {fire_id} is not among the oldest open ones of {id}"),
-            )
-            .next(format!(
-                "see 'xcron task periods {id}', and use 'xcron task run {id} --period {fire_id}'"
-            ))
-            .into());
-        }
-        if let Some(failure) = failure
-            .as_ref()
-            .filter(|failure| failure.in_doubt && self.fire_id.is_none())
-        {
+        let named = unfinished(api, id)
+            .await?
+            .into_iter()
+            .find(|run| run.fire_id == *name || run.period == self.fire_id);
+        if named.is_none() && name.contains('-') {
             let error = CliError::new(
                 Exit::Conflict,
-                failure.period.as_ref().map_or(
-                    format!("the job due at {} may have done its work", failure.due_at),
-                    |label| format!("the work of period {label} may have been done"),
-                ),
+                format!("period {name} of {id} does not wait for a retry"),
             );
             return Err(error
                 .next(format!(
-                    "check that; then 'xcron task retry {id} {fire_id}' or 'xcron task resolve {id} --note TEXT'"
+                    "see 'xcron task periods {id}', and use 'xcron task run {id} --period {name}'"
                 ))
                 .into());
         }
-        Ok((failure, fire_id))
+        let fire_id = named.as_ref().map_or(name, |run| &run.fire_id).clone();
+        Ok((named, fire_id))
     }
 
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         let (failure, fire_id) = self.choose(api, id).await?;
+        let trigger = failure.as_ref().map_or(Trigger::Redrive, |failure| failure.trigger);
         let fires = Some(vec![FireRef {
             task: id.to_owned(),
             fire_id: fire_id.clone(),
@@ -104,7 +113,7 @@ impl Retry {
             &api.with_failover().await?,
             show,
             id,
-            (&StartedRun { fire_id, due_at }, Trigger::Redrive),
+            (&StartedRun { fire_id, due_at }, trigger),
         )
         .await
     }
@@ -124,14 +133,66 @@ async fn open(api: &Api, id: &str) -> anyhow::Result<Vec<TrackedOutcome>> {
         .collect())
 }
 
-/// Fails unless the task has exactly one open failure. `verb` is the subcommand that asks.
-pub(super) async fn only_open(api: &Api, id: &str, verb: &str) -> anyhow::Result<TrackedOutcome> {
-    let all = match <[_; 1]>::try_from(open(api, id).await?) {
+async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
+    let failed = open(api, id).await?.into_iter().map(|failure| Unfinished {
+        fire_id: failure.outcome.fire_id.unwrap_or_default(),
+        period: failure.period,
+        due_at: failure.outcome.due_at,
+        reason: failure.outcome.reason,
+        in_doubt: failure.in_doubt,
+        is_final: true,
+        trigger: Trigger::Redrive,
+    });
+    let mut retrying = api.lookup().list_fires(id).page_size(1).await?.in_progress;
+    retrying.retain(|run| run.retry_at.is_some() && run.trigger != Trigger::Result);
+    if retrying.is_empty() {
+        return Ok(failed.collect());
+    }
+    // Only the task says why a job has ended, and only the ledger which period a run is for.
+    let reasons = api.lookup().get_task(id).await?.retrying;
+    let mut query = PeriodQuery::default();
+    query.state = vec![PeriodState::Running];
+    let periods = match api
+        .lookup()
+        .list_periods(id, &query)
+        .page_size(PERIODS_UNFINISHED_MAX)
+        .await
+    {
+        Err(error) if error.code() == Some(&Code::PeriodConflict) => Vec::new(),
+        page => page?.periods,
+    };
+    let retrying = retrying.into_iter().filter_map(|run| {
+        let reason = &reasons
+            .iter()
+            .find(|own| (own.due_at, Some(own.retry_at)) == (run.due_at, run.retry_at))?
+            .reason;
+        let period = periods
+            .iter()
+            .find(|period| period.fire_id.as_ref() == Some(&run.fire_id));
+        Some(Unfinished {
+            period: period.map(|period| period.period.clone()),
+            fire_id: run.fire_id,
+            due_at: run.due_at,
+            reason: reason.clone(),
+            in_doubt: reason == "heartbeat_lost",
+            is_final: false,
+            trigger: run.trigger,
+        })
+    });
+    Ok(failed.chain(retrying).collect())
+}
+
+/// Fails unless the task has exactly one open failure, or none and exactly one run between attempts. `verb` is the subcommand that asks.
+pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<Unfinished> {
+    let mut all = unfinished(api, id).await?;
+    if all.iter().any(|run| run.is_final) {
+        all.retain(|run| run.is_final);
+    }
+    let all = match <[_; 1]>::try_from(all) {
         Ok([only]) => return Ok(only),
         Err(all) => all,
     };
     if all.is_empty() {
-        api.lookup().get_task(id).await?;
         return Err(CliError::new(
             Exit::Conflict,
             format!("{id} has no open failure that waits for a retry"),
@@ -141,7 +202,7 @@ pub(super) async fn only_open(api: &Api, id: &str, verb: &str) -> anyhow::Result
     for failure in &all {
         complain(&format!(
             "{}  {}  {}",
-            failure.fire_id.as_deref().unwrap_or_default(),
+            failure.fire_id,
             failure.period.clone().unwrap_or(failure.due_at.to_string()),
             failure.reason
         ));

@@ -158,7 +158,7 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
 /// What the run is doing, if it has no outcome yet.
 fn state(task: &TaskInfo, (started, trigger): Followed<'_>) -> Option<String> {
     // Runs outside the schedule have the number 0.
-    let is_own = |due_at, run| due_at == started.due_at && run == 0;
+    let is_own = |due_at, run| due_at == started.due_at && (run == 0) != (trigger == Trigger::Schedule);
     let running = task.running.iter().filter(|job| is_own(job.due_at, job.run));
     if let Some(job) = running.max_by_key(|job| job.fire_id == started.fire_id) {
         let progress = job.progress.map(|fraction| format!(" {:.0}%", fraction * 100.0));

@@ -60,15 +60,23 @@ pub struct FailedFire {
 
 impl FailedFire {
     /// The open failures of a task, oldest first.
-    pub fn all_of(TaskView { task, state }: &TaskView) -> impl Iterator<Item = Self> {
-        state.listed_failures().map(|outcome| Self {
-            is_redriven: state.tracking.redriven.contains(outcome),
-            task: task.id.clone(),
-            outcome: *outcome,
-            labels: state.extract.labels.clone(),
-            target: state.target,
-            origin: origin_text(&task.definition.callback.url),
-        })
+    pub fn all_of(view: &TaskView) -> impl Iterator<Item = Self> {
+        Self::of(view, None)
+    }
+
+    /// Like [`Self::all_of`], but with `at_ms` only those that have failed at that instant.
+    pub(super) fn of(TaskView { task, state }: &TaskView, at_ms: Option<u64>) -> impl Iterator<Item = Self> {
+        state
+            .all_failures()
+            .filter(move |outcome| at_ms.is_none_or(|at_ms| outcome.at_ms == at_ms))
+            .map(|outcome| Self {
+                is_redriven: state.tracking.redriven.contains(&outcome),
+                task: task.id.clone(),
+                outcome,
+                labels: state.extract.labels.clone(),
+                target: state.target,
+                origin: origin_text(&task.definition.callback.url),
+            })
     }
 }
 

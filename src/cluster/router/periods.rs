@@ -9,17 +9,25 @@ use crate::router::read::look_up;
 use crate::router::reads::ReadTask;
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
-use crate::router::{CallResult, Failed};
+use crate::router::{CallResult, Cursor, Failed};
 use xcron_core::apply::View;
+use xcron_core::features::periods::form::show_retired;
 use xcron_core::features::periods::ledger::Unmet;
-use xcron_core::features::periods::list::list_periods;
+use xcron_core::features::periods::list::{list_periods, list_retired};
 use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
 use xcron_core::release::Feature;
+use xcron_core::secondary_index::{Facet, retired_ledgers};
+use xcron_core::stored::{decode_state, encode_state};
+use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
-use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::JsonMembers;
+use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
+
+/// The retired ledgers in one reply. Each takes up to 40 KB.
+const LEDGERS_AT_ONCE: usize = 32;
 
 requests! { |replicas, group|
     /// The query and the page are JSON, so that they can get new fields.
@@ -33,12 +41,51 @@ requests! { |replicas, group|
         to: (Route::Linearizable, question.parent),
         serve: answer_as_parent(group.store(), question)?,
     }
+    /// The encoded state of a deleted task that has left a ledger.
+    ReadDeleted(id: TaskId) -> Option<Vec<u8>> {
+        wire: ([30, 2], [22, 2], Feature::Ledgers),
+        to: (Route::Linearizable, id.key()),
+        serve: group.store().state(id.key())?.filter(has_left_ledger).as_ref().map(encode_state),
+    }
+    /// The ledgers with this label of the index as JSON, and the row at which the group has more.
+    ListRetired(id: GroupId, label: u64, from: Vec<u8>, limit: usize) -> (String, Option<Vec<u8>>) {
+        wire: ([30, 3], [22, 3], Feature::Ledgers),
+        to: (Route::Linearizable, id),
+        serve: retired(group.store(), *label, from, LEDGERS_AT_ONCE.min(*limit))?,
+    }
+}
+
+fn has_left_ledger(state: &TaskState) -> bool {
+    state.life == Life::Deleted && state.any_ledger().is_some()
+}
+
+fn retired(store: &GroupStore, label: u64, from: &[u8], limit: usize) -> Result<(String, Option<Vec<u8>>), Refusal> {
+    let (mut ledgers, mut next) = (Vec::new(), None);
+    if let Some(rows) = store.with_facet_bounded(Facet::Label(label), from, limit + 1)? {
+        for (_, key) in rows.found.iter().take(limit) {
+            ledgers.extend(store.state(*key)?.as_ref().and_then(show_retired));
+        }
+        next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
+    }
+    Ok((
+        serde_json::to_string(&ledgers).expect("plain structs always encode"),
+        next,
+    ))
 }
 
 fn page(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
-    let view = look_up(group, id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
     let query = serde_json::from_str(query).map_err(|_| rpc::undecodable())?;
-    let page = list_periods(&view, &query, now_ms, &|row| group.store().row(row).ok()?).map_err(Refusal::Rejected)?;
+    let detail = |row: &_| group.store().row(row).ok()?;
+    let page = match look_up(group, id)?.filter(|view| view.state.retired_ledger.is_none()) {
+        Some(view) => list_periods(&view, &query, now_ms, &detail),
+        None => group
+            .store()
+            .state(id.key())?
+            .map_or(Err(Rejection::NotFound), |state| {
+                list_retired((id.key(), &state), &query, &detail)
+            }),
+    };
+    let page = page.map_err(Refusal::Rejected)?;
     Ok(serde_json::to_string(&page).expect("plain structs always encode"))
 }
 
@@ -69,6 +116,44 @@ pub(super) fn has_needs(request: &Request) -> bool {
 }
 
 impl Router {
+    pub(super) async fn deleted_with_ledger(&self, id: TaskId) -> CallResult<Option<TaskState>> {
+        if !self.supports(Feature::Ledgers) {
+            return Ok(None);
+        }
+        let bytes = self.call(ReadDeleted(id)).await?;
+        bytes
+            .as_deref()
+            .map(decode_state)
+            .transpose()
+            .map_err(|_| Failed::Unknown)
+    }
+
+    /// The list is empty beside a node of an older release, because no ledger is retired until every node can read one.
+    pub(super) async fn retired_ledgers(
+        &self,
+        namespace: Option<Namespace>,
+        mut from: Cursor,
+        limit: usize,
+    ) -> CallResult<(Vec<RetiredLedger>, Option<Cursor>)> {
+        let (label, mut all) = (retired_ledgers(namespace.as_ref().map(Namespace::as_str)), Vec::new());
+        let may_have_any = self.supports(Feature::Ledgers)
+            || self
+                .groups()
+                .with_tasks()
+                .any(|group| group.store().has_started_ledgers());
+        while may_have_any && from.group.0 < self.groups().count().get() {
+            if all.len() >= limit.min(4 * LEDGERS_AT_ONCE) {
+                return Ok((all, Some(from)));
+            }
+            let (json, next) = self
+                .call(ListRetired(from.group, label, from.row.clone(), limit - all.len()))
+                .await?;
+            all.append(&mut serde_json::from_str(&json).map_err(|_| Failed::Unknown)?);
+            from = next.map_or(from.next_group(), |row| Cursor { group: from.group, row });
+        }
+        Ok((all, None))
+    }
+
     pub(super) async fn periods(&self, id: TaskId, query: PeriodQuery) -> CallResult<PeriodList> {
         let query = serde_json::to_string(&query).expect("plain structs always encode");
         serde_json::from_str(&self.call(ListPeriods(id, query)).await?).map_err(|_| Failed::Unknown)

@@ -15,16 +15,17 @@ use crate::router::turns::Turns;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::FreezeStage;
 use xcron_core::directory::EditLog;
-use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
-use xcron_core::op::tracking::TrackingOp;
+use xcron_core::intent::{Decision, Intent, Moment, Rejection, Request, Undecided, Written, decide_unread};
 use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::release::reads_all;
+use xcron_core::secondary_index::{Facet, retired_ledgers};
 use xcron_core::task::Life;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
 use xcron_runtime::searches::Searches;
 use xcron_schedule::steps;
 use xcron_types::id::GroupId;
+use xcron_types::limits::RETIRED_LEDGERS_MAX;
 
 mod batch;
 mod lifecycle;
@@ -119,8 +120,9 @@ impl Replicas {
             let (decided, bar) = if let Some(decision) = unread.take() {
                 (Ok(decision), None)
             } else {
-                if self.0.hints.must_start_tracking(&group) {
-                    Box::pin(self.start_tracking(&group)).await?;
+                // A write must not depend on whether the leader's own loop has come to this yet.
+                if let Some(start) = self.0.hints.start_op(&group).map(Box::new) {
+                    Box::pin(self.propose(&group, &start)).await?;
                 }
                 let mut bars = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
                 let decided = Box::pin(self.decide(&group, request, bars.sends(0))).await?;
@@ -189,6 +191,7 @@ impl Replicas {
     /// Checks the size of a task, and counts a write that makes one more pending: a new task, or one that had finished.
     fn take_quota(&self, group: &Group, op: &Op<'_>, written: Written, request: &Request) -> Result<(), Refusal> {
         let namespace = request.id.namespace();
+        check_ledger_room(group, op, request)?;
         if !self.quotas().has(namespace) {
             return Ok(());
         }
@@ -210,13 +213,6 @@ impl Replicas {
             self.quotas().take(namespace).map_err(Refusal::Quota)?;
         }
         Ok(())
-    }
-
-    /// A write must not come before the leader's own loop has done this.
-    async fn start_tracking(&self, group: &Group) -> Result<(), Refusal> {
-        self.propose(group, &Op::Tracking(Box::new(TrackingOp::Start)))
-            .await
-            .map(drop)
     }
 
     pub(super) async fn propose(&self, group: &Group, op: &Op<'_>) -> Result<Reply, Refusal> {
@@ -285,6 +281,31 @@ impl Limits {
         }
         Ok(())
     }
+}
+
+/// Bounds a namespace's retired ledgers by refusing to begin further ones, because a delete must never be refused.
+fn check_ledger_room(group: &Group, op: &Op<'_>, request: &Request) -> Result<(), Refusal> {
+    let has_period = |task| xcron_core::stored::decode_task(task).is_ok_and(|task| task.definition.period.is_some());
+    let needs_ledger = match request.intent.bare() {
+        Intent::ImportLedger(_) => true,
+        Intent::Patch(..) => op.task().is_some_and(has_period),
+        intent => intent.period().is_some(),
+    };
+    let store = group.store();
+    if !needs_ledger
+        || store
+            .state(request.id.key())?
+            .is_some_and(|state| state.any_ledger().is_some())
+    {
+        return Ok(());
+    }
+    let share = RETIRED_LEDGERS_MAX.div_ceil(store.groups().get().into());
+    let retired = store.with_facet_bounded(Facet::Label(retired_ledgers(Some(request.id.namespace()))), &[], share)?;
+    if retired.is_some_and(|rows| rows.found.len() >= share) {
+        let why = "this namespace has too many ledgers of deleted tasks: see 'xcron task ledgers', and discard some with 'xcron task purge-ledger'";
+        return Err(Refusal::Rejected(Rejection::PeriodConflict(why.to_owned())));
+    }
+    Ok(())
 }
 
 pub(super) fn unless_frozen(group: &Group) -> Result<(), Refusal> {

@@ -21,8 +21,9 @@ use xcron_core::reason::Reason;
 use xcron_core::release::{FIRST, Feature};
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
-use xcron_core::task::TaskView;
+use xcron_core::task::{TaskState, TaskView};
 use xcron_types::id::{GroupId, Namespace, TaskId};
+use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
 
 impl Tasks for Router {
@@ -156,6 +157,19 @@ impl Tasks for Router {
 
     fn deletion(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
         Box::pin(self.call(ReadDeletion(id)))
+    }
+
+    fn deleted_with_ledger(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
+        Box::pin(self.deleted_with_ledger(id))
+    }
+
+    fn retired_ledgers(
+        &self,
+        namespace: Option<Namespace>,
+        from: Cursor,
+        limit: usize,
+    ) -> BoxFuture<'_, CallResult<(Vec<RetiredLedger>, Option<Cursor>)>> {
+        Box::pin(self.retired_ledgers(namespace, from, limit))
     }
 
     fn periods(&self, id: TaskId, query: PeriodQuery) -> BoxFuture<'_, CallResult<PeriodList>> {

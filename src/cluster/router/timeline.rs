@@ -15,7 +15,7 @@ use xcron_core::forecast::{Forecast, TargetForecast};
 use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, TaskKey};
-use xcron_types::limits::LIST_PAGE_BYTES_MAX;
+use xcron_types::limits::{LIST_PAGE_BYTES_MAX, LIST_TASKS_MAX};
 
 /// How often all groups are asked for one page that would be empty.
 const ROUNDS_MAX: usize = 8;
@@ -93,11 +93,20 @@ impl Router {
             before_ms,
             limit,
         };
-        let all = self.listed(span, from).await;
+        let mut all = self.listed(span, from).await;
         let mut fires = Vec::new();
         for place in &all.places {
-            let failed = all.found.get(&place.key).into_iter().flat_map(FailedFire::all_of);
-            fires.extend(failed.filter(|fire| fire.outcome.at_ms == place.at_ms));
+            // All missed periods of a task have one place, so a few places can fill a page.
+            if fires.len() >= LIST_TASKS_MAX {
+                all.next = Some(*place);
+                break;
+            }
+            fires.extend(
+                all.found
+                    .get(&place.key)
+                    .into_iter()
+                    .flat_map(|view| FailedFire::of(view, Some(place.at_ms))),
+            );
         }
         Failures {
             fires,

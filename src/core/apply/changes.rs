@@ -183,9 +183,13 @@ fn collect_facets(key: TaskKey, (before, after): (Option<&TaskState>, Option<&Ta
             .ids
             .extend(dropped.into_iter().chain(new.map(|id| change(id, true))));
     }
-    let [before, after] = [before, after].map(|state| state.map_or_else(Vec::new, |state| facets_of(state).collect()));
+    let [mut before, mut after] =
+        [before, after].map(|state| state.map_or_else(Vec::new, |state| facets_of(state).collect()));
+    // A ledger may have a thousand failures, each with a facet.
+    before.sort_unstable();
+    after.sort_unstable();
     for (from, other, is_there) in [(&before, &after, false), (&after, &before, true)] {
-        let new = from.iter().copied().filter(|facet| !other.contains(facet));
+        let new = from.iter().copied().filter(|facet| other.binary_search(facet).is_err());
         changes
             .facets
             .extend(new.map(|facet| FacetChange { facet, key, is_there }));

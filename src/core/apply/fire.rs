@@ -400,13 +400,7 @@ pub(crate) fn cancel(
 
 /// Marks the task as finished if nothing is due any more.
 pub(crate) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
-    if state.next_due_ms.is_none()
-        && state.live.is_empty()
-        && !state.extract.stays_pending
-        && state
-            .ledger
-            .as_ref()
-            .is_none_or(|ledger| ledger.oldest_unclosed().is_none())
+    if state.next_due_ms.is_none() && state.live.is_empty() && !state.extract.stays_pending && !state.ledger_has_work()
     {
         state.life = Life::Finished;
         // Its children may still ask for its periods.

@@ -75,12 +75,13 @@ impl<V: View> Batch<'_, V> {
         let key = start.create.key;
         let mut inherited = None;
         if let Some(revision) = start.revives {
+            self.upgrade_ledger(key)?;
             let Some(old) = self.tombstone(key, revision)? else {
                 return Ok(Reply::Changed);
             };
             inherited = Some(old.clone());
-            // Its rows must stay.
-            old.ledger = None;
+            // The rows of the ledger must stay.
+            (old.ledger, old.retired_ledger, old.expire_ms) = (None, None, Some(0));
             self.expire(key, u64::MAX)?;
         }
         let reply = self.create(&start.create, start.delay_ms)?;
@@ -89,7 +90,8 @@ impl<V: View> Batch<'_, V> {
         };
         if let Some(old) = inherited {
             state.revision = old.revision.saturating_add(1);
-            if old.ledger.is_some() {
+            if old.any_ledger().is_some() {
+                state.retired_ledger = old.retired_ledger;
                 (state.ledger, state.manual_fires) = (old.ledger, old.manual_fires);
             }
             (state.answered, state.lifecycle, state.jobs) = (old.answered, old.lifecycle, old.jobs);

@@ -41,7 +41,11 @@ pub fn timers_of(state: &TaskState) -> BTreeMap<u64, DueEntry> {
     let live = live.into_iter().map(|live| (live.at_ms(), TimerKind::Retry));
     let resume = state.pause.as_ref().and_then(|pause| pause.until_ms);
     let doubt = state.ledger.as_ref().and_then(|ledger| Some(ledger.doubt?.1));
-    let resume = resume.into_iter().chain(doubt).map(|at_ms| (at_ms, TimerKind::Retry));
+    let resume = resume
+        .into_iter()
+        .chain(doubt)
+        .chain(state.ledger_review_ms())
+        .map(|at_ms| (at_ms, TimerKind::Retry));
     let expire = state.expire_ms.map(|at_ms| (at_ms, TimerKind::Expire));
     let target = state.lane(Trigger::Schedule);
     let mut timers = BTreeMap::new();

@@ -29,6 +29,7 @@ pub(crate) struct Before {
     next_due_ms: Option<u64>,
     moved_from_ms: u64,
     outcomes: usize,
+    has_retired_ledger: bool,
     failed: Vec<Outcome>,
     jobs: Vec<Execution>,
 }
@@ -136,12 +137,14 @@ impl<V: View> Batch<'_, V> {
         if !self.is_tracking()? {
             return Ok(None);
         }
+        self.upgrade_ledger(key)?;
         Ok(self.touch(key)?.0.after.as_ref().map(|state| Before {
             key,
             revision: state.revision,
             next_due_ms: state.next_due_ms,
             moved_from_ms: state.moved_from_ms,
             outcomes: state.outcomes.len(),
+            has_retired_ledger: state.retired_ledger.is_some(),
             failed: state.failed.clone(),
             jobs: state
                 .jobs
@@ -153,6 +156,9 @@ impl<V: View> Batch<'_, V> {
     }
 
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
+        if before.has_retired_ledger {
+            self.follow_retired(before.key, op, before.outcomes)?;
+        }
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };

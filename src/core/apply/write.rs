@@ -95,11 +95,12 @@ impl<V: View> Batch<'_, V> {
         if !pass(state, delete.passed, delete.at_ms, tally) {
             return Ok(Reply::Changed);
         }
+        state.retire_ledger((delete.at_ms, Reason::Deleted), tally);
         cancel_all(state, delete.at_ms, Reason::Deleted, tally);
         state.life = Life::Deleted;
         state.failed = Vec::new();
         state.expire_ms = Some(delete.expire_ms);
-        if let Some(ledger) = &mut state.ledger {
+        if let Some(ledger) = state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
             ledger.reserved_ms = delete.expire_ms;
             state.expire_ms = Some(delete.expire_ms.max(delete.at_ms + LEDGER_KEPT_MS));
         }

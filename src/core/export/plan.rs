@@ -142,6 +142,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     plan.losses
         .extend((state.open_failures > 0).then_some(Loss::OpenFailures));
     if state.life != "pending" {
+        // The ledger is imported by itself, with the unfinished periods.
+        plan.losses.retain(|_| outline.ledger.is_none());
         return Ok(plan);
     }
     let mut task = PlannedTask {
@@ -162,8 +164,12 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     }
     if outline.ledger.is_some() {
         // They become periods in doubt.
-        plan.losses
-            .retain(|loss| !matches!(loss, Loss::OpenRuns | Loss::OpenFailures | Loss::MissedRun));
+        plan.losses.retain(|loss| {
+            !matches!(
+                loss,
+                Loss::OpenRuns | Loss::OpenFailures | Loss::MissedRun | Loss::EndedInPause
+            )
+        });
     }
     plan.task = Some(task).filter(|_| !plan.losses.contains(&Loss::EndedInPause));
     Ok(plan)

@@ -25,6 +25,7 @@ use xcron_types::tasks::Fired;
 
 mod arm;
 mod fired;
+mod ledger;
 mod period;
 mod schedule;
 mod terms;
@@ -93,6 +94,9 @@ pub fn decide_with<V: View>(
     if let Some(written) = state.as_ref().and_then(|state| decider.earlier_answer(state)) {
         return Ok(Decision::Already(written));
     }
+    if let Some(decision) = decider.on_whole_ledger(state.as_ref())? {
+        return Ok(decision);
+    }
     let mut decision = match &state {
         None => decider.without_task()?,
         Some(state) if state.life == Life::Deleted => decider.deleted(state)?,
@@ -103,6 +107,9 @@ pub fn decide_with<V: View>(
     };
     if let Decision::Propose(op, _) = &mut decision {
         decider.fit_ledger(op, state.as_ref())?;
+    } else if let Some(imported) = decider.imported_ledger() {
+        // The definition is there already, but its ledger may not be.
+        return decider.import_ledger(imported, state.as_ref());
     }
     Ok(decider.with_terms(decision))
 }
@@ -184,7 +191,7 @@ impl<V: View> Decider<'_, V> {
 
     fn deleted(&self, state: &TaskState) -> Decided<V> {
         // The record of a task with `period` stays for its ledger, when its id is free again.
-        let reserved_ms = state.ledger.as_ref().map(|ledger| ledger.reserved_ms);
+        let reserved_ms = state.any_ledger().map(|ledger| ledger.reserved_ms);
         if reserved_ms.is_some_and(|until_ms| until_ms <= self.at.now_ms) {
             return match self.request.intent.bare() {
                 Intent::Put(_, Condition::Revision(_)) | Intent::Arm(_, Condition::Revision(_), _) => {
@@ -346,6 +353,13 @@ impl<V: View> Decider<'_, V> {
         let timetable = definition.timetable(self.seed(), created_ms);
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let after_ms = self.received_ms.max(fired_ms);
+        // A task whose schedule is over is still imported, for its unfinished periods and for its children.
+        if self.imported_ledger().is_some()
+            && first_due_of_new(timetable.as_ref(), &definition.bounds, after_ms)
+                .is_err_and(|why| why.contains("future run"))
+        {
+            return Ok(TaskState::NO_DUE);
+        }
         let search = if is_stored { first_due } else { first_due_of_new };
         // The gaps between runs change over time, so an import must not check its accepted jitter against them again.
         let mut bounds = std::borrow::Cow::Borrowed(&definition.bounds);

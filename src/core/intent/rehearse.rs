@@ -5,24 +5,26 @@ use std::convert::Infallible;
 use bytes::Bytes;
 
 use crate::apply::{Batch, GroupState, View};
-use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow, LedgersKept};
 use crate::directory::Directory;
 use crate::features::calendars::{CalendarCopy, CalendarId};
 use crate::intent::decide::{Decision, Moment, Undecided, decide};
 use crate::intent::{Rejection, Request};
+use crate::op::{Op, Reply};
 use crate::stored;
 use crate::task::{Task, TaskState, TaskView};
 use xcron_types::id::TaskKey;
 
-/// The task as it is stored, if there is one, and the directory's calendars in place of the group's.
-struct Stored<'t>(Option<&'t TaskView>, &'t Directory);
+/// The task as it is stored, if there is one, and the directory's calendars in place of the group's. The last field is the
+/// state of a deleted task.
+struct Stored<'t>(Option<&'t TaskView>, &'t Directory, Option<&'t TaskState>);
 
 impl View for Stored<'_> {
     type Error = Infallible;
 
     fn state(&self, key: TaskKey) -> Result<Option<TaskState>, Infallible> {
         let view = self.0.filter(|view| view.task.id.key() == key);
-        Ok(view.map(|view| view.state.clone()))
+        Ok(view.map(|view| &view.state).or(self.2).cloned())
     }
 
     fn task(&self, key: TaskKey) -> Result<Option<Task>, Infallible> {
@@ -35,6 +37,9 @@ impl View for Stored<'_> {
     }
 
     fn auxiliary(&self, row: &AuxKey) -> Result<Option<Bytes>, Infallible> {
+        if row.kind == AuxKind::LedgersKept {
+            return Ok(Some(LedgersKept.encode().into()));
+        }
         let mut calendars = self.1.calendars.iter().filter(|_| row.kind == AuxKind::Calendar);
         let found = calendars.find(|(key, _)| CalendarId::of_key(key).row(self.home()) == *row);
         Ok(found.map(|(key, calendar)| CalendarCopy::new(key.clone(), calendar.clone()).encode().into()))
@@ -49,10 +54,26 @@ pub fn rehearse(request: &Request, stored: Option<TaskView>, now_ms: u64) -> Res
 /// The same with the calendars of this directory.
 pub fn rehearse_with(
     request: &Request,
-    mut stored: Option<TaskView>,
+    stored: Option<TaskView>,
     directory: &Directory,
     now_ms: u64,
 ) -> Result<Option<TaskView>, Rejection> {
+    rehearse_over(request, (stored, None), directory, now_ms)
+}
+
+/// Like [`rehearse_with`], but a new task continues the ledger of the `deleted` one, as if its id were free again.
+pub fn rehearse_over(
+    request: &Request,
+    (mut stored, mut deleted): (Option<TaskView>, Option<TaskState>),
+    directory: &Directory,
+    now_ms: u64,
+) -> Result<Option<TaskView>, Rejection> {
+    if let Some(ledger) = deleted
+        .as_mut()
+        .and_then(|state| state.ledger.as_mut().or(state.retired_ledger.as_mut()))
+    {
+        ledger.reserved_ms = now_ms;
+    }
     if let Some(TaskView { task, state }) = &mut stored {
         directory.attach_calendar(task.id.namespace(), &mut task.definition.bounds);
         let calendar = task
@@ -68,7 +89,7 @@ pub fn rehearse_with(
         now_ms,
         retention_ms: 0,
     };
-    let view = Stored(stored.as_ref(), directory);
+    let view = Stored(stored.as_ref(), directory, deleted.as_ref());
     let op = match decide(request, &view, moment) {
         Ok(Decision::Already(_)) => return Ok(stored),
         Ok(Decision::Propose(op, _)) => op,
@@ -84,17 +105,24 @@ pub fn rehearse_with(
         ..GroupState::default()
     };
     let mut batch = Batch::new(&view, group);
-    let Ok(_) = batch.apply(&op);
+    let Ok(reply) = batch.apply(&op);
     let (_, changes) = batch.finish();
     let task = changes.tasks.into_iter().find_map(|(_, row)| row);
     let state = changes.states.into_iter().find_map(|(_, row)| row);
     let task = task.map(|row| stored::decode_task(&row).expect("a release reads what it writes"));
     let state = state.map(|row| stored::decode_state(&row).expect("a release reads what it writes"));
     let (old_task, old_state) = stored.map(|view| (view.task, view.state)).unzip();
-    Ok(task
+    // The ledger needed a review first, so the request itself is still to be decided.
+    let is_review = matches!(op, Op::Period(_)) && reply == Reply::Changed && state.is_some();
+    let view = task
         .or(old_task)
         .zip(state.or(old_state))
-        .map(|(task, state)| TaskView { task, state }))
+        .map(|(task, state)| TaskView { task, state });
+    if is_review {
+        rehearse_with(request, view, directory, now_ms)
+    } else {
+        Ok(view)
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::op::alert::AlertOp;
 use crate::op::calendar::CalendarOp;
 use crate::op::job::JobOp;
+use crate::op::period::Change;
 use crate::op::runs::RunsOp;
 use crate::op::tracking::TrackingOp;
 use crate::op::{LifecycleOp, Op};
@@ -69,7 +70,13 @@ impl Op<'_> {
                 CalendarOp::WarnOfMissingYear { .. } => Feature::Overdue,
             },
             Self::With(_, op) => op.feature().max(Feature::Calendars),
-            Self::Period(_) => Feature::Periods,
+            Self::Period(op) => match op.change {
+                Change::Open(..) | Change::Doubt(_) | Change::Start(_) | Change::Resolve(..) | Change::Parents(_) => {
+                    Feature::Periods
+                }
+                Change::OpenRanges(..) | Change::Review(_) => Feature::Ledgers,
+            },
+            Self::Ledger(_) => Feature::Ledgers,
             Self::Turn(_) => Feature::FlowTurns,
             Self::ChangeSchedule(..) => Feature::Tracking,
             Self::Tracking(op) => match **op {

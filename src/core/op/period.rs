@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::features::periods::ledger::{Entry, Parents};
+use crate::features::periods::packed::Ranges;
 use crate::op::Stamp;
 use xcron_types::id::TaskKey;
 
@@ -26,6 +27,23 @@ pub(crate) enum Change {
     Resolve(u32, String),
     /// What the parents have said about these periods.
     Parents(Vec<(u32, Parents)>),
+    /// Like [`Self::Open`], with the entries packed.
+    OpenRanges(Ranges, Opened, Option<Tick>),
+    Review(Review),
+}
+
+/// What follows for an upgraded ledger from an edit, a resume, a calendar change or the end of the schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Review {
+    /// The periods that a later `first` closes.
+    pub(crate) skipped: Vec<u32>,
+    /// The periods that the task may have done while it had no `period`.
+    pub(crate) in_doubt: Vec<Entry>,
+    /// The past dates that were added to the calendar's `workdays`.
+    pub(crate) late_workdays: Vec<Entry>,
+    pub(crate) opened: Opened,
+    /// `end_at` has come, and the periods that it cuts off are among the missed ones.
+    pub(crate) has_ended: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::features::periods::packed::PackedLedger;
 use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
 use crate::target::Target;
@@ -50,6 +51,8 @@ sections! {
     TEMPLATED = 30 in Templates,
     TRACKING = 31 in Tracking,
     LEDGER = 32 in Periods,
+    PACKED_LEDGER = 33 in Ledgers,
+    RETIRED_LEDGER = 34 in Ledgers,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -70,6 +73,7 @@ struct StateV1<'a> {
 
 pub fn encode_state(state: &TaskState) -> Vec<u8> {
     let extract = &state.extract;
+    let upgraded = state.ledger.as_deref().filter(|ledger| ledger.is_upgraded());
     let mut sections = Sections::default();
     sections.put(REPEATED, (state.repeated != 0).then_some(&state.repeated));
     sections.put(MANUAL_FIRES, (state.manual_fires != 0).then_some(&state.manual_fires));
@@ -79,7 +83,10 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(PAGES, (state.pages != HistoryPages::default()).then_some(&state.pages));
     sections.put(BEGUN, (state.begun != 0).then_some(&state.begun));
     sections.put(LABELS, (!extract.labels.is_empty()).then_some(&extract.labels));
-    sections.put(FAILED, (!state.failed.is_empty()).then_some(&state.failed));
+    sections.put(
+        FAILED,
+        (!state.failed.is_empty() && upgraded.is_none()).then_some(&state.failed),
+    );
     sections.put(DELAY, (state.delay_ms != 0).then_some(&state.delay_ms));
     sections.put(FLOW, extract.flow);
     sections.put(
@@ -105,7 +112,9 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(TEMPLATE, extract.is_template.then_some(()));
     sections.put(TEMPLATED, unless_default(&state.templated));
     sections.put(TRACKING, unless_default(&state.tracking));
-    sections.put(LEDGER, state.ledger.as_ref());
+    sections.put(LEDGER, state.ledger.as_ref().filter(|_| upgraded.is_none()));
+    sections.put(PACKED_LEDGER, upgraded.map(PackedLedger::of));
+    sections.put(RETIRED_LEDGER, state.retired_ledger.as_deref().map(PackedLedger::of));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -131,9 +140,16 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let sections = &record.sections;
     sections.check(WHAT, SECTIONS)?;
     let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
+    let unpack = |packed: Box<PackedLedger>| packed.unpack();
+    let upgraded = sections.get(WHAT, PACKED_LEDGER)?.map(unpack);
+    let failed = match &upgraded {
+        Some(ledger) => ledger.failures(),
+        None => sections.get(WHAT, FAILED)?.unwrap_or_default(),
+    };
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
-        ledger: sections.get(WHAT, LEDGER)?,
+        ledger: upgraded.or(sections.get(WHAT, LEDGER)?),
+        retired_ledger: sections.get(WHAT, RETIRED_LEDGER)?.map(unpack),
         tracking: sections.get(WHAT, TRACKING)?.unwrap_or_default(),
         templated: sections.get(WHAT, TEMPLATED)?.unwrap_or_default(),
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),
@@ -162,7 +178,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
             calendar,
         },
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
-        failed: sections.get(WHAT, FAILED)?.unwrap_or_default(),
+        failed,
         live: record.live,
         outcomes: record.outcomes,
         attempts: AttemptRecord::with_log_indexes(record.attempts, sections.get(WHAT, LOG_INDEXES)?),

@@ -14,7 +14,15 @@ impl TaskState {
         self.failed.iter().chain(&self.tracking.redriven)
     }
 
-    /// Their number, including those that are being redriven.
+    /// Like [`Self::listed_failures`], but with every missed period of the ledger.
+    pub fn all_failures(&self) -> impl Iterator<Item = Outcome> {
+        let ledger = self.ledger.iter().filter(|ledger| ledger.is_upgraded());
+        self.listed_failures()
+            .copied()
+            .chain(ledger.flat_map(|ledger| ledger.missed_failures().skip(1)))
+    }
+
+    /// The number of open failures, including those that are being redriven.
     pub fn open_failures(&self) -> u64 {
         if let Some(ledger) = &self.ledger {
             return ledger.open().chain(ledger.overdue()).count() as u64;
@@ -27,9 +35,8 @@ impl TaskState {
     pub fn is_open_failure(&self, outcome: &Outcome) -> bool {
         let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
         let mut open = self
-            .failed
-            .iter()
-            .map(Outcome::run)
+            .all_failures()
+            .map(|failed| failed.run())
             .chain(redriven.map(|live| self.run(live.fire)));
         outcome.is_undone() && open.any(|run| run == outcome.run())
     }

@@ -108,6 +108,7 @@ pub struct TaskState {
     pub counts: Counts,
     pub extract: Extract,
     /// The open failures, oldest first: at most `FAILED_KEPT`, and a count of older ones (`failures.rs`).
+    /// With `period`, they are derived from the ledger.
     pub failed: Vec<Outcome>,
     /// Number of fires that the schedule has not started.
     pub manual_fires: u32,
@@ -142,8 +143,10 @@ pub struct TaskState {
     pub calendar_ms: u64,
     pub templated: Templated,
     pub tracking: Tracking,
-    /// With `period`. It outlives a delete.
+    /// The ledger of a task with `period`. Release 0.3.0 also leaves it here after a delete.
     pub ledger: Option<Box<PeriodLedger>>,
+    /// The ledger of a task that is deleted or has lost its `period`. A task never has both ledgers.
+    pub retired_ledger: Option<Box<PeriodLedger>>,
 }
 
 impl TaskState {
@@ -185,6 +188,7 @@ impl TaskState {
             templated: Templated::default(),
             tracking: Tracking::default(),
             ledger: None,
+            retired_ledger: None,
         }
     }
 
@@ -197,6 +201,47 @@ impl TaskState {
         let live = self.live.iter().map(|live| live.fire);
         let scheduled = |fire: &FireKey| fire.trigger == Trigger::Schedule;
         ended.chain(live).filter(scheduled).map(|fire| fire.due_ms).max()
+    }
+
+    /// The task's ledger, whether it is in use or retired.
+    pub fn any_ledger(&self) -> Option<&PeriodLedger> {
+        self.ledger.as_deref().or(self.retired_ledger.as_deref())
+    }
+
+    /// Until when the id of a deleted task is reserved. Its ledger is kept for longer.
+    pub fn reserved_until_ms(&self) -> Option<u64> {
+        self.any_ledger().map(|ledger| ledger.reserved_ms).or(self.expire_ms)
+    }
+
+    /// Whether no due time is left that could open a period.
+    pub(crate) fn is_schedule_over(&self) -> bool {
+        self.next_due_ms.is_none()
+            && !self.extract.stays_pending
+            && self.live.iter().all(|live| live.fire.trigger != Trigger::Schedule)
+    }
+
+    /// When the leader must next review the ledger.
+    pub(crate) fn ledger_review_ms(&self) -> Option<u64> {
+        self.ledger
+            .as_ref()?
+            .upkeep
+            .as_ref()?
+            .review_ms
+            .or(self.ledger_end_ms())
+    }
+
+    /// The `end_at` that has ended the schedule, until the periods that it cuts off are marked.
+    pub(crate) fn ledger_end_ms(&self) -> Option<u64> {
+        let ledger = self.ledger.as_ref()?;
+        let (end_ms, runs_max) = ledger.upkeep.as_ref()?.end?;
+        (self.is_schedule_over() && (runs_max == 0 || self.begun < runs_max.into())).then_some(end_ms)
+    }
+
+    /// Whether the ledger keeps the task from finishing.
+    pub(crate) fn ledger_has_work(&self) -> bool {
+        self.ledger
+            .as_ref()
+            .is_some_and(|ledger| ledger.oldest_unclosed().is_some() || self.ledger_review_ms().is_some())
     }
 
     /// The next due time is that of the schedule again.

@@ -153,6 +153,8 @@ impl Dispatcher {
         let next = match then {
             Then::Nothing => Next::Nothing,
             Then::PutBack(entries) => Next::PutBack(entries),
+            // The next millisecond of a test clock does not come by itself.
+            Then::Defer(0) if self.0.parts.trusted_clock.is_frozen() => Next::Defer(now_ms, DueEntry { kind, target }),
             Then::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
             Then::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };

@@ -7,6 +7,7 @@ use xcron_cluster::raft::Group;
 use xcron_core::directory::Restored;
 use xcron_core::due::DueAttempt;
 use xcron_core::due::{Rules, due_attempts};
+use xcron_core::features::periods::due::scheduled_ms;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::reason::Reason;
 use xcron_core::release::Feature;
@@ -54,15 +55,21 @@ impl Dispatcher {
         self.withhold(group, fire, task, *due.attempts.first()?)
     }
 
-    /// The open failure that takes the place of this attempt, if any. Periods have doubts of their own.
+    /// The open failure that takes the place of this attempt, if any.
     pub(super) fn withhold(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Option<Made> {
-        let result = self
-            .0
-            .restored
-            .read()
-            .as_ref()?
-            .withholds(task.created_ms, task.at_most_once, &attempt)?;
-        if fire.is_result || attempt.skip.is_some() || task.state.ledger.is_some() {
+        let result = self.0.restored.read().as_ref().and_then(|restored| {
+            let scheduled_ms = scheduled_ms(&task.state, attempt.fire).filter(|_| attempt.attempt == 1);
+            let not_before_ms = scheduled_ms.unwrap_or(attempt.not_before_ms);
+            restored.withholds(
+                task.created_ms,
+                task.at_most_once,
+                &DueAttempt {
+                    not_before_ms,
+                    ..attempt
+                },
+            )
+        })?;
+        if fire.is_result || attempt.skip.is_some() {
             return None;
         }
         let (parts, skipped) = (&self.0.parts, self.skip(fire, task, attempt, Reason::Unknown));

@@ -34,6 +34,8 @@ const TASKS_AT_ONCE: usize = 256;
 const QUESTIONS_AT_ONCE: usize = 16;
 /// The questions of one namespace that a node repeats in a round. Further ones take turns.
 const QUESTIONS_PER_ROUND: usize = 4_096;
+/// How long a parent may be silent before it counts as unreachable. A failover or a brief loss of quorum must not alert.
+const SILENCE_MS: u64 = 5 * 60_000;
 
 pub struct PeriodParts {
     pub groups: Groups,
@@ -56,6 +58,8 @@ struct Leader {
     watched: BTreeMap<String, BTreeMap<Question, Watched>>,
     /// When children must be judged again, whatever the answers are.
     alarms: BTreeSet<(u64, TaskKey)>,
+    /// The parents that do not respond, with the times of the first and the latest unanswered question.
+    silent: BTreeMap<TaskKey, (u64, u64)>,
 }
 
 #[derive(Default)]
@@ -78,6 +82,7 @@ pub async fn keep_periods(parts: PeriodParts) {
                 group,
                 watched: BTreeMap::new(),
                 alarms: BTreeSet::new(),
+                silent: BTreeMap::new(),
             }
             .work(),
         )
@@ -122,18 +127,30 @@ impl Leader {
         }
     }
 
-    /// A parent that does not respond is unmet.
-    async fn ask(&self, questions: Vec<Question>) -> ParentAnswers {
+    /// A question has no answer while its parent is silent. After [`SILENCE_MS`] the parent is unmet.
+    async fn ask(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let router = &self.shared.parts.router;
-        let ask = |question: Question| async move {
-            let answer = router.ask_parent(question.clone()).await;
-            (question, answer.unwrap_or(Some(Unmet::default())))
-        };
-        stream::iter(questions)
+        let ask = |question: Question| async move { (router.ask_parent(question.clone()).await, question) };
+        let now_ms = self.shared.parts.trusted_clock.best_ms();
+        self.silent.retain(|_, (_, latest_ms)| now_ms < *latest_ms + SILENCE_MS);
+        let replies: Vec<_> = stream::iter(questions)
             .map(ask)
             .buffer_unordered(QUESTIONS_AT_ONCE)
             .collect()
-            .await
+            .await;
+        let (now_ms, mut answers) = (self.shared.parts.trusted_clock.best_ms(), ParentAnswers::new());
+        for (reply, question) in replies {
+            let since_ms = self
+                .silent
+                .remove(&question.parent)
+                .map_or(now_ms, |(first_ms, _)| first_ms);
+            if reply.is_none() {
+                self.silent.insert(question.parent, (since_ms, now_ms));
+            }
+            let unreachable = (since_ms + SILENCE_MS <= now_ms).then(|| Some(Unmet::default()));
+            answers.extend(reply.or(unreachable).map(|answer| (question, answer)));
+        }
+        answers
     }
 
     /// Returns the answers, and the children of those that have changed.
@@ -185,6 +202,7 @@ impl Leader {
                     .children
                     .insert(key);
             }
+            self.alarms.extend((!judged.unanswered.is_empty()).then_some((0, key)));
             self.alarms.extend(judged.alert_ms.map(|at_ms| (at_ms, key)));
             ops.extend(judged.op.map(|op| (key, op)));
         }

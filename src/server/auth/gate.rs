@@ -35,7 +35,14 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
     let has_entry = is_audited && audit.has_writes(scope);
     // Their handlers say whether a person has overridden a ledger, which is always recorded.
-    let may_override = ["runTask", "resolvePeriod"].contains(&operation.id);
+    let may_override = [
+        "runTask",
+        "resolvePeriod",
+        "resolveFires",
+        "purgeLedger",
+        "importLedger",
+    ]
+    .contains(&operation.id);
     if !has_entry && !may_override {
         return next(request).await;
     }

@@ -15,6 +15,7 @@ use xcron_cluster::raft::recover::{self, FoundGroup};
 use xcron_core::apply::View;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::export::GroupSet;
+use xcron_core::features::periods::form::show_retired;
 use xcron_core::stored;
 use xcron_core::task::{Task, TaskState};
 use xcron_runtime::clock::{Clock, SystemClock};
@@ -28,7 +29,8 @@ use xcron_storage::store::key::{self, Table};
 use xcron_storage::store::overlay::Overlay;
 use xcron_storage::store::{GroupStore, Kv, KvError, StoreError};
 use xcron_storage::wal::{self, OwnThread, RunWriter, Wal};
-use xcron_types::id::{GroupCount, GroupId, NodeId};
+use xcron_types::id::{GroupCount, GroupId, NodeId, TaskKey};
+use xcron_types::ledgers::RetiredLedger;
 
 /// Tasks that are read from the disk at once.
 const PAGE: usize = 1_000;
@@ -230,15 +232,38 @@ impl Offline {
         }
     }
 
+    /// Passes every retired ledger to `take`, with the key of its task.
+    pub fn each_retired_ledger<E: From<NodeError>>(
+        &self,
+        mut take: impl FnMut(TaskKey, RetiredLedger) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut from = key::shard(0).to_vec();
+        loop {
+            let rows = self.kv.scan(Table::State, &from, &END, PAGE).map_err(NodeError::from)?;
+            let Some((last, _)) = rows.last() else { return Ok(()) };
+            from = [last.as_ref(), &[0]].concat();
+            for (row, state) in rows {
+                let Some(key) = key::parse_task(&row) else { continue };
+                let state =
+                    stored::decode_state(&state).map_err(|error| NodeError::from(self.damaged(&row, &error)))?;
+                show_retired(&state).map_or(Ok(()), |ledger| take(key, ledger))?;
+            }
+        }
+    }
+
+    fn damaged(&self, key: &[u8], error: &stored::RecordError) -> KvError {
+        KvError::Damaged {
+            path: self.data.state().display().to_string(),
+            what: format!("row {key:02x?}: {error}"),
+        }
+    }
+
     /// `None` if the task has no state.
     fn task(&self, key: &[u8], task: &[u8], state: Option<&[u8]>) -> Result<Option<(Task, TaskState)>, KvError> {
         let Some(state) = state else { return Ok(None) };
-        let damaged = |what: String| KvError::Damaged {
-            path: self.data.state().display().to_string(),
-            what: format!("row {key:02x?}: {what}"),
-        };
-        let task = stored::decode_task(task).map_err(|error| damaged(error.to_string()))?;
-        let state = stored::decode_state(state).map_err(|error| damaged(error.to_string()))?;
+
+        let task = stored::decode_task(task).map_err(|error| self.damaged(key, &error))?;
+        let state = stored::decode_state(state).map_err(|error| self.damaged(key, &error))?;
         Ok(Some((self.header_keys.open(task), state)))
     }
 }

@@ -252,6 +252,7 @@ async fn send_examples(years_later: u64) {
                         "/v1/clock/advance",
                         "/v1/tasks/{id}/deletion",
                         "/v1/tasks/{id}/periods/{label}/resolve",
+                        "/v1/tasks/{id}/purge-ledger",
                     ]
                     .contains(&path)
                     || (path == "/v1/calendars/{name}" && method != Method::PUT)

@@ -108,7 +108,7 @@ async fn lines(
         };
         let page = page.map_err(|failed| read_error(failed, "id"))?;
         for view in &page.tasks {
-            if is_exported(view.state.life, with_finished) {
+            if is_exported(view.state.life, with_finished || view.state.ledger.is_some()) {
                 lines += &line(view)?;
             }
         }

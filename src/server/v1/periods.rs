@@ -1,4 +1,4 @@
-//! `/v1/tasks/{id}/periods`: the ledger of a task with `period`.
+//! `/v1/tasks/{id}/periods`: the ledger of a task with `period`. Also the routes for retired ledgers.
 
 use axum::extract::State;
 use axum::http::Uri;
@@ -13,22 +13,32 @@ use crate::http::input::{Path, PathParameter, Query, TaskInPath};
 use crate::http::operation::{Operation, READS, WRITES};
 use crate::http::output::{Extended, Json, Page, Tagged, next_page};
 use crate::v1::actions::Action;
+use crate::v1::page_tokens::PageTokens;
 use crate::v1::writes::{check_note, words};
-use xcron_cluster::router::Failed;
+use xcron_cluster::router::{Cursor, Failed};
+use xcron_core::features::periods::form::read_ledger;
 use xcron_core::intent::Intent;
+use xcron_types::common::PageQuery;
+use xcron_types::id::Namespace;
 use xcron_types::json::one_of;
+use xcron_types::ledgers::{LedgerContent, LedgerPage, PurgeLedger};
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, ResolvePeriod};
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(&LIST, list).route(&RESOLVE, resolve)
+    Routes::default()
+        .route(&LIST, list)
+        .route(&RESOLVE, resolve)
+        .route(&LEDGERS, ledgers)
+        .route(&IMPORT, import)
+        .route(&PURGE, purge)
 }
 
 static LIST: Operation = Operation {
     id: "listPeriods",
     summary: "List a task's periods",
-    description: "Newest first: every period whose due time has come, or that a client has run.",
+    description: "Newest first: every period whose due time has come, or that a client has run. It also works after the task was deleted or has lost its `period`.",
     problems: &[READS, &[Code::TaskNotFound, Code::PeriodConflict]],
     ..Operation::get("/v1/tasks/{id}/periods")
 };
@@ -82,7 +92,7 @@ async fn resolve(
     State(api): Shared,
     Path(PeriodLabel(label)): Path<PeriodLabel>,
     Action(target, request): Action<ResolvePeriod, true>,
-) -> Result<Extended<Tagged<Json<TaskRevision>>, Change>, ApiError> {
+) -> Audited {
     check_note(&request.note, "why no run is needed")?;
     let (name, change) = (format!("resolve {label}"), Change::of("resolve", &request));
     Ok(Extended(
@@ -96,4 +106,68 @@ async fn resolve(
             .await?,
         Some(change),
     ))
+}
+
+static LEDGERS: Operation = Operation {
+    id: "listLedgers",
+    summary: "List retired ledgers",
+    description: "The ledgers of tasks that were deleted or have lost their `period`: of every namespace, unless the request or its token names one.",
+    problems: &[READS],
+    ..Operation::get("/v1/ledgers")
+};
+
+async fn ledgers(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    uri: Uri,
+    only: Option<Namespace>,
+    Query(query): Query<PageQuery>,
+) -> Result<Page<Json<LedgerPage>>, ApiError> {
+    let tokens = PageTokens::new(&api, format!("ledgers {:x} {only:?}", api.cluster.id()));
+    let from = query.token().map_or(Ok(Cursor::default()), |token| {
+        tokens.read(token, |text| text.parse().ok())
+    })?;
+    let found = within(limit, api.tasks.retired_ledgers(only, from, query.size())).await;
+    let found = found.ok_or_else(|| timed_out(limit, "could not read the ledgers", "retry"))?;
+    let ((ledgers, next), mut page) = (found.map_err(|failed| read_error(failed, "id"))?, LedgerPage::default());
+    (page.ledgers, page.next_page_token) = (ledgers, next.map(|next| tokens.token(&next.to_string())));
+    let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
+    Ok(Page(Json(page), link))
+}
+
+type Audited = Result<Extended<Tagged<Json<TaskRevision>>, Change>, ApiError>;
+
+static IMPORT: Operation = Operation {
+    id: "importLedger",
+    summary: "Import a ledger",
+    description: "Fills the task's unused ledger. If the id has no ledger, this one is kept as a retired ledger. A ledger in use is never changed.",
+    problems: &[WRITES, &[Code::PeriodConflict]],
+    examples: &[r#"{"unit":"day","ledger":{"first":"2026-02-01","next":"2026-02-04","states":"sms"}}"#],
+    ..Operation::post("/v1/tasks/{id}/import-ledger")
+};
+
+async fn import(State(api): Shared, Action(target, content): Action<LedgerContent, true>) -> Audited {
+    let intent = Intent::ImportLedger(read_ledger(&content, api.clock.wall_ms())?);
+    let change = Change::of("ledger", &[content.ledger.first, content.ledger.next]);
+    Ok(Extended(
+        target.apply(&api, "import ledger", intent, words("imported")).await?,
+        Some(change),
+    ))
+}
+
+static PURGE: Operation = Operation {
+    id: "purgeLedger",
+    summary: "Purge a retired ledger",
+    description: "Discards the ledger with its unfinished periods. A later task with this id can then repeat its closed periods.",
+    problems: &[WRITES, &[Code::PeriodConflict]],
+    examples: &[r#"{"note":"the merchant has left"}"#],
+    ..Operation::post("/v1/tasks/{id}/purge-ledger")
+};
+
+async fn purge(State(api): Shared, Action(target, request): Action<PurgeLedger, true>) -> Audited {
+    check_note(&request.note, "why the ledger is no longer needed")?;
+    let purged = target
+        .apply(&api, "purge ledger", Intent::PurgeLedger, words("purged"))
+        .await?;
+    Ok(Extended(purged, Some(Change::of("purge", &request))))
 }

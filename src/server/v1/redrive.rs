@@ -1,12 +1,15 @@
 //! `POST /v1/fires:redrive` and `:resolve`: sends open failures again or closes them, by id or by filter.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
 use futures_util::{StreamExt, stream};
 
+use crate::auth::audit::Change;
 use crate::http::call::{timed_out, within, write};
-use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Routes};
+use crate::http::output::Extended;
+use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Query, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::paging::{due_text, incomplete, read_due};
 use crate::v1::writes::{check_note, request_key, task_id, words};
@@ -14,6 +17,7 @@ use crate::{ApiState, Shared};
 use xcron_cluster::router::{DueCursor, FailedFire, Missing};
 use xcron_core::intent::{Condition, Intent};
 use xcron_core::reason::Reason;
+use xcron_core::task::Outcome;
 use xcron_types::failures::{ResolveRequest, ResolveResponse};
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RedriveResponse, RefusedFire};
 use xcron_types::id::{FireId, Namespace, TaskId};
@@ -24,6 +28,8 @@ use xcron_types::problem::Code;
 const LIMIT_DEFAULT: usize = 100;
 /// The number of concurrent writes, so that targets and groups get the runs gradually.
 const AT_ONCE: usize = 32;
+/// The number of resolved runs that an entry of the audit log names. It counts the rest.
+const AUDITED_MAX: usize = 32;
 /// After this time, the runs found so far are redriven, and `next_page_token` leads to the rest.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 
@@ -34,7 +40,7 @@ pub(super) fn routes() -> Routes {
 static REDRIVE: Operation = Operation {
     id: "redrive",
     summary: "Redrive failed runs",
-    description: "Sends failed runs again with their original `webhook-id`. Each run succeeds or is refused on its own.",
+    description: "Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. Each run succeeds or is refused on its own.",
     problems: &[&[Code::Unknown]],
     examples: &[r#"{"since":"2026-01-01T00:00:00Z","dry_run":true}"#],
     ..Operation::post("/v1/fires:redrive")
@@ -48,14 +54,32 @@ struct Selection {
     missing: Vec<Missing>,
 }
 
+/// The parameter of a redrive.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+struct RedriveQuery {
+    /// Let a filter also select the runs that are `in_doubt`, whose work may be done. Defaults to `false`.
+    #[schemars(example = true)]
+    in_doubt: Option<bool>,
+}
+
 async fn redrive(
     State(api): Shared,
     Context { limit, .. }: Context,
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
+    Query(query): Query<RedriveQuery>,
     Json(request): Json<RedriveRequest>,
 ) -> Result<Json<RedriveResponse>, ApiError> {
-    act(&api, (limit, key), namespace, request, None).await.map(Json)
+    act(
+        &api,
+        (limit, key),
+        namespace,
+        request,
+        None,
+        query.in_doubt == Some(true),
+    )
+    .await
+    .map(Json)
 }
 
 static RESOLVE: Operation = Operation {
@@ -74,12 +98,21 @@ async fn resolve(
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
     Json(request): Json<ResolveRequest>,
-) -> Result<Json<ResolveResponse>, ApiError> {
+) -> Result<Extended<Json<ResolveResponse>, Change>, ApiError> {
     let (request, note) = request.into_parts();
     check_note(&note, "why no redrive is needed")?;
-    Ok(Json(
-        act(&api, (limit, key), namespace, request, Some(note)).await?.into(),
-    ))
+    let is_dry_run = request.dry_run == Some(true);
+    let response = act(&api, (limit, key), namespace, request, Some(note.clone()), true).await?;
+    // A write whose result is unknown may have resolved its run too.
+    let unknown = response
+        .refused
+        .iter()
+        .filter(|run| run.code == Code::Unknown)
+        .map(|run| &run.fire);
+    let fires: Vec<_> = response.fires.iter().chain(unknown).collect();
+    let what = serde_json::json!({"note": note, "count": fires.len(), "fires": fires[..fires.len().min(AUDITED_MAX)]});
+    let change = (!is_dry_run && !fires.is_empty()).then(|| Change::of("resolve", &what));
+    Ok(Extended(Json(response.into()), change))
 }
 
 /// Resolves the selected runs with `note`, or else redrives them.
@@ -89,6 +122,7 @@ async fn act(
     namespace: Namespace,
     request: RedriveRequest,
     note: Option<String>,
+    takes_doubts: bool,
 ) -> Result<RedriveResponse, ApiError> {
     let (is_dry_run, has_filter) = (request.dry_run == Some(true), request.fires.is_none());
     let (name, done) = if note.is_some() {
@@ -96,9 +130,17 @@ async fn act(
     } else {
         ("redrive", "redriven")
     };
-    let selection = within(limit, select(api, namespace, request, note.is_some())).await;
+    // A count of failures that are no longer kept can only be resolved.
+    let takes = |failure: &Outcome| (note.is_some() || !failure.is_count()) && (takes_doubts || !failure.is_in_doubt());
+    let selection = within(limit, select(api, namespace, request, &takes)).await;
     let selection = selection.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))??;
     let words = words(done);
+    // Concurrent writes to one ledger would make each other start again.
+    let locks: BTreeMap<_, _> = selection
+        .fires
+        .iter()
+        .map(|(task, _)| (task.key(), tokio::sync::Mutex::new(())))
+        .collect();
     let writes = selection.fires.into_iter().map(async |(task, id)| {
         let fire = FireRef {
             task: task.id().to_owned(),
@@ -112,6 +154,7 @@ async fn act(
         let intent = note
             .clone()
             .map_or(Intent::Redrive(id), |note| Intent::Resolve(id, note));
+        let _only_write = locks[&task.key()].lock().await;
         let written = write(api, limit, key, task, intent, &words).await;
         (fire, written.err())
     });
@@ -134,12 +177,12 @@ async fn act(
     Ok(response)
 }
 
-/// `has_counts`: also the counts of failures that are no longer kept, and the periods that a restore has put in doubt.
+/// `takes` says which of the failures that match a filter are selected.
 async fn select(
     api: &ApiState,
     namespace: Namespace,
     request: RedriveRequest,
-    has_counts: bool,
+    takes: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> Result<Selection, ApiError> {
     let RedriveRequest {
         fires,
@@ -163,7 +206,7 @@ async fn select(
                 target,
             };
             let limit = limit.and_then(|limit| limit.0.try_into().ok()).unwrap_or(LIMIT_DEFAULT);
-            by_filter(api, &Wanted::new(namespace, &filter)?, limit, page_token, has_counts).await
+            by_filter(api, &Wanted::new(namespace, &filter)?, limit, page_token, takes).await
         }
         _ => Err(ApiError::malformed("`fires` or `since` is required, but not both")),
     }
@@ -191,14 +234,14 @@ async fn by_filter(
     wanted: &Wanted,
     limit: usize,
     token: Option<String>,
-    has_counts: bool,
+    takes: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> Result<Selection, ApiError> {
     let tokens = wanted.tokens(api);
     // Runs that fail from now on are left out. Otherwise the pages would never end while the target is down.
-    let (from, before_ms) = match token {
+    let (start, before_ms) = match token {
         Some(token) => tokens.read(&token, read_position)?,
         None => (
-            DueCursor::at(wanted.since_ms),
+            (DueCursor::at(wanted.since_ms), String::new()),
             api.clock.wall_ms() + u64::from(api.test_clock.is_some()),
         ),
     };
@@ -206,9 +249,9 @@ async fn by_filter(
         let id = fire.outcome.run().id(fire.task.key());
         (fire.task.clone(), id)
     };
-    let (began, mut next, mut found) = (api.clock.monotonic(), Some(from), Selection::default());
+    let (began, mut next, mut found) = (api.clock.monotonic(), Some(start.clone()), Selection::default());
     // Other tasks may have failed more often than the wanted ones.
-    while let Some(from) = next
+    while let Some((from, _)) = next
         && found.fires.len() < limit
         && found.missing.is_empty()
         && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
@@ -219,16 +262,40 @@ async fn by_filter(
             wanted.includes(fire)
                 && !fire.is_redriven
                 && fire.outcome.reason != Reason::WaitingForParent
-                && (has_counts || !(fire.outcome.is_count() || fire.outcome.reason == Reason::Restored))
+                && takes(&fire.outcome)
+                && position(fire) >= start
         });
-        found.fires.extend(matching.map(id));
-        (found.missing, next) = (page.missing, page.next);
+        let mut matching: Vec<_> = matching.map(|fire| (position(fire), id(fire))).collect();
+        matching.sort_by(|one, other| one.0.cmp(&other.0));
+        let end = (left..matching.len()).find(|place| matching[*place].0 != matching[place - 1].0);
+        let rest = matching.split_off(end.unwrap_or(matching.len())).into_iter().next();
+        found.fires.extend(matching.into_iter().map(|(_, fire)| fire));
+        next = rest
+            .map(|(position, _)| position)
+            .or(page.next.map(|next| (next, String::new())));
+        found.missing = page.missing;
     }
-    found.next = next.map(|next| tokens.token(&format!("{before_ms}.{}", due_text(next))));
+    found.next = next
+        .map(|(next, period)| tokens.token(format!("{before_ms}.{}~{period}", due_text(next)).trim_end_matches('~')));
     Ok(found)
 }
 
-fn read_position(text: &str) -> Option<(DueCursor, u64)> {
+/// A place in the order of failures, and the label of a period or else nothing. Thousands of missed periods can share one place.
+type Position = (DueCursor, String);
+
+fn position(FailedFire { task, outcome, .. }: &FailedFire) -> Position {
+    let period = outcome.fire.trigger.period().map(xcron_core::task::PeriodRun::label);
+    (
+        DueCursor {
+            at_ms: outcome.at_ms,
+            key: task.key(),
+        },
+        period.unwrap_or_default(),
+    )
+}
+
+fn read_position(text: &str) -> Option<(Position, u64)> {
+    let (text, period) = text.split_once('~').unwrap_or((text, ""));
     let (before_ms, position) = text.split_once('.')?;
-    Some((read_due(position)?, before_ms.parse().ok()?))
+    Some(((read_due(position)?, period.to_owned()), before_ms.parse().ok()?))
 }

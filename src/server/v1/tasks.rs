@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use arming::ArmingOptions;
 use axum::extract::State;
+use responses::{TaskDeleted, WriteResponse};
 use sizes::SizeLimits;
 
 use crate::auth::url_visibility::Sight;
@@ -13,6 +14,7 @@ use crate::http::{
     Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
 };
 use crate::v1::bursts::Note;
+use crate::v1::explain::attach_calendar;
 use crate::v1::writes::{id_from_key, idle_notes, key_reused, location, request_key, words, words_with, write_notes};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
@@ -25,11 +27,12 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
-use xcron_types::tasks::{ReadQuery, TaskDeleted, TaskInfo, TaskRevision, WriteQuery, WriteResponse};
+use xcron_types::tasks::{ReadQuery, TaskInfo, TaskRevision, WriteQuery};
 
 mod arming;
 mod dry_run;
 mod inspect;
+mod responses;
 mod running;
 mod sizes;
 pub(super) mod view;
@@ -82,12 +85,12 @@ async fn create(
     }
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
-    let has_period = has_period(&intent);
+    let noted_from = ledger_noted_from(&intent);
     let (mut notes, burst) = (write_notes(&api, &id, &intent), Note::of(&api, &id, &intent));
     let written = write(&api, limit, key, id.clone(), intent, &words).await;
     let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
-    if has_period && written.is_new && written.revision > 1 {
-        notes.extend(Box::pin(ledger_note(&api, limit, &id)).await);
+    if written.is_new && noted_from.is_some_and(|revision| written.revision >= revision) {
+        notes.extend(Box::pin(new_ledger_notes(&api, limit, &id)).await);
     }
     Ok(response(&id, written, [notes, burst.texts(&api, &id).await].concat()))
 }
@@ -180,7 +183,7 @@ static DELETE: Operation = Operation {
     id: "dropTask",
     summary: "Delete a task",
     description: "After the response, no attempt starts. `fired` says whether the delete came before the callback. Repeating \
-                  the request gives the same response until the task's retention ends.",
+                  the request gives the same response until the task's retention ends. A dry run lists the periods that would stay unfinished, and ignores `if_unsent`.",
     problems: &[WRITES, CONDITIONS, &[Code::BadSchedule, Code::AlreadySent]],
     ..Operation::delete("/v1/tasks/{id}")
 };
@@ -191,15 +194,33 @@ async fn delete(
     TaskInPath(id): TaskInPath,
     IfMatch(condition): IfMatch,
     Query(query): Query<DeleteQuery>,
+    Query(mode): Query<WriteQuery>,
     IdempotencyKey(key): IdempotencyKey,
 ) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
+    if mode.dry_run == Some(true) {
+        let preview = Box::pin(dry_run::delete(&api, context.limit, id, condition)).await?;
+        return Ok(Tagged(
+            0,
+            Json(TaskDeleted {
+                preview,
+                ..TaskDeleted::default()
+            }),
+        ));
+    }
     let (name, intent) = match query.if_unsent {
         Some(true) => ("DELETE if unsent", Intent::DeleteIfUnsent(condition)),
         _ => ("DELETE", Intent::Delete(condition)),
     };
     let key = request_key(key, name, condition, &[]);
     let Written { revision, fired, .. } = write(&api, context.limit, key, id, intent, &words("deleted")).await?;
-    Ok(Tagged(revision, Json(TaskDeleted { deleted: true, fired })))
+    Ok(Tagged(
+        revision,
+        Json(TaskDeleted {
+            deleted: true,
+            fired,
+            ..TaskDeleted::default()
+        }),
+    ))
 }
 
 /// What a create, a replace and an update have in common.
@@ -265,13 +286,13 @@ async fn change(
         .await;
     }
     let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
-    let has_period = has_period(&intent);
+    let noted_from = ledger_noted_from(&intent);
     // Restarts come in floods, and are for one-shots.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
-    if has_period && written.is_new && written.revision > 1 {
-        notes.extend(Box::pin(ledger_note(api, limit, &id)).await);
+    if written.is_new && noted_from.is_some_and(|revision| written.revision >= revision) {
+        notes.extend(Box::pin(new_ledger_notes(api, limit, &id)).await);
     }
     if may_have_notes && !written.is_new && written.revision > 1 {
         let mut more = Box::pin(edit_notes(api, limit, &id, key)).await;
@@ -281,20 +302,39 @@ async fn change(
     Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
 }
 
-fn has_period(intent: &Intent) -> bool {
-    matches!(intent.bare(), Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) if new.period.is_some())
+/// The revision from which a new task with this definition may have notes about its ledger. Reading them costs a request, and a
+/// task with an unused id has none unless it sets `first` or `end_at`.
+fn ledger_noted_from(intent: &Intent) -> Option<u32> {
+    let (Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..)) = intent.bare() else {
+        return None;
+    };
+    Some(if new.period.as_ref()?.has_first() || new.bounds.end_ms.is_some() {
+        1
+    } else {
+        2
+    })
 }
 
-async fn ledger_note(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> Option<String> {
-    let ledger = call::show(api, limit, id.clone(), Consistency::Linearizable, "id")
+const LEDGER_UNREAD: &str = "The write is done, but its effect on periods could not be read: check the task's periods.";
+
+async fn new_ledger_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> Vec<String> {
+    match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+        Ok(view) => ledger_notes(api, limit, view).await,
+        Err(_) => vec![LEDGER_UNREAD.to_owned()],
+    }
+}
+
+async fn ledger_notes(api: &ApiState, limit: Option<Duration>, mut view: TaskView) -> Vec<String> {
+    if view.state.any_ledger().is_none() {
+        return Vec::new();
+    }
+    let preview = async {
+        attach_calendar(api, limit, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
+        dry_run::ledger_effect(api, &view, true).await
+    };
+    preview
         .await
-        .ok()?
-        .state
-        .ledger?;
-    let (next, open) = (ledger.continues_at()?, ledger.open().count());
-    Some(format!(
-        "It continues the ledger of the deleted task with this id: closed periods stay closed, and the next to open is {next}. Failed or missed: {open}."
-    ))
+        .map_or_else(|_| vec![LEDGER_UNREAD.to_owned()], |preview| preview.notes)
 }
 
 /// What the edit with this key has done to runs.
@@ -308,6 +348,7 @@ async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u
             [
                 idle_notes(api, id, &task.definition, Language::English),
                 state.tracking.notes.clone(),
+                ledger_notes(api, limit, TaskView { task, state }).await,
             ]
             .concat()
         }
@@ -325,9 +366,10 @@ fn response(
 ) -> Tagged<Upserted<WriteResponse>> {
     let location = is_new.then(|| location("tasks", id.id(), id.namespace()));
     let id = id.id().to_owned();
-    let body = WriteResponse {
+    let task = xcron_types::tasks::WriteResponse {
         notes,
         ..TaskRevision { id, revision }.into()
     };
+    let body = WriteResponse { task, periods: None };
     Tagged(revision, Upserted { body, location })
 }

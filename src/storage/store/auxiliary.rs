@@ -9,7 +9,7 @@ use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
 use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxKey, AuxRow, GroupTracking, Recording};
+use xcron_core::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept, Recording};
 
 impl GroupStore {
     /// Whether the group is known to have applied an operation that release 0.1.0 cannot read.
@@ -20,6 +20,11 @@ impl GroupStore {
     /// The same for release 0.2.0.
     pub fn has_started_tracking(&self) -> bool {
         self.has_marker::<GroupTracking>(&self.was_tracking)
+    }
+
+    /// Whether the group is known to have applied an operation that release 0.3.0 cannot read.
+    pub fn has_started_ledgers(&self) -> bool {
+        self.has_marker::<LedgersKept>(&self.was_keeping_ledgers)
     }
 
     fn has_marker<R: AuxRow>(&self, was_found: &AtomicBool) -> bool {

@@ -52,6 +52,7 @@ pub struct GroupStore {
     pub(super) was_recording: AtomicBool,
     /// Likewise.
     pub(super) was_tracking: AtomicBool,
+    pub(super) was_keeping_ledgers: AtomicBool,
     prepared: Prepared,
     /// A copy of what the row of [`Freeze`] says, because each write and each attempt asks.
     freeze: Mutex<FreezeStage>,
@@ -105,6 +106,7 @@ impl GroupStore {
             low_water_ms: AtomicU64::new(at_ms),
             was_recording: AtomicBool::new(false),
             was_tracking: AtomicBool::new(false),
+            was_keeping_ledgers: AtomicBool::new(false),
             prepared: Prepared::default(),
             freeze: Mutex::new(FreezeStage::Ended),
             mark: Mutex::new(Mark {

@@ -36,7 +36,7 @@ requests! { |replicas, group|
 
 fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
     // The delete of a finished task leaves no outcome.
-    let reserved_ms = state.expire_ms.unwrap_or(0).saturating_sub(retention_ms);
+    let reserved_ms = state.reserved_until_ms().unwrap_or(0).saturating_sub(retention_ms);
     let cancelled = state.outcomes.last().filter(|last| last.reason == Reason::Deleted);
     let at_ms = cancelled.map_or(reserved_ms, |last| last.at_ms);
     (state.life == Life::Deleted).then(|| (at_ms, state.lifecycle.fired(state.revision)))

@@ -12,6 +12,7 @@ use crate::router::replica::{before_freeze, unless_frozen};
 use xcron_core::apply::View;
 use xcron_core::features::jobs::ruling::decide_claimed;
 use xcron_core::features::jobs::{decide_cancel, response};
+use xcron_core::features::periods::retired::decide_result;
 use xcron_core::intent::Rejection;
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
@@ -59,6 +60,17 @@ impl Replicas {
         let mut is_settled = false;
         // An adoption and a claim take a round each.
         for _ in 0..READS_MAX + 2 {
+            if let Some(has_succeeded) = report
+                .has_succeeded
+                .filter(|has_succeeded| *has_succeeded || !sender.is_in_doubt)
+                && ticket.fire.trigger.period().is_some()
+                && let Some(op) = group
+                    .store()
+                    .state(ticket.key)?
+                    .and_then(|state| decide_result(&state, ticket, has_succeeded, self.0.clock.wall_ms()))
+            {
+                self.propose(group, &op).await?;
+            }
             let (op, response) = self.report_op(group, (*ticket, sender), report)?;
             let holds = match op {
                 Some(op) if is_tracked => {

@@ -10,7 +10,6 @@ use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunUsage, namespace_of, namespace_prefix};
 use xcron_core::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
-use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{Op, Reply};
 use xcron_core::task::Verdict;
 use xcron_runtime::failure::Failure;
@@ -104,8 +103,8 @@ async fn keep(Replicas(parts, _): Replicas, group: LedGroup) -> Result<Infallibl
     let mut next_look = Duration::ZERO;
     loop {
         tokio::time::sleep(poll_interval).await;
-        if parts.hints.must_start_tracking(&group) && group.may_act() {
-            group.commit(Op::Tracking(Box::new(TrackingOp::Start))).await;
+        if let Some(start) = parts.hints.start_op(&group).filter(|_| group.may_act()) {
+            group.commit(start).await;
         }
         // Without the start, the runs that are skipped or cancelled before the group's first attempt would be missing.
         if next_look <= parts.clock.monotonic()
@@ -116,7 +115,7 @@ async fn keep(Replicas(parts, _): Replicas, group: LedGroup) -> Result<Infallibl
             let bound = Bound::of_group(parts.groups.count(), parts.clock.wall_ms());
             prune(&group, |_| bound).await?;
             next_look = parts.clock.monotonic() + PRUNE_INTERVAL;
-            if group.store().has_started_tracking() {
+            if group.store().has_started_ledgers() {
                 tokio::time::sleep(PRUNE_INTERVAL).await;
             }
         }

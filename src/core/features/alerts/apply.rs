@@ -190,6 +190,10 @@ impl<V: View> Batch<'_, V> {
             (Some(run), count) => format!("{count} periods, from {} on.", run.label()),
             (None, _) => excerpt,
         };
+        let note = self
+            .state_mut(key)
+            .and_then(|state| state.ledger.as_ref()?.review_note(outcome));
+        let excerpt = note.map(|note| format!("{excerpt} {note}")).unwrap_or(excerpt);
         let run = EventRun {
             id: outcome.run().id(key),
             fire: outcome.fire,

@@ -8,7 +8,7 @@ use crate::reason::Reason;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
 use xcron_types::failures::ResolvedBy;
-use xcron_types::limits::{FAILED_KEPT, REPLAYS_MAX};
+use xcron_types::limits::REPLAYS_MAX;
 
 /// `first` is the first outcome of the operation. Returns the periods that it has closed.
 pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
@@ -19,7 +19,8 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     for place in first..state.outcomes.len() {
         closed.extend(take_in(&mut ledger, state, state.outcomes[place]));
     }
-    for entry in before.entries.values() {
+    let has_resolutions = !state.tracking.resolutions.is_empty();
+    for entry in before.entries.values().take_while(|_| has_resolutions) {
         if state
             .tracking
             .resolution(entry.fire().run(0))
@@ -50,12 +51,11 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     ledger.doubt = doubt(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next(&mut ledger, state, at_ms);
-        state.failed = ledger.open().chain(ledger.overdue()).take(FAILED_KEPT).collect();
-        state.failed.sort_by_key(|failed| failed.at_ms);
+        state.failed = ledger.failures();
     }
     ledger.version = ledger.version.wrapping_add((ledger != before).into());
-    let has_work = ledger.oldest_unclosed().is_some() || state.next_due_ms.is_some();
     state.ledger = Some(ledger);
+    let has_work = state.ledger_has_work() || state.next_due_ms.is_some();
     match state.life {
         Life::Finished if has_work => (state.life, state.expire_ms) = (Life::Pending, None),
         Life::Pending => finish_if_done(state, at_ms),
@@ -122,6 +122,16 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
         span_ms,
         at_ms,
         note,
+    })
+}
+
+/// Closes a period without a run.
+pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: u64) -> Option<ClosedPeriod> {
+    let closed = close(ledger, ledger.latest_round(index), at_ms);
+    ledger.set(index, Mark::Resolved);
+    closed.map(|closed| ClosedPeriod {
+        note: note.to_owned(),
+        ..closed
     })
 }
 

@@ -6,15 +6,15 @@ use crate::apply::fire::{conclude, skip};
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxKey, AuxRow};
-use crate::features::periods::advance::{advance, close};
+use crate::features::periods::advance::{advance, resolve};
 use crate::features::periods::ledger::{
     ClosedPeriod, DETAIL_ROWS, Entry, Mark, Parents, PeriodLedger, RestoredLedgers, Stage, unsent,
 };
-use crate::op::period::{Change, Opened, PeriodOp, Tick};
+use crate::op::period::{Change, Opened, PeriodOp, Review, Tick};
 use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
-use crate::task::{FireKey, Outcome, TaskState};
+use crate::task::{FireKey, Outcome, PeriodRun, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ANSWERED_KEPT;
@@ -34,11 +34,26 @@ impl<V: View> Batch<'_, V> {
         let Some(mut ledger) = state.ledger.take_if(|ledger| ledger.version == op.seen.1) else {
             return Ok(Reply::Changed);
         };
-        let (mut closed, mut overdue) = (None, Vec::new());
+        let (mut closed, mut overdue) = (Vec::new(), Vec::new());
         match &op.change {
-            Change::Open(opened, tick) => {
+            Change::Review(review) => closed = apply_review(&mut ledger, state, review, at_ms, tally),
+            Change::Open(opened, tick) | Change::OpenRanges(_, opened, tick) => {
+                let packed = if let Change::OpenRanges(ranges, ..) = &op.change {
+                    ranges.unpack()
+                } else {
+                    Vec::new()
+                };
                 if let Some(tick) = tick {
-                    pass(state, *tick, !opened.entries.is_empty(), at_ms, tally);
+                    pass(
+                        state,
+                        *tick,
+                        !opened.entries.is_empty() || !packed.is_empty(),
+                        at_ms,
+                        tally,
+                    );
+                }
+                for entry in packed {
+                    ledger.insert(entry);
                 }
                 open(&mut ledger, state, opened, at_ms, tally);
             }
@@ -49,15 +64,8 @@ impl<V: View> Batch<'_, V> {
             }
             Change::Start(entries) => start(&mut ledger, state, entries, (op.stamp, generation)),
             Change::Resolve(index, note) => {
-                let run = ledger
-                    .entries
-                    .get(index)
-                    .map_or(ledger.first_round(*index), |entry| entry.run);
-                closed = close(&mut ledger, run, at_ms).map(|closed| ClosedPeriod {
-                    note: note.clone(),
-                    ..closed
-                });
-                ledger.set(*index, Mark::Resolved);
+                let run = ledger.latest_round(*index);
+                closed.extend(resolve(&mut ledger, *index, note, at_ms));
                 state.resolve(run.fire(0, 0).run(0), ResolvedBy::Person, at_ms, note);
             }
             Change::Parents(all) => overdue.extend(
@@ -77,7 +85,7 @@ impl<V: View> Batch<'_, V> {
         }
         self.keep_closed(key, closed)?;
         // A client's write that has found the ledger in need of a review is then decided again.
-        let is_review = matches!(op.change, Change::Doubt(_) | Change::Open(_, None));
+        let is_review = matches!(op.change, Change::Doubt(_) | Change::Open(_, None) | Change::Review(_));
         Ok(if is_review { Reply::Changed } else { Reply::Done })
     }
 
@@ -87,6 +95,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut touched.after else { return Ok(()) };
         let own_ms = match op {
             Op::Period(op) => op.stamp.at_ms,
+            Op::Ledger(op) => op.stamp.at_ms,
             Op::Resume(resume) => resume.stamp.at_ms,
             Op::Tracking(op) => match **op {
                 TrackingOp::Release { at_ms, .. } => at_ms,
@@ -105,43 +114,19 @@ impl<V: View> Batch<'_, V> {
         } else {
             own_ms
         };
+        if let Some(ledger) = &mut state.ledger && let Some(upkeep) = &mut ledger.upkeep
+    // An edit that adds `period` waits for its first due time, as a new task does.
+    && (matches!(op, Op::Resume(_)) || (matches!(op, Op::ChangeSchedule(..)) && upkeep.revision != state.revision))
+    && state.pause.is_none()
+        {
+            (upkeep.review_ms, upkeep.starts_passed) = (Some(at_ms), true);
+            ledger.version = ledger.version.wrapping_add(1);
+        }
         let outcomes = state.outcomes.len();
         let closed = advance(state, first, at_ms, tally);
         // A fire that is no longer wanted may be about to start.
         touched.is_cancelled |= state.outcomes.len() > outcomes;
         self.keep_closed(key, closed)
-    }
-
-    /// Makes the ledger fit the definition that was just written.
-    pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let rule = self.definition(key)?.and_then(|task| task.definition.period);
-        let epoch = self.restored_ledgers()?.1.epoch;
-        let is_other = |old: &mut Box<PeriodLedger>| rule.as_ref().is_none_or(|rule| rule.unit != old.unit);
-        if let Some(old) = self.state_mut(key).and_then(|state| state.ledger.take_if(is_other)) {
-            self.drop_ledger(key, &old)?;
-        }
-        let Some((state, rule)) = self.state_mut(key).zip(rule) else {
-            return Ok(());
-        };
-        state.ledger = state.ledger.take().or(rule.initial.0.map(|mut new| {
-            new.epoch = epoch;
-            new
-        }));
-        let Some(ledger) = &mut state.ledger else { return Ok(()) };
-        ledger.in_order = rule.in_order;
-        for entry in ledger.entries.values_mut() {
-            match &mut entry.stage {
-                Stage::Waiting(Parents::Ignored) | Stage::Live(_) | Stage::Failed(_) => {}
-                Stage::Waiting(parents) => {
-                    *parents = if rule.needs.is_empty() {
-                        Parents::Met
-                    } else {
-                        Parents::Unasked
-                    }
-                }
-            }
-        }
-        Ok(())
     }
 
     pub(crate) fn drop_ledger(&mut self, key: TaskKey, ledger: &PeriodLedger) -> Result<(), V::Error> {
@@ -157,16 +142,20 @@ impl<V: View> Batch<'_, V> {
         self.put_row(row, &restored)
     }
 
-    fn restored_ledgers(&mut self) -> Result<(AuxKey, RestoredLedgers), V::Error> {
+    pub(super) fn restored_ledgers(&mut self) -> Result<(AuxKey, RestoredLedgers), V::Error> {
         let row = RestoredLedgers::key([], self.view.home());
         let restored = self.row(&row)?;
         Ok((row, restored.unwrap_or_default()))
     }
 
-    fn keep_closed(&mut self, key: TaskKey, all: impl IntoIterator<Item = ClosedPeriod>) -> Result<(), V::Error> {
+    pub(super) fn keep_closed(
+        &mut self,
+        key: TaskKey,
+        all: impl IntoIterator<Item = ClosedPeriod>,
+    ) -> Result<(), V::Error> {
         let first = self
             .state_mut(key)
-            .and_then(|state| state.ledger.as_ref())
+            .and_then(|state| state.any_ledger())
             .map_or(0, |ledger| ledger.first);
         for closed in all.into_iter().filter(|closed| closed.run.index >= first) {
             let row = ClosedPeriod::row(key, closed.run.index);
@@ -183,7 +172,9 @@ impl<V: View> Batch<'_, V> {
 
 /// Whether the due time that this change passes, if any, is still there.
 fn has_tick(state: &TaskState, change: &Change) -> bool {
-    let Change::Open(_, Some(Tick { due_ms, advance })) = *change else {
+    let (Change::Open(_, Some(Tick { due_ms, advance })) | Change::OpenRanges(_, _, Some(Tick { due_ms, advance }))) =
+        *change
+    else {
         return true;
     };
     let is_live = || state.live.iter().any(|live| live.fire == FireKey::scheduled(due_ms));
@@ -223,6 +214,37 @@ fn open(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms
     }
 }
 
+/// Returns the periods that the review has closed.
+fn apply_review(
+    ledger: &mut PeriodLedger,
+    state: &mut TaskState,
+    review: &Review,
+    at_ms: u64,
+    tally: &mut Tally,
+) -> Vec<ClosedPeriod> {
+    for entry in review.in_doubt.iter().chain(&review.late_workdays) {
+        ledger.insert(entry.clone());
+    }
+    if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
+        tell(state, oldest, review.in_doubt.len(), tally);
+    }
+    // Each has an alert of its own, which names the period that has covered it.
+    for missed in review.late_workdays.iter().filter_map(Entry::failure) {
+        tell(state, missed, 1, tally);
+    }
+    open(ledger, state, &review.opened, at_ms, tally);
+    let upkeep = ledger.upkeep.get_or_insert_default();
+    // The doubts after an import come next, and the task must not finish before them.
+    upkeep.review_ms.take_if(|_| !ledger.is_imported);
+    upkeep.end.take_if(|_| review.has_ended);
+    (upkeep.starts_passed, upkeep.plain_runs_ms) = (false, Vec::new());
+    review
+        .skipped
+        .iter()
+        .filter_map(|index| resolve(ledger, *index, "Skipped by a later `first`.", at_ms))
+        .collect()
+}
+
 /// One outcome, and so one alert, stands for all periods.
 fn tell(state: &mut TaskState, oldest: Outcome, count: usize, tally: &mut Tally) {
     conclude(
@@ -260,14 +282,18 @@ fn start(ledger: &mut PeriodLedger, state: &mut TaskState, entries: &[Entry], (s
         }
         ledger.insert(entry);
     }
-    state.tracking.edit(|tracked| {
-        tracked
-            .manual_runs
-            .extend(entries.first().map(|entry| (stamp.request, entry.run.index)));
-        tracked
-            .manual_runs
-            .drain(..tracked.manual_runs.len().saturating_sub(ANSWERED_KEPT));
-    });
+    state.note_started_period(stamp, entries.first().map(|entry| entry.run));
+}
+
+impl TaskState {
+    /// Remembers which period a request has started, so that its response can identify the run.
+    pub(crate) fn note_started_period(&mut self, stamp: Stamp, run: Option<PeriodRun>) {
+        self.tracking.edit(|tracked| {
+            let all = &mut tracked.manual_runs;
+            all.extend(run.map(|run| (stamp.request, run.index)));
+            all.drain(..all.len().saturating_sub(ANSWERED_KEPT));
+        });
+    }
 }
 
 /// A count would repeat after a restore.

@@ -5,7 +5,7 @@ use crate::features::periods::rule::PeriodRule;
 use crate::op::period::Opened;
 use crate::task::{FireKey, Task, TaskState};
 use xcron_schedule::period::Unit;
-use xcron_schedule::{CalendarVersion, Day, LocalClock, Timetable};
+use xcron_schedule::{Calendar, Day, LocalClock, Timetable, steps};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
 /// Due times that are searched for the one that opens a period.
@@ -17,7 +17,8 @@ pub struct Dates<'t> {
     pub(super) clock: LocalClock,
     created_ms: u64,
     /// Only for business days.
-    calendar: Option<CalendarVersion<'t>>,
+    calendar: Option<&'t Calendar>,
+    end_at_ms: Option<u64>,
 }
 
 impl<'t> Dates<'t> {
@@ -34,13 +35,57 @@ impl<'t> Dates<'t> {
             created_ms: task.created_ms,
             timetable: task.timetable().ok()?,
             clock: LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?,
-            calendar: calendar.and_then(|used| Some(used.attached.as_ref()?.as_of(u64::MAX))),
+            calendar: calendar.and_then(|used| used.attached.as_deref()),
+            end_at_ms: definition.bounds.end_ms,
         })
     }
 
     /// False for a day off.
     pub(super) fn exists(&self, index: u32) -> bool {
-        self.calendar.is_none_or(|calendar| calendar.has(Day(index.into())))
+        self.calendar
+            .is_none_or(|calendar| calendar.days.has(Day(index.into())))
+    }
+
+    /// Whether a period that was never opened must run. A date that became a business day only after it had passed is owed only if it
+    /// is listed in `workdays`: calendars often lose their past holidays when a new year is imported.
+    pub(crate) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
+        let (Some(calendar), day) = (self.calendar, Day(index.into())) else {
+            return true;
+        };
+        let was_business_day =
+            || index >= ledger.next && calendar.as_of(self.end_ms(index).max(self.created_ms + 1)).has(day);
+        calendar.days.has(day) && (calendar.days.workdays.binary_search(&day).is_ok() || was_business_day())
+    }
+
+    /// The first period that the task will never owe. `None` while the schedule goes on.
+    pub(super) fn owed_before(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
+        let table = self
+            .timetable
+            .as_ref()
+            .filter(|_| state.is_schedule_over() && !ledger.is_imported)?;
+        let endless = Timetable {
+            end_ms: u64::MAX,
+            ..table.clone()
+        };
+        // If `max_runs` or the last year of a cron line has ended the schedule, `end_at` cuts nothing off.
+        let end_ms = self
+            .end_at_ms
+            .filter(|_| steps::quickly(|| endless.following(table.end_ms - 1, state.begun)) != Some(None));
+        Some(
+            end_ms
+                .map_or(0, |end_ms| ledger.unit.index(self.clock.day(end_ms)))
+                .max(ledger.next),
+        )
+    }
+
+    /// Once `end_at` has come: the unopened periods that lie wholly before it, but would have been due after it.
+    pub(super) fn cut_off(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> impl Iterator<Item = u32> {
+        let end = self
+            .end_at_ms
+            .filter(|end_ms| *end_ms <= now_ms)
+            .and_then(|_| self.owed_before(ledger, state));
+        (ledger.next..end.unwrap_or(0))
+            .filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
     }
 
     /// The period of a due time of the schedule.
@@ -50,7 +95,7 @@ impl<'t> Dates<'t> {
             .as_ref()
             .and_then(|table| table.business()?.unmoved_date(due_ms));
         let (date, PeriodRule { unit, lag, .. }) = (unmoved.unwrap_or_else(|| self.clock.day(due_ms)), self.rule);
-        match (self.calendar, *lag) {
+        match (self.calendar.map(|calendar| calendar.as_of(u64::MAX)), *lag) {
             (Some(calendar), 0) => unit.index(calendar.shifted(Day(date.0 + 1), -1)),
             (Some(calendar), lag) => unit.index(calendar.shifted(date, -i64::from(lag))),
             (None, lag) => unit.index(date).saturating_sub(lag.into()),
@@ -85,7 +130,7 @@ impl<'t> Dates<'t> {
     }
 
     /// The periods whose due times have passed without opening them, as during a pause.
-    pub(super) fn passed(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
+    pub(crate) fn passed(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
         let due_ms = self.last_owed(ledger, now_ms).filter(|_| state.next_due_ms.is_some());
         ledger.next..due_ms.map_or(0, |due_ms| self.own(due_ms) + 1)
     }
@@ -118,8 +163,13 @@ impl<'t> Dates<'t> {
 
     /// The first round of a period that is opened at `due_ms`.
     pub(super) fn entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
-        let is_period =
-            |index: &u32| self.exists(*index) || (*index >= ledger.first && ledger.mark(*index) != Mark::Unopened);
+        let is_period = |index: &u32| {
+            if *index < ledger.first {
+                self.exists(*index)
+            } else {
+                ledger.mark(*index) != Mark::Unopened || self.owes(ledger, *index)
+            }
+        };
         let previous = (index.saturating_sub(366)..index).rfind(is_period);
         let (from, end_ms) = (
             ledger.unit.first_day(previous.map_or(index, |previous| previous + 1)),
@@ -136,10 +186,10 @@ impl<'t> Dates<'t> {
         }
     }
 
-    /// The dates that have become business days behind the newest opened period.
+    /// The dates that were added to `workdays` behind the newest opened period.
     pub(super) fn overlooked(&self, ledger: &PeriodLedger) -> impl Iterator<Item = u32> {
         let behind = self.calendar.map_or(0..0, |_| ledger.first..ledger.next);
-        behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.exists(*index))
+        behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
     }
 
     /// What this due time of the schedule opens, starting no more than `most` periods.
@@ -150,7 +200,7 @@ impl<'t> Dates<'t> {
         };
         let Some(due_ms) = due_ms else { return opened };
         let reached = (ledger.next..=self.own(due_ms))
-            .filter(|index| self.exists(*index) || ledger.mark(*index) != Mark::Unopened);
+            .filter(|index| self.owes(ledger, *index) || ledger.mark(*index) != Mark::Unopened);
         let (is_new, mut end_ms) = (|index: &u32| ledger.mark(*index) == Mark::Unopened, ledger.end_ms);
         let room = most.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
         let mut surplus = reached.clone().filter(is_new).count().saturating_sub(room);

@@ -4,10 +4,12 @@ use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, RestoredLedgers};
-use crate::op::period::{Change, PeriodOp, Tick};
+use crate::features::periods::packed::Ranges;
+use crate::features::periods::review::{of_continuation, whole};
+use crate::op::period::{Change, PeriodOp, Review, Tick};
 use crate::op::{Op, Stamp};
 use crate::spent::unspent;
-use crate::task::{Task, TaskState, Trigger};
+use crate::task::{FireKey, Task, TaskState, Trigger};
 
 pub(super) fn op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
     Op::Period(Box::new(PeriodOp {
@@ -27,7 +29,8 @@ impl RestoredLedgers {
     }
 }
 
-/// What does not wait for a due time: the doubts after a restore or an import, new business days, and the end of a hold.
+/// What does not wait for a due time: the doubts after a restore or an import, new business days, the end of a hold,
+/// and what `review.rs` computes.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
     let change = if ledger.is_imported || ledger.epoch < restored.epoch {
@@ -39,7 +42,15 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
             0
         });
         let due_ms = dates.last_owed(ledger, until_ms.max(ledger.ahead_ms));
-        Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
+        // Periods that a later `first` skips must not be put in doubt.
+        let first = of_continuation(&dates, &mut ledger.clone(), now_ms);
+        if first == Review::default() {
+            Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
+        } else {
+            Change::Review(first)
+        }
+    } else if let Some(review) = whole(&dates, ledger, state, now_ms) {
+        Change::Review(review)
     } else {
         let opened = dates.opened(ledger, None, 0);
         let is_needed = !opened.missed.is_empty() || ledger.doubt.is_some_and(|(_, until_ms)| until_ms <= now_ms);
@@ -70,7 +81,7 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
         .live
         .iter()
         .find(|live| live.fire.trigger == Trigger::Schedule && live.at_ms() <= now_ms && !live.is_running());
-    let (opened, due_ms, advance, at_ms) = if let Some(held) = held {
+    let (mut opened, due_ms, advance, at_ms) = if let Some(held) = held {
         (
             dates.opened(ledger, dates.last_due(held.fire.due_ms), most),
             held.fire.due_ms,
@@ -96,10 +107,39 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
             start_ms,
         )
     };
-    Some(op(
-        task,
-        ledger,
-        Stamp { request: 0, at_ms },
-        Change::Open(opened, Some(Tick { due_ms, advance })),
-    ))
+    let tick = Some(Tick { due_ms, advance });
+    let change = if ledger.is_upgraded() {
+        Change::OpenRanges(Ranges::of(&std::mem::take(&mut opened.entries)), opened, tick)
+    } else {
+        Change::Open(opened, tick)
+    };
+    Some(op(task, ledger, Stamp { request: 0, at_ms }, change))
+}
+
+/// Records the periods whose due times have passed without opening them. A retired ledger has no schedule from which to derive them.
+pub(crate) fn before_retiring(
+    task: &Task,
+    state: &TaskState,
+    restored: RestoredLedgers,
+    at_ms: u64,
+) -> Option<Op<'static>> {
+    review(task, state, restored, at_ms).or_else(|| {
+        let (ledger, dates) = (
+            state.ledger.as_deref().filter(|_| !state.is_schedule_over())?,
+            Dates::of(task)?,
+        );
+        // Without a pause to hold them they would start, so they are marked as missed.
+        let most = state.pause.as_ref().map_or(0, |_| dates.rule.catch_up.into());
+        let opened = dates.opened(ledger, dates.last_owed(ledger, at_ms), most);
+        opened
+            .reached
+            .map(|_| op(task, ledger, Stamp { request: 0, at_ms }, Change::Open(opened, None)))
+    })
+}
+
+/// When the schedule made the period of this fire due. The fire's own time is later if the period has waited for its turn.
+pub fn scheduled_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
+    let run = fire.trigger.period().filter(|_| fire.trigger.is_scheduled())?;
+    let entry = state.ledger.as_ref()?.entries.get(&run.index)?;
+    Some(entry.due_ms.max(entry.not_before_ms))
 }

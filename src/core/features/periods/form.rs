@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use crate::features::periods::apply::new_round;
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
+use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
 use crate::form::range::{duration_within, integer_within};
 use crate::reason::Reason;
-use crate::task::{Definition, Delivery, Misfire, Overlap, PeriodRun, Schedule, TaskState};
+use crate::task::{Definition, Delivery, Life, Misfire, Overlap, PeriodRun, Schedule, TaskState, Trigger};
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskId;
 use xcron_types::json::{Duration, Invalid, Timestamp, malformed, must_be};
+use xcron_types::ledgers::{LedgerContent, RetiredLedger};
 use xcron_types::limits::{ALERT_CONDITION_MS_MAX, PARENTS_MAX, PERIODS_UNFINISHED_MAX};
 use xcron_types::periods::{ExportedLedger, Needs, PeriodFields, PeriodPolicy, PeriodUnit};
 
@@ -129,6 +131,50 @@ pub(crate) fn exported_fields(definition: &Definition, state: &TaskState) -> Per
             (state.moved_from_ms > at_ms).then(|| [at_ms, state.moved_from_ms].map(Timestamp::from_millis));
     }
     fields
+}
+
+/// The task's ledger, if the task is deleted or has lost its `period`.
+pub fn show_retired(state: &TaskState) -> Option<RetiredLedger> {
+    let ledger = state
+        .any_ledger()
+        .filter(|_| state.ledger.is_none() || state.life == Life::Deleted)?;
+    let mut content = LedgerContent::new(PeriodUnit::ALL[ledger.unit as usize].1, exported(ledger));
+    // A run that has no outcome yet may do its work too.
+    let open = state
+        .live
+        .iter()
+        .filter(|live| live.attempts > 0 && live.fire.trigger != Trigger::Result);
+    let ended = ledger
+        .upkeep
+        .iter()
+        .flat_map(|upkeep| upkeep.plain_runs_ms.iter().copied().map(<[u64; 2]>::from));
+    content.ledger.ran_without_period = ended
+        .chain(open.map(|live| [live.fire.due_ms; 2]))
+        .map(|series| series.map(Timestamp::from_millis))
+        .collect();
+    Some(RetiredLedger::new(
+        state.extract.id.as_ref()?,
+        ledger.unclosed().len() as u64,
+        content,
+    ))
+}
+
+/// Checks a ledger that is imported without a definition.
+pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
+    let mut ledger = imported(Unit::ALL[given.unit as usize], &given.ledger, now_ms)?;
+    for series in &given.ledger.ran_without_period {
+        if series[0] > series[1] {
+            return Err(must_be(
+                "ledger.ran_without_period",
+                "pairs of an earlier and a later time",
+            ));
+        }
+        ledger
+            .upkeep
+            .get_or_insert_default()
+            .add_plain_runs(series.map(|at| at.as_millis().min(now_ms)).into());
+    }
+    Ok(Box::new(PackedLedger::of(&ledger)))
 }
 
 fn exported(ledger: &PeriodLedger) -> ExportedLedger {

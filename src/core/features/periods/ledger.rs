@@ -1,6 +1,6 @@
 //! Which periods of a task are done. All types in here are stored: frozen. Instants are in milliseconds since the Unix epoch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -11,9 +11,12 @@ use crate::task::{FireKey, Outcome, PeriodRun, StartedBy, Verdict};
 use xcron_schedule::Day;
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
+use xcron_types::limits::FAILED_KEPT;
 
 /// Closed periods keep their details in a ring of so many rows: 400 business days, with their days off.
 pub(crate) const DETAIL_ROWS: u32 = 640;
+const PLAIN_SERIES_MAX: usize = 64;
+const LONGEST_DAY_MS: u64 = 25 * 3_600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeriodLedger {
@@ -42,6 +45,44 @@ pub struct PeriodLedger {
     pub(crate) ahead_ms: u64,
     /// Until when the id of its deleted task is, or was, reserved. 0 if it has had only one task.
     pub(crate) reserved_ms: u64,
+    /// `None` until the ledger is upgraded. Until then it is stored and changed exactly as in release 0.3.0.
+    #[serde(skip)]
+    pub(crate) upkeep: Option<Upkeep>,
+}
+
+/// What an upgraded ledger remembers for its leader's next review. Replicas cannot act on it themselves, because that needs time zones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Upkeep {
+    /// When an operation has asked for a review.
+    pub(crate) review_ms: Option<u64>,
+    /// The review opens the periods whose due times have passed.
+    pub(crate) starts_passed: bool,
+    /// The schedule's `end_at` and `max_runs`, until a review has marked the periods that `end_at` cuts off.
+    pub(crate) end: Option<(u64, u32)>,
+    /// The first and the last due time of each series of runs that the task has made without `period`, in order.
+    pub(crate) plain_runs_ms: Vec<(u64, u64)>,
+    /// The periods that a later `first` has skipped when the ledger was last continued.
+    pub(crate) skipped: Range<u32>,
+    /// The revision of the task that has last begun, continued or retired the ledger.
+    pub(crate) revision: u32,
+}
+
+impl Upkeep {
+    /// Adds a series of due times to `plain_runs_ms`. If there are too many, the oldest two are joined, which can only add doubt.
+    pub(crate) fn add_plain_runs(&mut self, series: (u64, u64)) {
+        let all = &mut self.plain_runs_ms;
+        all.insert(all.partition_point(|other| *other < series), series);
+        all.dedup_by(|next, kept| {
+            let is_adjacent = next.0 <= kept.1.saturating_add(LONGEST_DAY_MS);
+            if is_adjacent {
+                kept.1 = kept.1.max(next.1);
+            }
+            is_adjacent
+        });
+        if all.len() > PLAIN_SERIES_MAX {
+            all[0].1 = all.remove(1).1;
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +186,69 @@ impl PeriodLedger {
             is_imported: false,
             ahead_ms: 0,
             reserved_ms: 0,
+            upkeep: None,
         }
+    }
+
+    /// False for a ledger that is still in the form of release 0.3.0.
+    pub fn is_upgraded(&self) -> bool {
+        self.upkeep.is_some()
+    }
+
+    /// Whether no period was ever opened, so that replacing the ledger loses nothing.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.marked().is_empty() && self.entries.is_empty()
+    }
+
+    /// A copy without the entries and the upkeep, which `packed.rs` stores separately.
+    pub(super) fn head(&self) -> Self {
+        Self {
+            marks: self.marks.clone(),
+            entries: BTreeMap::new(),
+            upkeep: None,
+            ..*self
+        }
+    }
+
+    /// The periods that were opened and are not closed.
+    pub(crate) fn unclosed(&self) -> BTreeSet<u32> {
+        self.missed().chain(self.entries.keys().copied()).collect()
+    }
+
+    /// The value of [`crate::task::TaskState::failed`]. For an upgraded ledger it is never stored, and has every failed entry but only
+    /// the oldest missed period: there may be thousands of those, and they all have the same place in the index of failures.
+    pub(crate) fn failures(&self) -> Vec<Outcome> {
+        let mut failed: Vec<_> = if self.is_upgraded() {
+            let entries = self.entries.values().filter_map(Entry::failure);
+            entries
+                .chain(self.missed_failures().take(1))
+                .chain(self.overdue())
+                .collect()
+        } else {
+            self.open().chain(self.overdue()).take(FAILED_KEPT).collect()
+        };
+        failed.sort_by_key(|failed| failed.at_ms);
+        failed
+    }
+
+    pub(crate) fn missed_failures(&self) -> impl Iterator<Item = Outcome> {
+        self.missed()
+            .map(|index| unsent(self.first_round(index), Reason::Missed, self.missed_ms))
+    }
+
+    /// Why a review has failed the period of this outcome without an attempt, if one has.
+    pub(crate) fn review_note(&self, outcome: &Outcome) -> Option<&str> {
+        let entry = self.entries.get(&outcome.fire.trigger.period()?.index)?;
+        let is_of_review =
+            self.is_upgraded() && outcome.attempts == 0 && matches!(outcome.reason, Reason::Missed | Reason::Unknown);
+        is_of_review.then_some(&entry.note)
+    }
+
+    /// The business day that has included the hours of this day off: the next one that has had a run.
+    pub(crate) fn covering(&self, index: u32) -> Option<u32> {
+        let is_missed = |later: &u32| self.entries.get(later).is_some_and(Entry::is_missed);
+        let next = (index + 1..self.next).find(|later| self.mark(*later) != Mark::Unopened && !is_missed(later));
+        next.filter(|next| self.mark(*next) != Mark::Missed)
     }
 
     pub(crate) fn mark(&self, index: u32) -> Mark {
@@ -192,10 +295,10 @@ impl PeriodLedger {
 
     /// The failures of the open periods: the failed ones, then the missed ones.
     pub fn open(&self) -> impl Iterator<Item = Outcome> {
-        let missed = self
-            .missed()
-            .map(|index| unsent(self.first_round(index), Reason::Missed, self.missed_ms));
-        self.entries.values().filter_map(Entry::failure).chain(missed)
+        self.entries
+            .values()
+            .filter_map(Entry::failure)
+            .chain(self.missed_failures())
     }
 
     /// The periods that have waited too long for a parent. They are listed with the open failures, so that nothing gives the all-clear.
@@ -234,9 +337,16 @@ impl PeriodLedger {
 
     pub(crate) fn is_unchecked(&self) -> bool {
         self.is_imported
+            || self.upkeep.as_ref().is_some_and(|upkeep| upkeep.review_ms.is_some())
             || self
                 .unmet()
                 .any(|entry| entry.stage == Stage::Waiting(Parents::Unasked))
+    }
+
+    pub(crate) fn latest_round(&self, index: u32) -> PeriodRun {
+        self.entries
+            .get(&index)
+            .map_or(self.first_round(index), |entry| entry.run)
     }
 
     pub(crate) fn first_round(&self, index: u32) -> PeriodRun {
@@ -255,6 +365,11 @@ impl PeriodLedger {
 }
 
 impl Entry {
+    /// Whether the entry stands for a missed period. Only a late workday has such an entry, for its note.
+    pub(crate) fn is_missed(&self) -> bool {
+        self.failure().is_some_and(|failure| failure.reason == Reason::Missed)
+    }
+
     pub(crate) fn failure(&self) -> Option<Outcome> {
         if let Stage::Failed(outcome) = self.stage {
             Some(outcome)

@@ -5,7 +5,7 @@ use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, Parents, PeriodLedger, Stage};
 use crate::features::periods::request::no_period;
 use crate::intent::Rejection;
-use crate::task::{FireKey, StartedBy, TaskState, TaskView};
+use crate::task::{FireKey, LiveFire, StartedBy, TaskState, TaskView};
 use xcron_schedule::Day;
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
@@ -20,32 +20,66 @@ pub fn list_periods(
     detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
     let (ledger, dates) = state.ledger.as_deref().zip(Dates::of(task)).ok_or_else(no_period)?;
+    page((task.id.key(), state), (ledger, Some(&dates)), query, now_ms, detail)
+}
+
+/// Like [`list_periods`], for a task that is deleted or has lost its `period`.
+pub fn list_retired(
+    (key, state): (TaskKey, &TaskState),
+    query: &PeriodQuery,
+    detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+) -> Result<PeriodList, Rejection> {
+    page(
+        (key, state),
+        (state.any_ledger().ok_or(Rejection::NotFound)?, None),
+        query,
+        0,
+        detail,
+    )
+}
+
+fn page(
+    (key, state): (TaskKey, &TaskState),
+    (ledger, dates): (&PeriodLedger, Option<&Dates<'_>>),
+    query: &PeriodQuery,
+    now_ms: u64,
+    detail: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+) -> Result<PeriodList, Rejection> {
     let parse = |text: &String| {
         let of_date = Unit::Day.parse(text).map(|day| ledger.unit.index(Day(day.into())));
         of_date
             .or_else(|_| ledger.unit.parse(text))
             .map_err(|why| Rejection::Invalid(malformed(format!("`page_token` {why}"))))
     };
-    let (last, key) = (query.page_token.as_ref().map_or(Ok(u32::MAX), parse)?, task.id.key());
-    let passed = dates.passed(ledger, state, now_ms);
+    let last = query.page_token.as_ref().map_or(Ok(u32::MAX), parse)?;
+    let passed = dates.map_or(0..0, |dates| dates.passed(ledger, state, now_ms));
+    // These are missed although no review has marked them, in ascending order.
+    let unmarked: Vec<_> = dates
+        .iter()
+        .flat_map(|dates| dates.overlooked(ledger).chain(dates.cut_off(ledger, state, now_ms)))
+        .collect();
     let state_of = |index: u32| {
         Some(match (ledger.entries.get(&index), ledger.mark(index)) {
+            (Some(entry), _) if entry.is_missed() => PeriodState::Missed,
             (Some(entry), _) if entry.failure().is_some() => PeriodState::Failed,
             (Some(entry), _) => {
                 wait(ledger, state, entry, now_ms).map_or(PeriodState::Running, |_| PeriodState::Waiting)
             }
             (None, Mark::Opened) => PeriodState::Succeeded,
             (None, Mark::Resolved) => PeriodState::Resolved,
-            (None, Mark::Unopened) if passed.contains(&index) && dates.exists(index) => PeriodState::Waiting,
-            (None, Mark::Unopened) if index >= ledger.next || !dates.exists(index) => return None,
+            (None, Mark::Unopened) if passed.contains(&index) && dates?.owes(ledger, index) => PeriodState::Waiting,
+            (None, Mark::Unopened) if unmarked.binary_search(&index).is_err() => return None,
             (None, _) => PeriodState::Missed,
         })
     };
-    let all = ledger
-        .entries
-        .range(..ledger.first)
-        .map(|(index, _)| *index)
-        .chain(ledger.first..ledger.marked().end.max(passed.end));
+    let all = ledger.entries.range(..ledger.first).map(|(index, _)| *index).chain(
+        ledger.first
+            ..ledger
+                .marked()
+                .end
+                .max(passed.end)
+                .max(unmarked.last().map_or(0, |last| last + 1)),
+    );
     let all = all
         .rev()
         .filter(|index| *index <= last)
@@ -62,7 +96,7 @@ pub fn list_periods(
     list.next_page_token = wanted.next().map(|(index, _)| ledger.unit.label(index));
     (list.first, list.open) = (
         ledger.unit.label(ledger.first),
-        (ledger.open().count() + dates.overlooked(ledger).count()) as u64,
+        (ledger.open().count() + unmarked.len()) as u64,
     );
     Ok(list)
 }
@@ -102,6 +136,7 @@ fn wait(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) ->
         .oldest_unclosed()
         .filter(|oldest| ledger.in_order && *oldest < entry.run.index);
     let (cause, task, period) = match (&entry.stage, earlier, ledger.doubt) {
+        _ if state.retired_ledger.is_some() => ("definition", None, None),
         (Stage::Waiting(Parents::Unmet { task, unmet, .. }), ..) => {
             ("parent", Some(task.clone()), unmet.period.clone())
         }
@@ -141,8 +176,13 @@ fn status(
         (shown.start, shown.end, shown.ended_at) = (time(known.span_ms.0), time(known.span_ms.1), time(known.at_ms));
         (shown.fire_id, shown.note) = (Some(known.run.fire(0, 0).id(key, 0).to_string()), known.note);
     }
-    shown.reason = failure.map(|failure| failure.reason.name().into());
+    shown.reason = failure
+        .filter(|_| own != PeriodState::Missed)
+        .map(|failure| failure.reason.name().into());
     shown.in_doubt = failure.is_some_and(|failure| failure.is_in_doubt());
+    let retrying = state.retrying().find(|live| Some(live.fire) == entry.map(Entry::fire));
+    shown.retry_at = retrying.and_then(|live| time(live.at_ms()));
+    shown.in_doubt |= retrying.is_some_and(LiveFire::is_in_doubt);
     shown.waits_for = entry.and_then(|entry| wait(ledger, state, entry, now_ms));
     if own == PeriodState::Waiting && entry.is_none() {
         "due_time".clone_into(&mut shown.waits_for.get_or_insert_default().cause);

@@ -32,8 +32,12 @@ impl Question {
             return Some(Unmet::default());
         };
         let mut shared = ledger.unit.index(self.from).max(ledger.first)..=ledger.unit.index(Day(self.to.0 - 1));
+        let end = parent
+            .and_then(|(_, state)| dates.owed_before(ledger, state))
+            .unwrap_or(u32::MAX);
         let index = shared.find(|index| {
-            !ledger.is_closed(*index) && (ledger.mark(*index) != Mark::Unopened || dates.exists(*index))
+            !ledger.is_closed(*index)
+                && (ledger.mark(*index) != Mark::Unopened || *index < end && dates.owes(ledger, *index))
         })?;
         let due_ms = ledger
             .entries

@@ -1,5 +1,7 @@
 //! Notes for writes that may repeat or drop a date, mostly of tasks that compute it from `{{due}}` and have no `period`.
 
+use std::collections::BTreeMap;
+
 use crate::features::periods::ledger::Mark;
 use crate::task::{Definition, TaskView};
 use crate::template::{uses_due_date, uses_last_success};
@@ -10,7 +12,19 @@ use xcron_types::language::Language;
 pub const ADVICE: &str = "With `period`, each date runs exactly once.";
 /// How far back a change of a calendar is taken to matter to offsets in business days.
 const RECENT_DAYS: i64 = 14;
-const DATES_NAMED: usize = 5;
+const DATES_NAMED: usize = 12;
+
+/// The labels for a sentence. A long list is cut to its first labels, its last one and their number.
+pub(crate) fn named(labels: &[String]) -> String {
+    match labels {
+        [.., last] if labels.len() > DATES_NAMED => format!(
+            "{}, ... {last} ({} in all)",
+            labels[..DATES_NAMED - 1].join(", "),
+            labels.len()
+        ),
+        _ => labels.join(", "),
+    }
+}
 
 fn is_unguarded(task: &Definition) -> bool {
     task.callback.is_template() && task.period.is_none() && task.schedule.is_periodic()
@@ -60,32 +74,31 @@ pub fn of_calendar(
     now_ms: u64,
 ) -> Vec<String> {
     let note = |days: Vec<Day>, what: &str| {
-        let named: Vec<_> = days.iter().take(DATES_NAMED).map(Day::to_string).collect();
-        let more = if days.len() > DATES_NAMED { ", ..." } else { "" };
-        (!days.is_empty()).then(|| format!("Task {}, {}{more}: {what}", task.id.id(), named.join(", ")))
+        let labels: Vec<_> = days.iter().map(Day::to_string).collect();
+        (!days.is_empty()).then(|| format!("Task {}, {}: {what}", task.id.id(), named(&labels)))
     };
     let differs = |day: &Day| old.has(*day) != new.has(*day);
     if let Some(ledger) = state.ledger.as_ref().filter(|ledger| ledger.unit == Unit::BusinessDay) {
-        let changed = (ledger.first..ledger.next)
-            .map(|index| (Day(index.into()), ledger.mark(index)))
-            .filter(|(day, _)| differs(day));
-        let matters = |(day, mark)| {
-            (if new.has(day) {
-                matches!(mark, Mark::Unopened | Mark::Missed)
-            } else {
-                mark != Mark::Unopened
-            })
-            .then_some(day)
-        };
-        let (missed, kept) = changed.filter_map(matters).partition(|day| new.has(*day));
-        let notes = [
-            note(
-                missed,
-                "its due time has passed, so the period is missed until you run or resolve it.",
-            ),
-            note(kept, "the period has been opened, and stays although it is a day off."),
-        ];
-        return notes.into_iter().flatten().collect();
+        let today = clock_of(&task.definition).map_or(0, |clock| ledger.unit.index(clock.day(now_ms)));
+        let mut by_effect = BTreeMap::<String, Vec<Day>>::new();
+        for index in (ledger.first..ledger.next.max(today)).filter(|index| differs(&Day((*index).into()))) {
+            let day = Day(index.into());
+            let effect = match (new.has(day), ledger.mark(index)) {
+        (true, Mark::Unopened) if !new.workdays.contains(&day) => "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.".to_owned(),
+        (true, Mark::Unopened | Mark::Missed) if index < ledger.next => {
+            let covering = ledger.covering(index).filter(|_| ledger.mark(index) == Mark::Unopened);
+            let covered = covering.map(|later| format!(" Period {} has already covered its hours.", ledger.unit.label(later)));
+            format!("its due time has passed, so the period is missed until you run or resolve it.{}", covered.unwrap_or_default())
+        }
+        (true, _) | (false, Mark::Unopened) => continue,
+        (false, _) => "the period has been opened, and stays although it is a day off.".to_owned(),
+    };
+            by_effect.entry(effect).or_default().push(day);
+        }
+        return by_effect
+            .into_iter()
+            .filter_map(|(effect, days)| note(days, &effect))
+            .collect();
     }
     let today = clock_of(&task.definition)
         .filter(|_| renders_date(&task.definition) && state.dues_past > 0)

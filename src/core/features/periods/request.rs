@@ -7,14 +7,14 @@ use crate::features::periods::dates::Dates;
 use crate::features::periods::due::op;
 use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage};
 use crate::intent::{Intent, Rejection};
+use crate::op::ledger::Action;
 use crate::op::period::Change;
 use crate::op::{Op, Stamp};
-use crate::reason::Reason;
-use crate::task::{StartedBy, Task, TaskState};
+use crate::task::{LiveFire, StartedBy, Task, TaskState};
 use xcron_schedule::Day;
-use xcron_types::id::FireId;
+use xcron_types::id::{FireId, TaskKey};
 use xcron_types::json::malformed;
-use xcron_types::limits::{PERIODS_UNFINISHED_MAX, TOUCH_BEFORE_MS};
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::RunPeriod;
 
 /// How far ahead of today a period may be run.
@@ -36,6 +36,10 @@ pub(crate) fn decide(
 ) -> Result<Option<Op<'static>>, Rejection> {
     let asked = Asked::new(task, state, stamp.at_ms)?;
     let ledger = asked.ledger;
+    let retrying = asked.retrying(intent, task.id.key());
+    if let Some(live) = retrying.filter(|_| !matches!(intent, Intent::Resolve(..))) {
+        return retry_now(task.id.key(), state, live, stamp).map(Some);
+    }
     let index_of = |id: &FireId| {
         if ledger.overdue().any(|waiting| waiting.run().id(task.id.key()) == *id) {
             return Err(Rejection::PeriodConflict(
@@ -44,7 +48,9 @@ pub(crate) fn decide(
         }
         let failed = ledger.open().find(|failed| failed.run().id(task.id.key()) == *id);
         failed
-            .and_then(|failed| failed.fire.trigger.period())
+            .map(|failed| failed.fire)
+            .or(retrying.map(|live| live.fire))
+            .and_then(|fire| fire.trigger.period())
             .map(|run| run.index)
             .ok_or(Rejection::NotFailed)
     };
@@ -74,6 +80,21 @@ pub(crate) fn decide(
         }
     }
     Ok(Some(op(task, ledger, stamp, change)))
+}
+
+/// Brings the next attempt of a run forward, with or without a period.
+pub(crate) fn retry_now(
+    key: TaskKey,
+    state: &TaskState,
+    live: &LiveFire,
+    stamp: Stamp,
+) -> Result<Op<'static>, Rejection> {
+    if state.is_held(live) {
+        return Err(Rejection::NothingToRun(
+            "the task is paused, which holds the next attempt of this run: resume it first".to_owned(),
+        ));
+    }
+    Ok(Action::RetryNow(*live).on(key, stamp))
 }
 
 /// The labels of the periods that a backfill would run.
@@ -112,9 +133,35 @@ impl<'a> Asked<'a> {
         Ok(index)
     }
 
+    /// The run between two attempts that the request means, if any. A request that names no period prefers an open one.
+    fn retrying(&self, intent: &Intent, key: TaskKey) -> Option<&'a LiveFire> {
+        self.state.retrying().find(|live| match intent {
+            Intent::Redrive(id) | Intent::Resolve(id, _) => live.fire.id(key, 0) == *id,
+            Intent::RunPeriod(RunPeriod {
+                period: Some(label), ..
+            }) => live.fire.trigger.period().is_some_and(|run| run.label() == *label),
+            Intent::Run | Intent::RunPeriod(_) => !live.is_in_doubt() && self.unnamed().is_empty(),
+            _ => false,
+        })
+    }
+
+    /// Whether an unopened period can run without `early`: its due time has passed, or no due time will open it.
+    fn is_past(&self, index: u32) -> bool {
+        let Self {
+            ledger,
+            dates,
+            state,
+            now_ms,
+        } = self;
+        index < ledger.next
+            || dates.passed(ledger, state, *now_ms).contains(&index)
+            || !dates.owes(ledger, index)
+            || dates.cut_off(ledger, state, *now_ms).any(|cut_off| cut_off == index)
+    }
+
     /// The open periods that may run without being named.
     fn unnamed(&self) -> BTreeSet<u32> {
-        let open = self.ledger.open().filter(|failed| failed.reason != Reason::Restored);
+        let open = self.ledger.open().filter(|failed| !failed.is_in_doubt());
         open.filter_map(|failed| Some(failed.fire.trigger.period()?.index))
             .chain(self.dates.overlooked(self.ledger))
             .collect()
@@ -122,7 +169,8 @@ impl<'a> Asked<'a> {
 
     fn backfill(&self, span_ms: Range<u64>) -> impl Iterator<Item = u32> {
         self.unnamed().into_iter().filter(move |index| {
-            *index < self.ledger.next && span_ms.contains(&self.dates.start_ms(self.ledger.unit.first_day(*index)))
+            (*index < self.ledger.next || self.ledger.mark(*index) == Mark::Missed)
+                && span_ms.contains(&self.dates.start_ms(self.ledger.unit.first_day(*index)))
         })
     }
 
@@ -143,11 +191,11 @@ impl<'a> Asked<'a> {
         entry
     }
 
-    /// Whether its request may be on its way, or has been sent.
+    /// Whether a receiver may be working on the period.
     fn has_begun(&self, index: u32) -> bool {
         self.state.live.iter().any(|live| {
             live.fire.trigger.period().is_some_and(|run| run.index == index)
-                && (live.attempts > 0 || live.at_ms() <= self.now_ms + TOUCH_BEFORE_MS)
+                && self.state.may_be_in_flight(live, self.now_ms)
         })
     }
 
@@ -160,7 +208,7 @@ impl<'a> Asked<'a> {
             (None, None) => {
                 let why = self.ledger.open().next().map_or(
                     "no period is open",
-                    |_| "its open periods may have run before a restore or an import",
+                    |_| "its open periods are in doubt, so their work may be done",
                 );
                 return Err(Rejection::NothingToRun(format!("{why}: name one with `period`")));
             }
@@ -169,7 +217,7 @@ impl<'a> Asked<'a> {
         let refuse = |why: &str| Err(Rejection::NothingToRun(format!("period {label} {why}")));
         let by = match self.ledger.entries.get(&index).map(|entry| &entry.stage) {
             Some(Stage::Failed(_)) => StartedBy::Redrive,
-            Some(_) if self.has_begun(index) => return refuse("is running, or waits for its next attempt"),
+            Some(_) if self.has_begun(index) => return refuse("is running"),
             Some(_) if !is_early && !ignores_needs => {
                 return refuse("is waiting, and starts by itself; `ignore_needs` or `early` overrides that");
             }
@@ -183,10 +231,7 @@ impl<'a> Asked<'a> {
                     "period {label} is closed{why}: to run it anyway, pass `again` and a `note`"
                 )));
             }
-            None if self.ledger.mark(index) == Mark::Unopened
-                && !is_early
-                && !self.dates.passed(self.ledger, self.state, self.now_ms).contains(&index) =>
-            {
+            None if self.ledger.mark(index) == Mark::Unopened && !is_early && !self.is_past(index) => {
                 return refuse("is not due yet: pass `early` to run it now instead");
             }
             _ => StartedBy::Manual,

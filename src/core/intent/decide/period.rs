@@ -8,7 +8,7 @@ use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
 use crate::op::Op;
 use crate::stored;
-use crate::task::{Life, TaskState};
+use crate::task::{Life, Task, TaskState};
 use xcron_schedule::Day;
 use xcron_types::json::must_be;
 use xcron_types::limits::{PERIOD_FIRST_DAYS_MAX, TOUCH_BEFORE_MS};
@@ -28,55 +28,118 @@ impl<V: View> Decider<'_, V> {
         }))
     }
 
-    /// Checks a new definition against the task's ledger, and gives it one to begin with.
-    pub(super) fn fit_ledger(&self, op: &mut Op<'_>, state: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
-        let state = state.filter(|state| state.life != Life::Deleted);
-        let ledger = state.and_then(|state| state.ledger.as_deref());
-        let may_have_period = match self.request.intent.bare() {
-            Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) => new.period.is_some(),
-            intent => matches!(intent, Intent::Patch(..)),
-        };
-        if let (Op::ChangeSchedule(_, change), Some(_)) = (&mut *op, ledger) {
+    /// Checks a new definition against the task's ledger, and gives it one to begin with. If `op` retires the ledger, it may be replaced
+    /// by an operation that must come first, after which the request is decided again.
+    pub(super) fn fit_ledger(&self, op: &mut Op<'_>, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
+        let (intent, ledger) = (self.request.intent.bare(), stored.and_then(TaskState::any_ledger));
+        if ledger.is_none() && intent.period().is_none() && !matches!(intent, Intent::Patch(..)) {
+            return Ok(());
+        }
+        let state = stored.filter(|state| state.life != Life::Deleted);
+        let in_use = state.filter(|state| state.ledger.is_some());
+        if let (Op::ChangeSchedule(_, change), Some(_)) = (&mut *op, in_use) {
             (change.cancelled, change.notes) = Default::default();
         }
-        let Some(bytes) = op.task_mut().filter(|_| may_have_period || ledger.is_some()) else {
-            return Ok(());
+        let task = op
+            .task()
+            .map(|bytes| stored::decode_task(bytes).expect("a release reads what it writes"));
+        let Some((rule, mut task)) = task.and_then(|task| Some((task.definition.period.clone()?, task))) else {
+            return in_use.map_or(Ok(()), |state| self.check_retiring(op, state));
         };
-        let mut task = stored::decode_task(bytes).expect("a release reads what it writes");
         let conflict = |why: &str| Err(Rejection::PeriodConflict(why.to_owned()).into());
-        match (task.definition.period.as_deref(), ledger, state) {
-            (None, Some(ledger), _) if ledger.oldest_unclosed().is_some() => {
-                return conflict("`period` cannot be removed while a period is waiting, running or open");
-            }
-            (Some(rule), Some(ledger), _) if rule.unit != ledger.unit => {
+        if let Some(other) = ledger.filter(|ledger| ledger.unit != rule.unit) {
+            if in_use.is_some() {
                 return conflict("`period.unit` cannot be changed: create a task with another id");
-            }
-            (None, ..) | (_, Some(_), _) => return Ok(()),
-            (Some(rule), ..) if rule.is_imported() => return Ok(()),
-            (Some(rule), _, Some(old))
-                if rule.first.is_none() && (old.counts.total() > old.counts.cancelled || old.manual_fires > 0) =>
-            {
+            } else if !other.is_unused() && self.view.keeps_ledgers().map_err(Undecided::View)? {
                 return conflict(
-                    "`period.first` is required, because this task has run: name the first period that it has not done",
+                    "`period.unit` cannot be changed, and this id has a ledger with another unit: use another id, or discard it with 'xcron task purge-ledger'",
                 );
             }
-            (.., Some(old)) if !old.live.is_empty() || !old.failed.is_empty() => {
-                return conflict("`period` cannot be added while the task has a run in progress or an open failure");
-            }
-            (.., Some(old))
-                if old.pause.is_none()
-                    && old
-                        .next_start_ms()
-                        .is_some_and(|start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS) =>
-            {
-                return Err(Rejection::Firing.into());
-            }
-            _ => {}
         }
+        if let Some(imported) = self.imported_ledger() {
+            return self.import_ledger(imported, stored).map(drop);
+        }
+        let ledger = ledger.filter(|ledger| ledger.unit == rule.unit);
+        if let Some(old) = state.filter(|_| in_use.is_none()) {
+            self.check_adding(old, rule.first.is_some() || ledger.is_some())?;
+        }
+        let old_first = in_use
+            .map(|state| self.task(state))
+            .transpose()?
+            .and_then(|old| old.definition.period?.first);
+        // `first` is checked only where it takes effect, so that time passing never invalidates a definition.
+        let takes_effect = match (ledger, rule.first) {
+            (None, _) => true,
+            (Some(ledger), Some(first)) if ledger.is_unused() => first != ledger.first,
+            (Some(ledger), Some(first)) => in_use.is_none() && first > ledger.next,
+            (Some(ledger), None) => ledger.is_unused() && old_first.is_some(),
+        };
+        let initial = if takes_effect {
+            self.initial_ledger(task.clone())?
+        } else {
+            None
+        };
+        if let Some(rule) = &mut task.definition.period {
+            rule.initial.0 = initial;
+        }
+        if let Some(bytes) = op.task_mut() {
+            *bytes = stored::encode_task(&task).into();
+        }
+        Ok(())
+    }
+
+    /// For a write that sets no `period` on a task that has one.
+    fn check_retiring(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
+        let is_edit = op.task().is_some();
+        if !is_edit
+            && !matches!(
+                self.request.intent.bare(),
+                Intent::Delete(_) | Intent::DeleteIfUnsent(_)
+            )
+        {
+            return Ok(());
+        }
+        let is_kept = self.view.keeps_ledgers().map_err(Undecided::View)?;
+        let conflict =
+            |why: &str| Err(Rejection::PeriodConflict(format!("`period` cannot be removed while {why}")).into());
+        if is_edit && !is_kept && state.ledger_has_work() {
+            return conflict("a period is waiting, running or open");
+        } else if is_edit && state.is_running() {
+            return conflict("the job of a period is running: wait for it, or cancel its run");
+        }
+        let restored = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
+        if is_kept && let Some(first) = due::before_retiring(&self.task(state)?, state, restored, self.at.now_ms) {
+            *op = first;
+        }
+        Ok(())
+    }
+
+    /// For a write that adds `period` to a task. `knows_first`: the request or a retired ledger says which periods are done.
+    fn check_adding(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
+        let conflict = |why: &str| Err(Rejection::PeriodConflict(why.to_owned()));
+        if !knows_first && (old.counts.total() > old.counts.cancelled || old.manual_fires > 0) {
+            conflict(
+                "`period.first` is required, because this task has run: name the first period that it has not done",
+            )
+        } else if !old.live.is_empty() || !old.failed.is_empty() {
+            conflict("`period` cannot be added while the task has a run in progress or an open failure")
+        } else if old.pause.is_none()
+            && old
+                .next_start_ms()
+                .is_some_and(|start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS)
+        {
+            Err(Rejection::Firing)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// An empty ledger that begins with the task's `first`.
+    fn initial_ledger(&self, mut task: Task) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
         task.definition = self.with_calendar(&task.definition)?.into_owned();
         let own = Dates::of(&task).map(|dates| dates.first_after(self.received_ms));
-        let Some((rule, own)) = task.definition.period.as_mut().zip(own) else {
-            return Ok(());
+        let Some((rule, own)) = task.definition.period.zip(own) else {
+            return Ok(None);
         };
         let first = rule.first.unwrap_or(own);
         if rule.unit.first_day(first + 1).0 + PERIOD_FIRST_DAYS_MAX < Day::at(self.at.now_ms).0 {
@@ -86,8 +149,6 @@ impl<V: View> Decider<'_, V> {
         if rule.unit.first_day(first).0 > rule.unit.first_day(own).0 + 366 {
             return Err(Rejection::Invalid(must_be("period.first", "at most a year after the first due time")).into());
         }
-        rule.initial.0 = Some(Box::new(PeriodLedger::new(rule.unit, first)));
-        *bytes = stored::encode_task(&task).into();
-        Ok(())
+        Ok(Some(Box::new(PeriodLedger::new(rule.unit, first))))
     }
 }

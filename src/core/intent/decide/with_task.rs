@@ -2,15 +2,16 @@
 //! definition.
 
 use crate::apply::View;
-use crate::features::periods::notes;
+use crate::features::periods::{notes, request};
 use crate::form::invalid::malformed;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, written};
 use crate::intent::{Intent, Rejection, When, Written, dues_to_backfill};
+use crate::op::ledger::Action;
 use crate::op::tracking::TrackingOp;
 use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
 use crate::reason::Reason;
 use crate::spent::unspent;
-use crate::task::{FireKey, Life, Outcome, TaskState, Trigger};
+use crate::task::{FireKey, Life, LiveFire, Outcome, TaskState, Trigger};
 use crate::template::uses_last_success;
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::FireId;
@@ -35,6 +36,7 @@ impl<V: View> Decider<'_, V> {
             {
                 self.on_ledger(state)
             }
+            Intent::ImportLedger(_) | Intent::PurgeLedger => unreachable!("`on_whole_ledger` decides these"),
             Intent::Run => self.run(state),
             Intent::Position {
                 due_ms,
@@ -225,7 +227,27 @@ impl<V: View> Decider<'_, V> {
         })
     }
 
+    /// The run with this id, if it waits for its next attempt.
+    fn retrying<'s>(&self, id: FireId, state: &'s TaskState) -> Option<&'s LiveFire> {
+        state.retrying().find(|live| state.run(live.fire).id(self.key) == id)
+    }
+
     fn resolve(&self, id: FireId, note: &str, state: &TaskState) -> Decided<V> {
+        if let Some(&run) = self.retrying(id, state) {
+            if state.may_be_in_flight(&run, self.at.now_ms) {
+                return Err(Rejection::Firing.into());
+            }
+            let expire_ms = self.finished_expire_ms(&self.task(state)?, state);
+            let action = Action::ResolveWaiting {
+                run,
+                note: note.to_owned(),
+                expire_ms,
+            };
+            return Ok(Decision::Propose(
+                action.on(self.key, self.stamp()),
+                written(state.revision),
+            ));
+        }
         let op = TrackingOp::Resolve {
             key: self.key,
             run: self.open_failure(id, state)?.run(),
@@ -236,6 +258,10 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn redrive(&self, id: FireId, state: &TaskState) -> Decided<V> {
+        if let Some(run) = self.retrying(id, state) {
+            let op = request::retry_now(self.key, state, run, self.stamp())?;
+            return Ok(Decision::Propose(op, written(state.revision)));
+        }
         let (key, failed) = (self.key, self.open_failure(id, state)?);
         if failed.is_count() {
             return Err(Rejection::OnlyCounted.into());

@@ -11,17 +11,20 @@ use crate::http::{ApiError, Tagged, Upserted};
 use crate::v1::directory::fresh;
 use crate::v1::explain::explanation;
 use crate::v1::tasks::inspect::rendered;
+use crate::v1::tasks::responses;
 use crate::v1::writes::words;
 use xcron_cluster::router::NotDone;
 use xcron_cluster::router::{Consistency, Failed};
+use xcron_core::features::periods::effect;
 use xcron_core::form;
-use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_with};
+use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_over, rehearse_with};
 use xcron_core::quota::Exceeded;
 use xcron_core::release::Feature;
-use xcron_core::task::{Definition, FireKey, TaskView};
+use xcron_core::task::{Definition, FireKey, Task, TaskView};
 use xcron_types::explain::TaskDiff;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
+use xcron_types::ledgers::LedgerPreview;
 use xcron_types::problem::Code;
 use xcron_types::tasks::WriteResponse;
 
@@ -33,7 +36,7 @@ pub(super) async fn explain(
     id: Option<TaskId>,
     intent: Intent,
     done: &'static str,
-) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+) -> Result<Tagged<Upserted<responses::WriteResponse>>, ApiError> {
     let stored = match &id {
         Some(id) => match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
             Err(error) if error.code == Code::TaskNotFound => None,
@@ -73,10 +76,20 @@ pub(super) async fn explain(
     } else {
         Arc::default()
     };
+    let deleted = match id
+        .clone()
+        .filter(|_| stored.is_none() && request.intent.period().is_some())
+    {
+        Some(id) => within(limit, api.tasks.deleted_with_ledger(id))
+            .await
+            .unwrap_or(Err(Failed::Unknown)),
+        None => Ok(None),
+    };
+    let deleted = deleted.map_err(|failed| read_error(failed, "id"))?;
     let (known, old) = (directory.clone(), stored.as_ref().map(|view| view.task.clone()));
     let search = move || {
         bounded("use fewer exclusions", || {
-            rehearse_with(&request, stored.clone(), &known, now_ms)
+            rehearse_over(&request, (stored.clone(), deleted.clone()), &known, now_ms)
         })
     };
     let view = searched(api, namespace, search).await?.map_err(rejected)?;
@@ -85,7 +98,25 @@ pub(super) async fn explain(
         check_size(api, &view).map_err(|exceeded| words(done).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
     }
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
-    let mut body = WriteResponse::from(explanation(api, &view, id.as_ref(), Vec::new(), Language::English).await?);
+    describe(api, view, id.as_ref(), old).await
+}
+
+/// The response for the task as the write would leave it. `old` is the stored task.
+async fn describe(
+    api: &ApiState,
+    view: TaskView,
+    id: Option<&TaskId>,
+    old: Option<Task>,
+) -> Result<Tagged<Upserted<responses::WriteResponse>>, ApiError> {
+    let now_ms = api.clock.wall_ms();
+    let mut body = WriteResponse::from(explanation(api, &view, id, Vec::new(), Language::English).await?);
+    let preview = ledger_effect(
+        api,
+        &view,
+        old.as_ref().is_none_or(|old| old.revision != view.state.revision),
+    )
+    .await?;
+    body.notes.extend(preview.notes);
     if old.as_ref().is_some_and(|old| old.revision != view.state.revision) {
         body.notes.extend(edit_notes(api, &view));
     }
@@ -102,7 +133,47 @@ pub(super) async fn explain(
         .callback
         .is_template()
         .then(|| rendered(&view, FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms))));
+    let body = responses::WriteResponse {
+        task: body,
+        periods: preview.periods,
+    };
     Ok(Tagged(0, Upserted { body, location: None }))
+}
+
+/// What a delete would leave behind.
+pub(super) async fn delete(
+    api: &ApiState,
+    limit: Option<Duration>,
+    id: TaskId,
+    condition: Condition,
+) -> Result<LedgerPreview, ApiError> {
+    let stored = show(api, limit, id.clone(), Consistency::Linearizable, "id").await?;
+    let (directory, now_ms) = (fresh(api, limit).await?, api.clock.wall_ms());
+    let request = intent::Request {
+        id: id.clone(),
+        key: random_key(api.entropy.as_ref()),
+        received_ms: now_ms,
+        intent: Intent::Delete(condition),
+    };
+    let search = move || {
+        let deleted = rehearse_with(&request, Some(stored.clone()), &directory, now_ms);
+        let deleted = deleted.map_err(|why| words("deleted").error(Failed::Rejected(why)))?;
+        Ok(deleted
+            .map(|view| effect::of_write(&view, true, now_ms))
+            .unwrap_or_default())
+    };
+    searched(api, id.namespace(), search).await
+}
+
+/// [`effect::of_write`], within the bounds of a search in a schedule.
+pub(super) async fn ledger_effect(
+    api: &ApiState,
+    view: &TaskView,
+    is_changed: bool,
+) -> Result<LedgerPreview, ApiError> {
+    let (own, now_ms) = (view.clone(), api.clock.wall_ms());
+    let search = move || bounded("use fewer exclusions", || effect::of_write(&own, is_changed, now_ms));
+    searched(api, view.task.id.namespace(), search).await
 }
 
 async fn check_needs(

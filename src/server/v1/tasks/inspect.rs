@@ -47,8 +47,8 @@ pub(super) async fn request(
         number: state.manual_fires.saturating_add(1),
     };
     let live = state.live.iter().map(|live| (state.run(live.fire), live.fire));
-    let mut open = live.chain(state.failed.iter().map(|failed| (failed.run(), failed.fire)));
     let mut fire = wanted.map_or(Some(manual), |wanted| {
+        let mut open = live.chain(state.all_failures().map(|failed| (failed.run(), failed.fire)));
         Some(open.find(|(run, _)| run.id(key) == wanted)?.1)
     });
     if fire.is_none() && !template::uses_last_success(&view.task.definition.callback) {

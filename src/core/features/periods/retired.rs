@@ -1,0 +1,178 @@
+//! A retired ledger: that of a task which is deleted or has lost its `period`.
+//!
+//! | From | By | To |
+//! |---|---|---|
+//! | in use | a delete, or a removal of `period` | retired |
+//! | retired | a definition with `period` (`define.rs`) | in use |
+//! | retired | a purge, or 90 days as a deleted task with every period closed | gone |
+//!
+//! A retired ledger starts nothing. It records late results and resolves, and the due times at which the task runs without `period`.
+//! For example, after a rollback on Monday and a new deploy on Wednesday, the periods of the two runs in between are in doubt.
+
+use crate::apply::fire::cancel;
+use crate::apply::{Batch, Tally, View};
+use crate::features::periods::advance::{close, resolve};
+use crate::features::periods::ledger::{Entry, Stage};
+use crate::op::job::JobTicket;
+use crate::op::ledger::Action;
+use crate::op::{AttemptResult, Op, Stamp};
+use crate::reason::Reason;
+use crate::task::{FireKey, Life, Outcome, TaskState, Trigger, Verdict};
+use xcron_types::id::TaskKey;
+use xcron_types::limits::LEDGER_KEPT_MS;
+
+/// The operation that records a job's result in a retired ledger, if the job's period is unfinished there.
+pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool, at_ms: u64) -> Option<Op<'static>> {
+    let (fire, entry) = (ticket.fire, state.retired_entry(ticket.fire)?);
+    let is_news = has_succeeded || (entry.fire() == fire && entry.failure()?.reason != Reason::JobFailed);
+    is_news.then(|| Action::Report { fire, has_succeeded }.on(ticket.key, Stamp { request: 0, at_ms }))
+}
+
+impl TaskState {
+    /// Retires an upgraded ledger, and cancels the runs of its periods. Those that a receiver may be working on are in doubt.
+    pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), tally: &mut Tally) {
+        let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
+            return;
+        };
+        let in_doubt = self
+            .live
+            .iter()
+            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms));
+        let (in_doubt, first) = (in_doubt.map(|live| live.fire).collect::<Vec<_>>(), self.outcomes.len());
+        cancel(
+            self,
+            |live| live.fire.trigger.period().is_none(),
+            None,
+            (at_ms, reason),
+            tally,
+        );
+        for outcome in &mut self.outcomes[first..] {
+            outcome.has_reported_doubt = in_doubt.contains(&outcome.fire);
+            if let Some(entry) = ledger
+                .entries
+                .values_mut()
+                .find(|entry| entry.stage == Stage::Live(outcome.fire))
+            {
+                entry.stage = Stage::Failed(*outcome);
+            }
+        }
+        let upkeep = ledger.upkeep.get_or_insert_default();
+        (upkeep.revision, upkeep.starts_passed, upkeep.end) = (self.revision, false, None);
+        (self.failed, self.retired_ledger) = (Vec::new(), Some(ledger));
+    }
+
+    /// The unfinished period of the retired ledger whose present round this fire belongs to.
+    fn retired_entry(&self, fire: FireKey) -> Option<&Entry> {
+        let entry = self
+            .retired_ledger
+            .as_ref()?
+            .entries
+            .get(&fire.trigger.period()?.index)?;
+        (entry.fire().run(0) == fire.run(0)).then_some(entry)
+    }
+}
+
+impl<V: View> Batch<'_, V> {
+    /// Follows every operation on a task whose ledger was retired before it. `first` is the place of the operation's first outcome.
+    pub(crate) fn follow_retired(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
+        let Some(TaskState {
+            retired_ledger: Some(ledger),
+            outcomes,
+            ..
+        }) = self.state_mut(key)
+        else {
+            return Ok(());
+        };
+        for outcome in outcomes.iter().skip(first) {
+            // A cancelled run may have had its first request in flight.
+            let may_have_run = outcome.attempts > 0 || (outcome.verdict == Verdict::Cancelled && outcome.is_undone());
+
+            let is_plain = !matches!(outcome.fire.trigger, Trigger::Period(_) | Trigger::Result);
+            if may_have_run && is_plain {
+                ledger
+                    .upkeep
+                    .get_or_insert_default()
+                    .add_plain_runs((outcome.fire.due_ms, outcome.fire.due_ms));
+            }
+        }
+        if let Op::Attempted(settle, _) = op
+            && settle.result == AttemptResult::Delivered
+        {
+            self.record_retired(key, settle.of.fire, true, settle.at_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Records the late result of a run. Returns whether its period was unfinished.
+    pub(crate) fn record_retired(
+        &mut self,
+        key: TaskKey,
+        fire: FireKey,
+        has_succeeded: bool,
+        at_ms: u64,
+    ) -> Result<bool, V::Error> {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(false);
+        };
+        let Some(index) = state.retired_entry(fire).map(|entry| entry.run.index) else {
+            return Ok(false);
+        };
+        if has_succeeded {
+            return self.close_retired(key, index, None, at_ms);
+        }
+        let entry = state
+            .retired_ledger
+            .as_mut()
+            .and_then(|ledger| ledger.entries.get_mut(&index));
+        if let Some(Stage::Failed(outcome)) = entry.map(|entry| &mut entry.stage) {
+            *outcome = Outcome {
+                verdict: Verdict::Failed,
+                reason: Reason::JobFailed,
+                has_reported_doubt: false,
+                at_ms,
+                ..*outcome
+            };
+        }
+        Ok(true)
+    }
+
+    /// Closes a period as succeeded, or with a person's `note` as resolved. Returns whether it was unfinished.
+    pub(crate) fn close_retired(
+        &mut self,
+        key: TaskKey,
+        index: u32,
+        note: Option<&str>,
+        at_ms: u64,
+    ) -> Result<bool, V::Error> {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(false);
+        };
+        let Some(ledger) = state.retired_ledger.as_mut().filter(|ledger| !ledger.is_closed(index)) else {
+            return Ok(false);
+        };
+        let run = ledger.latest_round(index);
+        let closed = match note {
+            Some(note) => resolve(ledger, index, note, at_ms),
+            None => close(ledger, run, at_ms),
+        };
+        if state.life == Life::Deleted {
+            state.expire_ms = state.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
+        }
+        self.keep_closed(key, closed).map(|()| true)
+    }
+
+    /// Returns whether there was a retired ledger to remove. A deleted task's id stays reserved for as long as without a ledger.
+    pub(crate) fn purge_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(false);
+        };
+        let Some(ledger) = state.retired_ledger.take() else {
+            return Ok(false);
+        };
+        if state.life == Life::Deleted {
+            state.expire_ms = Some(ledger.reserved_ms);
+            self.expire(key, at_ms)?;
+        }
+        self.drop_ledger(key, &ledger).map(|()| true)
+    }
+}

@@ -1,0 +1,105 @@
+//! Computes what an upgraded ledger has asked its leader for in its [`super::ledger::Upkeep`].
+
+use crate::features::periods::dates::Dates;
+use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
+use crate::op::period::Review;
+use crate::reason::Reason;
+use crate::task::{Outcome, TaskState};
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
+
+/// What follows for a ledger that a new definition has continued. The changes are also made in `ledger`, which is a copy.
+pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
+    let mut review = Review::default();
+    let Some(upkeep) = ledger.upkeep.clone().filter(|upkeep| upkeep.review_ms.is_some()) else {
+        return review;
+    };
+    for index in upkeep.skipped {
+        if ledger.mark(index) == Mark::Unopened && dates.owes(ledger, index) {
+            ledger.set(index, Mark::Resolved);
+            review.skipped.push(index);
+        }
+    }
+    for index in upkeep
+        .plain_runs_ms
+        .iter()
+        .flat_map(|(first_ms, last_ms)| dates.own(*first_ms)..=dates.own(*last_ms))
+    {
+        let is_known = review.in_doubt.last().is_some_and(|last| last.run.index == index);
+        if is_known || ledger.is_closed(index) || (ledger.mark(index) == Mark::Unopened && !dates.owes(ledger, index)) {
+            continue;
+        }
+        let note = "The task ran without `period` when this was due, so check whether the work is done.";
+        match fail(dates, ledger, index, (Reason::Unknown, note.to_owned()), now_ms) {
+            Some(entry) => review.in_doubt.push(entry),
+            None => review.opened.missed.push(index),
+        }
+    }
+    review
+}
+
+/// The whole review, or `None` if there is nothing to do.
+pub(super) fn whole(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
+    let (upkeep, late) = (ledger.upkeep.as_ref()?, dates.overlooked(ledger).collect::<Vec<_>>());
+    let has_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
+    if upkeep.review_ms.is_none() && !has_ended && late.is_empty() {
+        return None;
+    }
+    let ledger = &mut ledger.clone();
+    let mut review = Review {
+        has_ended,
+        ..of_continuation(dates, ledger, now_ms)
+    };
+    for index in late {
+        if let Some(covering) = ledger.covering(index).filter(|_| ledger.mark(index) == Mark::Unopened) {
+            let note = format!(
+                "Period {} has already covered the hours of this date.",
+                ledger.unit.label(covering)
+            );
+            match fail(dates, ledger, index, (Reason::Missed, note), now_ms) {
+                Some(entry) => review.late_workdays.push(entry),
+                None => review.opened.missed.push(index),
+            }
+        }
+    }
+    // A due time that has come opens the periods itself, and one that a client has postponed keeps its own period back.
+    let starts = upkeep.starts_passed && state.pause.is_none() && state.next_due_ms > Some(now_ms);
+    let until_ms = state
+        .moved_from_ms
+        .checked_sub(1)
+        .map_or(now_ms, |before_ms| before_ms.min(now_ms));
+    let due_ms = starts.then(|| dates.last_owed(ledger, until_ms)).flatten();
+    let without_room = std::mem::replace(
+        &mut review.opened,
+        dates.opened(ledger, due_ms, dates.rule.catch_up.into()),
+    )
+    .missed;
+    review.opened.missed.extend(
+        without_room
+            .into_iter()
+            .chain(dates.cut_off(ledger, state, now_ms).filter(|_| has_ended)),
+    );
+    Some(review)
+}
+
+/// Fails a period without an attempt. If the ledger has no room for its entry, the period is only marked as missed.
+fn fail(
+    dates: &Dates<'_>,
+    ledger: &mut PeriodLedger,
+    index: u32,
+    (reason, note): (Reason, String),
+    now_ms: u64,
+) -> Option<Entry> {
+    let known = ledger.entries.get(&index).cloned();
+    if known.is_none() && ledger.entries.len() >= PERIODS_UNFINISHED_MAX {
+        ledger.set(index, Mark::Missed);
+        return None;
+    }
+    let mut entry = known.unwrap_or_else(|| dates.entry(ledger, index, now_ms));
+    let outcome = Outcome {
+        has_reported_doubt: reason == Reason::Unknown,
+        ..unsent(entry.run, reason, now_ms)
+    };
+    (entry.stage, entry.note) = (Stage::Failed(outcome), note);
+    ledger.insert(entry.clone());
+    Some(entry)
+}
