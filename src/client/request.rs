@@ -158,6 +158,14 @@ impl<T> Request<T> {
         }
     }
 
+    /// Adds `"period": null` to a replace, because the node would otherwise keep the stored `period`. Other requests stay as they are.
+    pub(crate) fn removing_period_if(self, is_removed: bool) -> Self {
+        if is_removed && self.draft.message.method == Method::PUT {
+            return self.with_fields(&serde_json::json!({"period": null}));
+        }
+        self
+    }
+
     /// Decodes the response as another type.
     pub fn decode_as<U: DeserializeOwned>(self) -> Request<U> {
         self.decode_with(|body| serde_json::from_slice(body))

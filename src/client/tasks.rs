@@ -46,7 +46,8 @@ impl Client {
         let mut task = task.clone();
         // The API takes the id from the path. A different one stays in the body, so that the node refuses the request.
         task.id.take_if(|own| own == id);
-        self.task(Method::PUT, id, "").body(&task)
+        let request = self.task(Method::PUT, id, "").body(&task);
+        request.removing_period_if(task.period.is_none() && task.schedule.is_recurring())
     }
 
     /// Like [`submit_task`](Self::submit_task), but only with the fields of release 0.2.0.
@@ -59,7 +60,7 @@ impl Client {
         self.task(Method::GET, id, "").repeat(Repeat::Always)
     }
 
-    /// Like [`put_task`](Self::put_task), but only with the fields of release 0.2.0.
+    /// Like [`put_task`](Self::put_task), but only with the fields of release 0.2.0. The task keeps its `period` and `needs`.
     pub fn replace_task(&self, id: &str, definition: &Definition) -> Request<TaskRevision> {
         self.task(Method::PUT, id, "").body(definition)
     }
@@ -214,8 +215,9 @@ impl Request<TaskRevision> {
     }
 
     /// Adds `period` and `needs` to a create, replace or update. A [`TaskSpec`] has them already.
+    /// In a replace, `fields` without a `period` removes the stored one.
     pub fn with_period(self, fields: &PeriodFields) -> Self {
-        self.with_fields(fields)
+        self.with_fields(fields).removing_period_if(fields.period.is_none())
     }
 
     /// Lets a replace take the id of a deleted task. Nodes reject it on other actions.

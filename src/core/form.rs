@@ -12,6 +12,7 @@ pub mod json;
 pub mod outset;
 pub(crate) mod range;
 pub mod read;
+pub mod replace;
 pub mod rule;
 pub mod schedule;
 pub mod show;

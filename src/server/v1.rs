@@ -37,6 +37,7 @@ pub(crate) mod page_tokens;
 mod paging;
 mod periods;
 mod redrive;
+mod replacement;
 mod resource;
 mod runs;
 pub(crate) mod secrets;

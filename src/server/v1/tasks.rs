@@ -15,6 +15,7 @@ use crate::http::{
 };
 use crate::v1::bursts::Note;
 use crate::v1::explain::attach_calendar;
+use crate::v1::replacement::Replacement;
 use crate::v1::writes::{id_from_key, idle_notes, key_reused, location, request_key, words, words_with, write_notes};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
@@ -26,7 +27,7 @@ use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns, TrackedOutcome};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
-use xcron_types::task::{Definition, DefinitionPatch, NewTask};
+use xcron_types::task::{DefinitionPatch, NewTask};
 use xcron_types::tasks::{ReadQuery, TaskInfo, TaskRevision, WriteQuery};
 
 mod arming;
@@ -122,7 +123,8 @@ static REPLACE: Operation = Operation {
     id: "putTask",
     summary: "Create or replace a task",
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
-                  keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer.",
+                  keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
+                  A body without `period` keeps the stored `period` and `needs`; `\"period\": null` removes both.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
     examples: &[r#"{"schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
     ..Operation::put("/v1/tasks/{id}")
@@ -134,13 +136,12 @@ async fn replace(
     EditOptions(mut options, open_runs): EditOptions,
     arming: ArmingOptions,
     sizes: SizeLimits,
-    body: JsonBytes<Definition>,
+    body: Replacement,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
-    options.key = request_key(options.key, &arming.name(), condition, &body.bytes);
-    let definition = read::whole(&body.bytes, id.namespace(), api.clock.wall_ms())?;
+    options.key = request_key(options.key, &arming.name(), condition, &body.json.bytes);
+    let (definition, kept) = body.read(&api, &id).await?;
     api.jobs.check(&definition)?;
-    drop(body);
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
@@ -151,7 +152,9 @@ async fn replace(
     } else {
         condition
     };
-    change(&api, options, open_runs, id, arming.intent(definition, condition)).await
+    let mut response = change(&api, options, open_runs, id, arming.intent(definition, condition)).await?;
+    response.1.body.task.notes.extend(kept);
+    Ok(response)
 }
 
 static UPDATE: Operation = Operation {

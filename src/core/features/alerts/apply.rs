@@ -9,7 +9,7 @@ use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
 use crate::features::alerts::rule::Conditions;
 use crate::features::alerts::rules::{GroupRule, RuleSet};
-use crate::features::calendars::{CalendarCopy, expiry_warning};
+use crate::features::calendars::{CalendarCopy, running_out_warning};
 use crate::flow::parts_of;
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
@@ -224,7 +224,8 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
     ) -> Result<(), V::Error> {
         let mut rules = RuleSet::clone(&*self.alert_rules()?);
-        let warning = expiry_warning(parts_of(&copy.key).1, &copy.calendar.days, at_ms, Language::English);
+        // `CalendarOp::Warn` is logged only for a calendar with `valid_until`, whose text is the same in every release.
+        let warning = running_out_warning(parts_of(&copy.key).1, &copy.calendar.days, at_ms, Language::English);
         for key in tasks {
             self.touch(*key)?;
             let find = |rule: &GroupRule, state: &TaskState, _| Vec::from_iter(rule.matches(*key, state).then_some(()));

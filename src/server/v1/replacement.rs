@@ -1,0 +1,87 @@
+//! Reads the body of a replace, and decides whether omitting `period` keeps or removes it.
+//!
+//! The accepting node does this with one read of the task, so it works with a leader of any release.
+
+use std::time::Duration;
+
+use axum::http::header::{IF_MATCH, USER_AGENT};
+
+use crate::ApiState;
+use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
+use xcron_cluster::router::Consistency;
+use xcron_core::form::read;
+use xcron_core::form::replace::{excludes_period, keeping_period};
+use xcron_core::task::Definition;
+use xcron_types::id::TaskId;
+use xcron_types::json::JsonMembers;
+use xcron_types::problem::Code;
+
+type Body = JsonBytes<xcron_types::task::Definition>;
+
+/// The body of `PUT /v1/tasks/{id}`.
+pub(super) struct Replacement {
+    pub(super) json: Body,
+    limit: Option<Duration>,
+    looks_like_old_deploy: bool,
+}
+
+impl Input for Replacement {
+    fn describe(signature: &mut Signature) {
+        Body::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self {
+            limit: request.context.limit,
+            looks_like_old_deploy: looks_like_old_deploy(request),
+            json: Body::extract(request).await?,
+        })
+    }
+}
+
+/// Whether the request has the headers and parameters of release 0.3.0's `xcron apply` or of its Java class `Schedules`. Both remove
+/// `period` by omitting it, and neither sends its version.
+fn looks_like_old_deploy(request: &Incoming) -> bool {
+    let headers = &request.parts.headers;
+    let has = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
+    let is_conditional = headers.contains_key(IF_MATCH);
+    if let Some(agent) = headers.get(USER_AGENT) {
+        return agent == "xcron-java" && is_conditional && has("revive=true");
+    }
+    headers.contains_key("idempotency-key")
+        && has("namespace=")
+        && (is_conditional || (has("revive=true") && has("dry_run=true")))
+}
+
+impl Replacement {
+    /// The new definition, and a note if it has kept the stored `period`.
+    pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
+        let (body, now_ms) = (&self.json.bytes, api.clock.wall_ms());
+        let given = read::whole(body, id.namespace(), now_ms);
+        let may_keep = match &given {
+            Ok(definition) => !excludes_period(definition),
+            // `needs` and the placeholders of a period are valid once the stored `period` is added.
+            Err(invalid) => invalid.message.ends_with("`period`"),
+        };
+        if may_keep && self.leaves_period_open() {
+            match Box::pin(call::show(api, self.limit, id.clone(), Consistency::Linearizable, "id")).await {
+                Ok(stored) if stored.task.definition.period.is_some() => {
+                    let (definition, note) = keeping_period(body, &stored.task.definition, id.namespace(), now_ms)?;
+                    return Ok((definition, Some(note)));
+                }
+                Err(error) if error.code != Code::TaskNotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok((given?, None))
+    }
+
+    /// Whether the request neither sets nor removes `period`.
+    fn leaves_period_open(&self) -> bool {
+        JsonMembers::parse(&self.json.bytes).is_ok_and(|members| {
+            // Every response has `delivery`, so a client that writes back what it has read is never mistaken for a deploy.
+            let is_old_deploy = self.looks_like_old_deploy && members.get("delivery").is_none();
+            members.get("period").is_none() && !is_old_deploy
+        })
+    }
+}
