@@ -3,6 +3,7 @@
 
 scripts/runs.py target/release/xcron failures   tasks fail within one minute: how many messages arrive
 scripts/runs.py target/release/xcron jobs       jobs run at the same time, each with a heartbeat in five minutes: memory and CPU
+scripts/runs.py target/release/xcron overdue    timers of a dead receiver become overdue: messages, memory, and the time for a health report
 """
 
 import argparse
@@ -10,12 +11,14 @@ import asyncio
 import json
 import os
 import socket
+import statistics
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -133,6 +136,33 @@ async def failures(node: Node, count: int) -> None:
         raise SystemExit("the messages do not add up")
 
 
+async def overdue(node: Node, count: int) -> None:
+    counts: list[int] = []
+    late_ms: list[float] = []
+    report_secs: list[float] = []
+    chat = await start_receiver(200, lambda _, body: counts.append(json.loads(body)["totals"].get("overdue", 0)))
+    other = await start_receiver(200, lambda headers, _: late_ms.append((time.time() - datetime.fromisoformat(headers["xcron-due"]).timestamp()) * 1_000))
+    await node.send("PUT", iter([("/v1/channels/chat", {"kind": "webhook", "url": chat}), ("/v1/alerts/all", {"channels": ["chat"]})]))
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))
+        retry = {"initial_delay": "1h", "max_delay": "1h"}
+        await node.create(count, 0, callback={"url": f"http://127.0.0.1:{dead.getsockname()[1]}/"}, retry=retry, overdue_after="30s")
+        await node.send("PUT", ((f"/v1/tasks/t{n}?namespace=other", {"schedule": {"every": "1s"}, "callback": {"url": other}}) for n in range(10)))
+        began, reported = time.monotonic(), 0
+        while sum(counts) < count and time.monotonic() < began + 900:
+            await asyncio.sleep(5)
+            asked = time.monotonic()
+            [report] = await node.send("GET", iter([("/v1/health", {})]))
+            report_secs.append(time.monotonic() - asked)
+            reported = report["overdue"]
+    print(f"{len(counts)} messages in {time.monotonic() - began:.0f} s with {sum(counts)} timers; the last report has {reported}")
+    print(f"health report: median {statistics.median(report_secs):.2f} s, slowest {max(report_secs):.2f} s")
+    print(f"memory: {node.memory_mb()} MB, peak {node.memory_mb('VmHWM')} MB")
+    print(f"another team's {len(late_ms)} runs: p50 {statistics.median(late_ms):.0f} ms late, p99 {statistics.quantiles(late_ms, n=100)[98]:.0f} ms")
+    if sum(counts) != count:
+        raise SystemExit("the messages do not add up")
+
+
 async def jobs(node: Node, count: int) -> None:
     paths: list[str] = []
     target = await start_receiver(202, lambda headers, _: paths.append(urlsplit(headers["xcron-report-url"]).path))
@@ -158,7 +188,7 @@ async def jobs(node: Node, count: int) -> None:
 
 
 def main() -> None:
-    cases = {"failures": failures, "jobs": jobs}
+    cases = {"failures": failures, "jobs": jobs, "overdue": overdue}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program")
     parser.add_argument("case", choices=cases)

@@ -35,7 +35,7 @@ pub(super) enum Command {
         #[arg(help = NAME)]
         name: String,
     },
-    /// Create or replace an alert rule; without a condition, it reports failed and lost runs
+    /// Create or replace an alert rule; without a condition, it reports failed, overdue and lost runs
     Set {
         #[arg(help = NAME)]
         name: String,
@@ -69,6 +69,9 @@ pub(super) struct Fields {
     /// Report runs that were skipped or cancelled although nobody asked for that
     #[arg(long)]
     lost: bool,
+    /// Report runs and periods that are unfinished after their task's --overdue-after [default: true if failed runs are reported]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    overdue: Option<bool>,
     /// Report skipped runs
     #[arg(long)]
     skipped: bool,
@@ -104,11 +107,16 @@ impl Fields {
             running_longer_than: self.running_longer_than,
             no_success_for: self.no_success_for,
         };
+        let mut when = AlertConditions::new(when, self.lost);
+        if is_default(&when) && self.overdue == Some(false) {
+            (when.failed, when.lost) = (Some(WhenFailed::default()), true);
+        }
+        when.overdue = self.overdue;
         let tasks = Some(self.task).filter(|tasks| !tasks.is_empty());
         Ok(AlertRuleDefinition {
             matches: AlertMatch { labels, tasks },
             channels: self.channel,
-            when: Some(AlertConditions::new(when, self.lost)).filter(|when| !is_default(when)),
+            when: Some(when).filter(|when| !is_default(when)),
             digest: self.digest,
         })
     }
@@ -134,6 +142,8 @@ fn conditions(alert: &AlertRule) -> String {
     let all = [
         failed,
         when.lost.then(|| "lost".to_owned()),
+        when.overdue
+            .map(|is_on| if is_on { "overdue" } else { "not overdue" }.to_owned()),
         when.skipped.then(|| "skipped".to_owned()),
         when.late.map(|time| format!("{time} late")),
         when.running_longer_than.map(|time| format!("running for {time}")),

@@ -1,20 +1,15 @@
-//! `xcron check`: one line and an exit code for a monitor, as plugins of Nagios have them.
+//! `xcron check`: the health report as one line and an exit code for a monitor, as plugins of Nagios have them.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use crate::exit::Exit;
 use crate::online::{Api, Online};
 use crate::print;
-
 use xcron_types::cluster::GroupStatus;
-use xcron_types::fires::FailedFilter;
+use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
+use xcron_types::id::DEFAULT;
 use xcron_types::instant::read_duration;
-use xcron_types::namespaces::NamespaceList;
-
-/// The search for open failures must not make a monitor time out.
-const READ_TIME: Duration = Duration::from_secs(2);
+use xcron_types::text::escaped;
 
 const TASKS_NAMED: usize = 5;
 
@@ -22,9 +17,9 @@ const CODES: &str = "\
 Exit codes:
   0 OK
   1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is about to expire,
-              or lateness exceeds --late-p99
+              or lateness exceeds --late-p99; with --strict, also overdue work and open failures
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
-  3 UNKNOWN   the request was rejected, for example for lack of a token";
+  3 UNKNOWN   the request was rejected, for example for lack of a token; with --strict, also if a part could not be read";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = CODES)]
@@ -32,6 +27,12 @@ pub(super) struct Args {
     /// Warn if the last minute's p99 lateness exceeds this; includes waiting for a flow's rate limit
     #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     late_p99: Option<u64>,
+    /// Also warn if work is overdue or a failure is open
+    #[arg(long, conflicts_with = "ready")]
+    strict: bool,
+    /// After the first line, list each finding with the command that fixes it
+    #[arg(long, conflicts_with = "ready")]
+    details: bool,
     /// Only check that this node is ready; needs no token
     #[arg(long)]
     ready: bool,
@@ -71,60 +72,123 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     if args.ready {
         return Ok((Level::Ok, "the node is ready".to_owned()));
     }
-    let (status, activity) = (api.sdk().cluster().into_future(), api.sdk().activity().into_future());
-    let (status, activity) = tokio::try_join!(status, activity)?;
-    let mut problems = status.problems;
-    let late_ms = activity.minute.p99_ms.unwrap_or(0);
-    if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
-        problems.push(format!("Callbacks are late: p99 is {late_ms} ms"));
-    }
-    // If namespaces cannot be listed, the cluster's status says why.
-    let namespaces = api.sdk().list_namespaces().await.unwrap_or_default();
-    problems.extend(of_namespaces(&namespaces));
-    let open = open_failures(api).await;
-    let (level, text) = if status.groups.iter().any(GroupStatus::is_leaderless) {
-        (Level::Critical, problems.join("; "))
-    } else if problems.is_empty() {
-        (Level::Ok, "no problems".to_owned())
-    } else {
-        (Level::Warning, problems.join("; "))
+    let mut report = match api.sdk().health_report().await.map_err(anyhow::Error::from) {
+        Err(error) if Exit::of_error(&error) == Exit::NotFound => report_of_older_node(api).await?,
+        report => report?,
     };
-    let nodes = status.nodes.iter().filter(|node| node.alive).count();
-    let (pending, waiting) = (activity.pending, activity.waiting);
-    Ok((
-        level,
-        format!("{text}{open} | nodes={nodes} pending={pending} waiting={waiting} late_p99={late_ms}ms"),
-    ))
+    let mut figures = String::new();
+    // The figures of the cluster need a token for all namespaces.
+    if report.namespace.is_none() || args.late_p99.is_some() {
+        let (status, activity) = (api.sdk().cluster().into_future(), api.sdk().activity().into_future());
+        let (status, activity) = tokio::try_join!(status, activity)?;
+        let late_ms = activity.minute.p99_ms.unwrap_or(0);
+        if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
+            let line = format!("Callbacks are late: p99 is {late_ms} ms");
+            report
+                .findings
+                .push(HealthFinding::new(FindingKind::Cluster, None, line));
+        }
+        let nodes = status.nodes.iter().filter(|node| node.alive).count();
+        figures = format!(
+            "nodes={nodes} pending={} waiting={} late_p99={late_ms}ms ",
+            activity.pending, activity.waiting
+        );
+    }
+    let level = match report.findings.iter().map(|finding| finding.severity).min() {
+        Some(FindingSeverity::Critical) => Level::Critical,
+        Some(FindingSeverity::Warning) => Level::Warning,
+        Some(FindingSeverity::Unfinished) if args.strict => Level::Warning,
+        Some(FindingSeverity::Unknown) if args.strict => Level::Unknown,
+        _ => Level::Ok,
+    };
+    let mut lines = vec![format!(
+        "{} | {figures}overdue={} open_failures={}",
+        summary(&report),
+        report.overdue,
+        report.open_failures
+    )];
+    for finding in report.findings.iter().filter(|_| args.details) {
+        lines.push(format!("{}: {}", finding.kind, sentence(finding)));
+        lines.extend(finding.command.iter().map(|command| format!("  {}", escaped(command))));
+    }
+    Ok((level, lines.join("\n")))
 }
 
-/// Names a few tasks with open failures. They are no fault of the cluster, and do not change the level.
-async fn open_failures(api: &Api) -> String {
-    let request = api
-        .sdk()
-        .list_open_failures(&FailedFilter::default())
-        .param("all_namespaces", true);
-    let page = tokio::time::timeout(READ_TIME, request).await;
-    let fires = page.into_iter().flatten().flat_map(|page| page.fires);
-    let tasks: BTreeSet<String> = fires.map(|fire| format!("{}/{}", fire.namespace, fire.task)).collect();
-    let named: Vec<&str> = tasks
+/// Nodes before release 0.4.0 have no health report, but a monitor must keep its exit codes during a rolling upgrade.
+async fn report_of_older_node(api: &Api) -> anyhow::Result<HealthReport> {
+    let status = api.sdk().cluster().await?;
+    let mut findings: Vec<_> = status
+        .problems
         .iter()
-        .take(TASKS_NAMED)
-        .map(|task| task.trim_start_matches("default/"))
+        .map(|line| HealthFinding::new(FindingKind::Cluster, None, line))
         .collect();
-    match tasks.len() {
-        0 => String::new(),
-        1..=TASKS_NAMED => format!("; open failures: {}", named.join(", ")),
-        _ => format!("; open failures: {} and more", named.join(", ")),
+    if let Some(first) = findings
+        .first_mut()
+        .filter(|_| status.groups.iter().any(GroupStatus::is_leaderless))
+    {
+        first.severity = FindingSeverity::Critical;
     }
+    for namespace in api.sdk().list_namespaces().await.unwrap_or_default().namespaces {
+        findings.extend(
+            namespace
+                .problems
+                .iter()
+                .map(|line| HealthFinding::new(FindingKind::Cluster, Some(&namespace.name), line)),
+        );
+    }
+    findings.push(HealthFinding::new(
+        FindingKind::Unknown,
+        None,
+        "Could not read the unfinished work: this node has an older release",
+    ));
+    Ok(HealthReport::new(None, findings))
 }
 
-/// The failing alert channels and expiring calendars.
-fn of_namespaces(list: &NamespaceList) -> Vec<String> {
-    let mut problems = Vec::new();
-    for namespace in &list.namespaces {
-        // A problem quotes a service's reply, which may hold the `|` that begins the performance data.
-        let lines = namespace.problems.iter().map(|problem| problem.replace('|', "/"));
-        problems.extend(lines.map(|line| format!("Namespace {}: {line}", namespace.name)));
+/// The problems in full, then a few names for each kind of unfinished work, then the notes.
+fn summary(report: &HealthReport) -> String {
+    let is_problem = |finding: &&HealthFinding| {
+        finding.kind == FindingKind::Calendar
+            || !matches!(finding.severity, FindingSeverity::Unfinished | FindingSeverity::Note)
+    };
+    let mut parts: Vec<String> = report.findings.iter().filter(is_problem).map(sentence).collect();
+    let work = [
+        (FindingKind::Overdue, "overdue"),
+        (FindingKind::OpenFailures, "open failures"),
+        (FindingKind::ExpiredFailures, "expired failures in namespace"),
+        (FindingKind::Retrying, "retrying"),
+        (FindingKind::Flow, "stopped flows"),
+    ];
+    parts.extend(
+        work.into_iter()
+            .filter_map(|(kind, heading)| names(report, kind, heading)),
+    );
+    if parts.is_empty() {
+        parts.push("no problems".to_owned());
     }
-    problems
+    parts.extend(names(report, FindingKind::NoAlertRule, "no alert rule in namespace"));
+    parts.join("; ")
+}
+
+fn names(report: &HealthReport, kind: FindingKind, heading: &str) -> Option<String> {
+    let name = |finding: &HealthFinding| {
+        let namespace = finding.namespace.as_deref().unwrap_or(DEFAULT);
+        match finding.task.as_ref().or(finding.name.as_ref()) {
+            Some(name) if namespace == DEFAULT => name.clone(),
+            Some(name) => format!("{namespace}/{name}"),
+            None => namespace.to_owned(),
+        }
+    };
+    let mut found = report.findings.iter().filter(|finding| finding.kind == kind);
+    let named: Vec<String> = found.by_ref().take(TASKS_NAMED).map(name).collect();
+    let more = found.next().map_or("", |_| " and more");
+    (!named.is_empty()).then(|| format!("{heading}: {}{more}", named.join(", ")))
+}
+
+fn sentence(finding: &HealthFinding) -> String {
+    // A message may quote a service's reply, which can hold the `|` that begins the performance data.
+    let message = escaped(&finding.message).replace('|', "/");
+    match &finding.namespace {
+        Some(namespace) => format!("Namespace {namespace}: {message}"),
+        None => message,
+    }
 }

@@ -183,7 +183,11 @@ enum Command {
     /// Close open failures without sending anything
     #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
     #[command(mut_arg("in_doubt", |flag| flag.hide(true)))]
+    #[command(mut_arg("run", |ids| ids.required_unless_present("expired")))]
     Resolve {
+        /// Close the namespace's failures whose tasks have expired, of which only a count is left
+        #[arg(long, conflicts_with_all = ["run", "since", "label", "target", "period", "dry_run"])]
+        expired: bool,
         #[command(flatten)]
         runs: Redrive,
         /// Why they need no retry, such as 'cleared by hand'
@@ -279,9 +283,17 @@ impl Command {
             Self::Redrive(redrive) => redrive.run(api, show, None).await,
             Self::Retry(retry) => retry.run(api, show).await,
             Self::Resolve {
+                expired: true, note, ..
+            } => {
+                let response = sdk.resolve_expired(&note).send().await?;
+                let count = response.value.resolved.to_string();
+                show.done(&count, &response.body, &format!("resolved expired failures: {count}"))
+            }
+            Self::Resolve {
                 runs,
                 note,
                 period: Some(label),
+                ..
             } => {
                 act(show, &runs.run, &format!("resolved period {label} of"), |id| {
                     sdk.resolve_period(id, &label, &note)

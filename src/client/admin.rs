@@ -15,6 +15,7 @@ use xcron_types::cluster::{
     Replicas, RequestLimits, SetReplicas, Verification,
 };
 use xcron_types::flows::{Flow, FlowLimits, FlowList, PauseFlow};
+use xcron_types::health::{ExpiredResolved, HealthReport, ResolveExpired};
 use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, SetQuota};
 use xcron_types::tokens::{CreatedToken, Identity, NewToken, SigningSecrets, TokenList, TokenRevoked};
 
@@ -139,6 +140,18 @@ impl Client {
     /// Succeeds if the current node is ready. Otherwise the error's message is the reason.
     pub fn ready(&self) -> Request<NodeHealth> {
         self.request(Method::GET, "/readyz").repeat(Repeat::Never).node_local()
+    }
+
+    /// Reads the health report for everything that the token may see. The parameter `namespace` narrows it.
+    pub fn health_report(&self) -> Request<HealthReport> {
+        self.request(Method::GET, "/v1/health")
+    }
+
+    /// Closes the namespace's failures whose tasks have expired. The note says why.
+    pub fn resolve_expired(&self, note: &str) -> Request<ExpiredResolved> {
+        let mut request = ResolveExpired::default();
+        note.clone_into(&mut request.note);
+        self.scoped(Method::POST, "/v1/fires:resolve-expired").body(&request)
     }
 
     /// Founds a cluster on the current node.

@@ -52,6 +52,7 @@ pub use observe::{Observing, OwnActivity};
 pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
+use xcron_types::health::HealthFinding;
 
 /// Deadline for a node's report.
 const REPORT_DEADLINE: Duration = Duration::from_secs(1);
@@ -169,6 +170,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(Measurements::default()))
     }
 
+    /// The problems that each node knows of itself, by the ids of the nodes that have responded.
+    fn node_findings(&self) -> BoxFuture<'_, BTreeMap<String, Vec<HealthFinding>>> {
+        Box::pin(std::future::ready(BTreeMap::new()))
+    }
+
     /// Has every group verified once for this `run`, and returns the results so far.
     fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification>;
 
@@ -216,6 +222,10 @@ impl ClusterCalls for Cluster {
             let nodes = others.chain([self.0.groups.verify_on_demand(run)]);
             verify::combine(run, self.0.groups.count(), nodes.collect())
         })
+    }
+
+    fn node_findings(&self) -> BoxFuture<'_, BTreeMap<String, Vec<HealthFinding>>> {
+        Box::pin(self.findings_of_all())
     }
 
     fn accept_clock(&self) -> Option<i64> {
@@ -399,6 +409,7 @@ impl Cluster {
             Ok(Request::Activity) => status::encode(&Answer::Activity(self.own_activity().await)),
             Ok(Request::Relay(call)) => status::encode(&Answer::Relayed(self.0.routes.pass_on(call).await)),
             Ok(Request::Measure(namespace)) => status::encode(&Answer::Measured(self.own_measurements(&namespace))),
+            Ok(Request::Findings) => status::encode(&self.own_findings()),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::Verify { run }) => {

@@ -234,7 +234,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Trim { key, first } => self.trim(*key, *first),
             Op::Migrated { key, task, state } => self.migrated(*key, task.as_deref(), state.as_deref()),
             Op::Pause(pause) => self.pause(pause),
-            Op::Resume(resume) => self.resume(resume),
+            Op::Resume(resume) => self.resume_and_note_end(resume),
             Op::Run(run) => self.run(run),
             Op::Touch(touch) => self.touch_due(touch),
             Op::Backfill(backfill) => self.backfill(backfill),
@@ -323,6 +323,7 @@ impl<'v, V: View> Batch<'v, V> {
 
     /// Removes the record of a task whose retention has passed.
     pub(crate) fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
+        self.count_expiring_failures(key, at_ms)?;
         if self.outlive_expiry(key, at_ms)? {
             return Ok(Reply::Done);
         }

@@ -59,11 +59,13 @@ pub enum AuxKind {
     Freeze,
     /// Present once every node can read [`crate::release::Feature::Ledgers`]. From then on, operations upgrade the ledgers that they touch.
     LedgersKept,
+    /// The number of a namespace's open failures whose tasks have expired.
+    ExpiredFailures,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -85,6 +87,7 @@ impl AuxKind {
         Self::RestoredLedgers,
         Self::Freeze,
         Self::LedgersKept,
+        Self::ExpiredFailures,
     ];
 }
 

@@ -3,5 +3,6 @@
 pub mod alerts;
 pub mod calendars;
 pub mod jobs;
+pub mod overdue;
 pub mod periods;
 pub mod runs;

@@ -89,6 +89,8 @@ features! {
     Overdue since FOURTH,
     /// Ledgers that outlive their definition and store ranges, and a retry or a resolve between two attempts.
     Ledgers since FOURTH,
+    /// Placement that keeps every zone a minority, split gossip messages, and nodes that stand down.
+    Zones since FOURTH,
 }
 
 impl Feature {

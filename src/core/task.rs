@@ -17,6 +17,7 @@ pub mod job;
 pub mod lifecycle;
 mod outcome;
 mod outset;
+pub(crate) mod overdue;
 mod policy;
 mod retrying;
 pub mod secret;

@@ -102,6 +102,9 @@ impl Alerts<'_> {
         });
         let all = [
             failed,
+            when.overdue
+                .unwrap_or(when.failed.is_some())
+                .then(|| v.t("Work is overdue")),
             when.lost.then(|| v.t("A run is lost")),
             when.skipped.then(|| v.t("A run is skipped")),
             when.late.map(|time| v.t("A run is {} late").with(time)),
@@ -117,6 +120,7 @@ impl Alerts<'_> {
         let (v, count) = (self.v, count.value());
         let (tone, text) = match kind {
             "failed" => ("bad", v.t("Failed")),
+            "overdue" | "still_overdue" => ("bad", v.t("Overdue")),
             "lost" => ("bad", v.t("Lost")),
             "skipped" => ("off", v.t("Skipped")),
             "late" => ("warn", v.t("Late")),

@@ -1,227 +1,205 @@
-//! What needs attention in a namespace: failing tasks and targets, and what keeps runs or alerts from happening.
+//! Words the server's health report for the overview, and links each finding to the page that fixes it. Nothing is judged here.
 
-use crate::failed::Failures;
+use std::collections::BTreeMap;
+
 use crate::fields::encoded;
 use crate::findings::{Finding, Remedy, Severity};
-use crate::format::{excerpt, grouped, title_of};
-use crate::status::runs_of;
+use crate::format::{excerpt, grouped};
 use crate::visit::Visit;
-use xcron_types::alerts::Channel;
-use xcron_types::calendars::Calendar;
-use xcron_types::flows::Flow;
+use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
+use xcron_types::json::Date;
 use xcron_types::runs::Run;
-use xcron_types::task::Verdict;
-use xcron_types::tasks::TaskInfo;
 
-/// Findings of one kind. Their pages have the rest.
-pub(crate) const EACH_MAX: usize = 4;
-/// A run is overdue if it has no result after this time, which is longer than the default timeout of an attempt.
-const OVERDUE_MS: u64 = 15_000;
+/// The rows for each namespace and kind of finding. Further tasks share the last row.
+const ROWS_MAX: usize = 5;
 
-/// The recurring tasks whose last run failed, and then the other failed runs that nobody has retried.
-pub(crate) fn of_failures(v: &Visit, failing: &[TaskInfo], failures: &Failures) -> Vec<Finding> {
-    let periods = of_periods(v, failures);
-    let failing: Vec<&TaskInfo> = failing
-        .iter()
-        .filter(|task| periods.iter().all(|found| found.task.as_ref() != Some(&task.id)))
-        .collect();
-    let named = &failing[..failing.len().min(EACH_MAX)];
-    let of_task = |task: &TaskInfo| {
-        let last = runs_of(task).into_iter().rfind(|run| run.verdict == Verdict::Failed);
-        let reason = v.reason(last.map_or("unknown", |last| &last.reason));
-        let what = match task.consecutive_failures {
-            ..=1 => v.t("{} failed on its last run: {}").with(title_of(task)),
-            count => v
-                .t("{} has failed {} times in a row: {}")
-                .with(title_of(task))
-                .with(grouped(count)),
-        };
-        let path = last.map_or_else(
-            || v.task(&task.id, ""),
-            |last| v.run_page(&task.id, last.fire_id.as_deref(), last.due_at),
-        );
-        Finding {
-            quote: failures.quote(|run| run.task == task.id),
-            task: Some(task.id.clone()),
-            ..Finding::new(Severity::Error, what.with(reason), v.t("See why"), Remedy::Page(path))
-        }
+/// `runs` are recent runs of the visitor's namespace, for what their receivers said.
+pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
+    // A failed period is both an open failure and overdue, but needs only one row.
+    let is_repeated = |own: &HealthFinding| {
+        own.kind == FindingKind::Overdue
+            && !own.periods.is_empty()
+            && report.findings.iter().any(|other| {
+                other.kind == FindingKind::OpenFailures
+                    && (&other.namespace, &other.task, other.count, &other.periods)
+                        == (&own.namespace, &own.task, own.count, &own.periods)
+            })
     };
-    let mut found: Vec<Finding> = named.iter().copied().map(of_task).collect();
-    if failing.len() > named.len() {
-        let all = Remedy::Page(v.to("/schedules?health=failing"));
-        found.push(Finding::new(
-            Severity::Error,
-            v.t("More schedules are failing."),
-            v.t("View all"),
-            all,
-        ));
+    let mut groups = BTreeMap::<_, Vec<&HealthFinding>>::new();
+    for finding in report.findings.iter().filter(|finding| !is_repeated(finding)) {
+        groups
+            .entry((!finding.recurring, finding.kind, &finding.namespace))
+            .or_default()
+            .push(finding);
     }
-    let others = failures.groups(|fire| {
-        periods.iter().all(|found| found.task.as_ref() != Some(&fire.task))
-            && named.iter().all(|task| task.id != fire.task)
-    });
-    found.extend(others.iter().take(EACH_MAX).map(|group| {
-        let (latest, reason) = (group.fires[0], v.reason(group.reason));
-        let more = if failures.list.is_complete() { "" } else { "+" };
-        let is_single = group.fires.len() == 1 && more.is_empty();
-        let (what, advice, path) = if is_single {
-            let path = v.run_page(&latest.task, latest.outcome.fire_id.as_deref(), latest.outcome.due_at);
-            (v.t("A run of {} failed: {}").with(&latest.task), v.t("See why"), path)
+    let mut rows = Vec::new();
+    for ((is_one_shot, ..), findings) in groups {
+        // Timers usually fail together and for one reason, so they always share a row.
+        let last = if is_one_shot && findings[0].count > 0 {
+            0
         } else {
-            let what = v.t("{} runs to {} failed: {}").with(grouped(group.fires.len()) + more);
-            let path = v.to(format!("/failed?target={}", encoded(group.target)));
-            (what.with(group.target), v.t("Review and retry"), path)
+            ROWS_MAX - 1
         };
-        Finding {
-            quote: group.quote.clone(),
-            task: is_single.then(|| latest.task.clone()),
-            ..Finding::new(Severity::Error, what.with(reason), advice, Remedy::Page(path))
+        for (place, finding) in findings.iter().enumerate().take(last + 1) {
+            let further = findings[place + 1..].iter().filter(|_| place == last);
+            rows.push(row(v, finding, further.map(|other| other.count).sum(), runs));
         }
-    }));
-    periods.into_iter().chain(found).collect()
+    }
+    rows
 }
 
-/// The open periods of each task. A later success does not close them.
-fn of_periods(v: &Visit, failures: &Failures) -> Vec<Finding> {
-    let mut open: Vec<_> = failures
-        .list
-        .entries
-        .iter()
-        .filter_map(|fire| Some((&fire.task, fire.outcome.period.as_deref()?)))
-        .collect();
-    open.sort_unstable();
-    let of_task = |own: &[(&String, &str)]| {
-        let labels: Vec<_> = own
-            .iter()
-            .take(EACH_MAX)
-            .map(|(_, label)| *label)
-            .chain((own.len() > EACH_MAX).then_some("…"))
-            .collect();
-        let (task, what) = (own[0].0, v.t("{} has open periods: {}"));
-        Finding {
-            quote: failures.quote(|run| run.task == *task),
-            task: Some(task.clone()),
-            ..Finding::new(
-                Severity::Error,
-                what.with(task).with(labels.join(", ")),
-                v.t("Review and retry"),
-                Remedy::Page(v.task(task, "")),
+/// `further` is the number of runs of other tasks that the row also stands for.
+fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Finding {
+    let severity = match (finding.severity, finding.kind) {
+        (FindingSeverity::Critical, _) => Severity::Critical,
+        (FindingSeverity::Unfinished, _) | (_, FindingKind::Channel) => Severity::Error,
+        (FindingSeverity::Note, _) => Severity::Notice,
+        _ => Severity::Warning,
+    };
+    let foreign = finding.namespace.as_deref().filter(|name| *name != v.namespace());
+    let page = |path: &str| {
+        Remedy::Page(match foreign {
+            Some(name) => format!("{path}{}namespace={name}", if path.contains('?') { '&' } else { '?' }),
+            None => v.to(path),
+        })
+    };
+    let (name, task) = (
+        finding.name.as_deref().unwrap_or_default(),
+        finding.task.as_deref().unwrap_or_default(),
+    );
+    let command = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
+    let task_page = format!("/tasks/{}", encoded(task));
+    let (what, advice, remedy) = match finding.kind {
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
+            let has_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
+            let (advice, remedy) = match &finding.fire_id {
+                _ if finding.cause.as_deref() == Some("retired") => (v.t("Once the work is done, run:"), command()),
+                _ if further > 0 && finding.kind == FindingKind::OpenFailures => {
+                    (v.t("Review and retry"), page("/failed"))
+                }
+                Some(run) if has_run => (v.t("See why"), page(&format!("{task_page}/runs/{run}"))),
+                Some(_) => (v.t("See why"), page(&task_page)),
+                None => (v.t("View all"), page("/runs")),
+            };
+            (about_work(v, finding, further), advice, remedy)
+        }
+        FindingKind::ExpiredFailures => (
+            v.t("Failed runs whose tasks have expired unresolved: {}")
+                .with(grouped(finding.count))
+                .into(),
+            v.t("Once the work is done, run:"),
+            command(),
+        ),
+        FindingKind::Channel if !name.is_empty() => (
+            v.t("Alerts are not reaching channel {}.").with(name).into(),
+            v.t("Check the channel"),
+            page("/alerts"),
+        ),
+        FindingKind::Calendar => (
+            about_calendar(v, finding, name),
+            v.t("Add holidays"),
+            page(&format!("/calendars/{}", encoded(name))),
+        ),
+        FindingKind::Flow => {
+            let (what, advice) = match finding.cause.as_deref() {
+                Some("paused") => (v.t("{} is paused: its callbacks are queued."), v.t("Resume it")),
+                _ => (v.t("{} is not responding to callbacks."), v.t("View the target")),
+            };
+            (
+                what.with(name).into(),
+                advice,
+                page(&format!("/flows?search={}", encoded(name))),
             )
         }
+        FindingKind::NoAlertRule => (
+            v.t("There is no alert rule, so nobody is told about failed or overdue work.")
+                .into(),
+            v.t("Set one up"),
+            page("/alerts"),
+        ),
+        _ => (
+            v.times.in_text(&v.locale.problem(&finding.message)),
+            v.t("Refresh"),
+            Remedy::Page(v.to("/")),
+        ),
     };
-    open.chunk_by(|one, next| one.0 == next.0)
-        .take(EACH_MAX)
-        .map(of_task)
-        .collect()
-}
-
-/// A failure stays open until its retry has succeeded.
-pub(crate) fn of_retried(v: &Visit, failures: &Failures) -> Option<Finding> {
-    let fire = failures.retried.first()?;
-    let what = v
-        .t("The retry of a failed run of {} has not succeeded yet.")
-        .with(&fire.task);
-    let path = v.run_page(&fire.task, fire.outcome.fire_id.as_deref(), fire.outcome.due_at);
-    Some(Finding::new(
-        Severity::Warning,
-        what,
-        v.t("View run"),
-        Remedy::Page(path),
-    ))
-}
-
-/// One finding for each target whose runs are being retried, apart from the tasks that are failing anyway.
-pub(crate) fn of_retries(v: &Visit, retrying: &[Run], failing: &[TaskInfo]) -> Vec<Finding> {
-    let mut runs: Vec<&Run> = retrying
-        .iter()
-        .filter(|run| failing.iter().all(|task| task.id != run.task))
-        .collect();
-    runs.sort_by_key(|run| &run.target);
-    let of_target = |runs: &[&Run]| {
-        let (run, target) = (runs[0], runs[0].target.as_deref().unwrap_or_default());
-        let what = match runs.len() {
-            1 => v.t("A run of {} is being retried: {}").with(&run.task),
-            _ => v.t("Runs to {} are being retried: {}").with(target),
-        };
-        let what = what.with(v.reason(run.reason.as_deref().unwrap_or("unknown")));
-        let path = v.run_page(&run.task, run.fire_id.as_deref(), run.due_at);
-        Finding {
-            quote: excerpt(run.excerpt.as_deref().unwrap_or_default()),
-            ..Finding::new(Severity::Notice, what, v.t("See why"), Remedy::Page(path))
-        }
+    let is_own = |run: &&Run| foreign.is_none() && run.task == task && run.reason == finding.reason;
+    let quote = match finding.kind {
+        FindingKind::Channel => finding.reason.as_ref(),
+        _ => runs.iter().find(is_own).and_then(|run| run.excerpt.as_ref()),
     };
-    runs.chunk_by(|a, b| a.target == b.target)
-        .take(EACH_MAX)
-        .map(of_target)
-        .collect()
-}
-
-pub(crate) fn of_channel(v: &Visit, channel: &Channel) -> Option<Finding> {
-    let what = v.t("Alerts are not reaching channel {}.").with(&channel.name);
-    Some(Finding {
-        quote: excerpt(&channel.failing.as_ref()?.error),
+    Finding {
+        quote: quote.map(excerpt).unwrap_or_default(),
+        task: finding
+            .task
+            .clone()
+            .filter(|_| foreign.is_none() && matches!(remedy, Remedy::Page(_))),
         ..Finding::new(
-            Severity::Error,
-            what,
-            v.t("Check the channel"),
-            Remedy::Page(v.to("/alerts")),
+            severity,
+            foreign.map_or_else(
+                || what.clone(),
+                |name| v.t("Namespace {}: {}").with(name).with(&what).into(),
+            ),
+            advice,
+            remedy,
         )
-    })
+    }
 }
 
-pub(crate) fn of_calendar(v: &Visit, calendar: &Calendar) -> Option<Finding> {
-    let last_day = calendar.warning.as_ref().and(calendar.definition.valid_until)?;
-    let what = v.t("Calendar {} has no holidays after {}: only its weekend counts then.");
-    let what = what.with(&calendar.name).with(v.times.date(last_day.0));
-    let page = Remedy::Page(v.to(format!("/calendars/{}", encoded(&calendar.name))));
-    Some(Finding::new(Severity::Warning, what, v.t("Add holidays"), page))
-}
-
-pub(crate) fn of_overdue(v: &Visit, first: &TaskInfo) -> Option<Finding> {
-    let start = first
-        .next_start()
-        .filter(|start| start.as_millis() + OVERDUE_MS < v.host.now_ms())?;
-    let what = v.t("{} was due at {} and has no result yet.").with(title_of(first));
-    let page = Remedy::Page(v.task(&first.id, ""));
-    Some(Finding::new(
-        Severity::Warning,
-        what.with(v.times.absolute(start)),
-        v.t("See why"),
-        page,
-    ))
-}
-
-pub(crate) fn of_flow(v: &Visit, flow: &Flow) -> Option<Finding> {
-    let (severity, what, advice) = if flow.paused.is_some() {
-        (
-            Severity::Warning,
-            v.t("{} is paused: its callbacks are queued."),
-            v.t("Resume it"),
-        )
-    } else if flow.activity.as_ref()?.breaker == "open" {
-        (
-            Severity::Error,
-            v.t("{} is not responding to callbacks."),
-            v.t("View the target"),
-        )
+fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
+    let (Some(task), Some(since)) = (&finding.task, finding.since) else {
+        return finding.message.clone();
+    };
+    let why = match finding.cause.as_deref().unwrap_or_default() {
+        "queued" => v.t("Waiting behind other runs").into(),
+        "running" => v.t("Running").into(),
+        "flow_paused" => v.t("Flow paused").into(),
+        "held" | "frozen" => v.t("All runs are on hold").into(),
+        "not_started" => v.t("The due time passed without a run").into(),
+        "earlier_period" => v.t("Waiting for an earlier period").into(),
+        "retired" => v.t("The task was deleted, or no longer has periods").into(),
+        "parent" => v.reason("waiting_for_parent"),
+        other => v.reason(finding.reason.as_deref().unwrap_or(other)),
+    };
+    let more = if finding.count > finding.periods.len() as u64 {
+        ", …"
     } else {
-        return None;
+        ""
     };
-    let page = Remedy::Page(v.to(format!("/flows?search={}", encoded(&flow.name))));
-    Some(Finding::new(severity, what.with(&flow.name), advice, page))
+    let (periods, due) = (finding.periods.join(", ") + more, v.times.absolute(since));
+    let what = match (finding.kind, finding.periods.is_empty()) {
+        (FindingKind::Retrying, _) => v.t("A run of {} is being retried: {}").with(task),
+        (FindingKind::Overdue, true) => v.t("{} is overdue, due {}: {}").with(task).with(due),
+        (FindingKind::Overdue, false) => v
+            .t("{} is overdue for {}, due {}: {}")
+            .with(task)
+            .with(periods)
+            .with(due),
+        (_, false) => v.t("{} has open periods, {}: {}").with(task).with(periods),
+        _ if finding.count == 1 => v.t("A run of {} failed: {}").with(task),
+        _ => v.t("{} runs of {} failed: {}").with(grouped(finding.count)).with(task),
+    };
+    match further {
+        0 => what.with(why).into(),
+        _ => v
+            .t("{} (and {} more of other tasks)")
+            .with(what.with(why))
+            .with(grouped(further))
+            .into(),
+    }
 }
 
-pub(crate) fn of_other_namespaces(v: &Visit) -> Vec<Finding> {
-    let others = v.activity.iter().flat_map(|activity| &activity.namespaces);
-    let failing = others.filter(|other| other.failing && other.name != v.namespace());
-    let finding = |name: &str| {
-        let what = v.t("Callbacks are failing in namespace {}.").with(name);
-        Finding::new(
-            Severity::Notice,
-            what,
-            v.t("Switch"),
-            Remedy::Page(format!("/?namespace={name}")),
-        )
-    };
-    failing.take(EACH_MAX).map(|other| finding(&other.name)).collect()
+fn about_calendar(v: &Visit, finding: &HealthFinding, name: &str) -> String {
+    let last_day = finding
+        .since
+        .and_then(|at| at.to_string().get(..10)?.parse::<Date>().ok());
+    last_day.map_or_else(
+        || finding.message.clone(),
+        |day| {
+            v.t("Calendar {} has no holidays after {}: only its weekend counts then.")
+                .with(name)
+                .with(v.times.date(day.0))
+                .into()
+        },
+    )
 }

@@ -32,8 +32,6 @@ type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) list: List<FailedFire>,
-    /// Those whose retry has no outcome yet.
-    pub(crate) retried: Vec<FailedFire>,
     /// The latest failed runs, which have what the receivers said.
     latest: Vec<Run>,
 }
@@ -71,7 +69,7 @@ impl Failures {
         count: usize,
     ) -> Result<Self, PageError> {
         let mut list = list::read(v.scoped(v.api.list_open_failures(filter)).page_size(count), token, 1).await?;
-        let retried = list.entries.extract_if(.., |fire| fire.outcome.redriving).collect();
+        list.entries.retain(|fire| !fire.outcome.redriving);
         let mut latest = Vec::new();
         if !list.entries.is_empty() {
             let filter = RunFilter {
@@ -83,7 +81,7 @@ impl Failures {
             // The failures are worth showing without their quotes.
             latest = v.scoped(v.api.list_runs(&filter)).await.unwrap_or_default().runs;
         }
-        Ok(Self { list, retried, latest })
+        Ok(Self { list, latest })
     }
 
     /// Those that the filters of this page select.

@@ -131,9 +131,3 @@ fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
     let what = what.with(short(&node.id)).with(&node.api);
     Some(Finding::new(Severity::Critical, what, advice, remedy))
 }
-
-/// What the status of the cluster does not show, such as a jump of this node's clock, or what the visitor may not see there.
-pub(crate) fn of_unready(v: &Visit, reason: &str) -> Finding {
-    let what = v.t("This node is not ready: {}.").with(reason);
-    Finding::new(Severity::Critical, what, v.t("Refresh"), Remedy::Page(v.to("/")))
-}

@@ -130,6 +130,7 @@ impl Field {
         let value: Value = serde_json::from_str(json).unwrap_or_default();
         let text = match (self.kind, &value) {
             (Kind::Json, _) => json.to_owned(),
+            (Kind::Choice, Value::Bool(_)) => string(&value),
             (_, Value::Null | Value::Bool(false)) => String::new(),
             (Kind::Pairs(separator), Value::Object(pairs)) => {
                 let space = if separator == ':' { " " } else { "" };
@@ -163,6 +164,10 @@ impl Field {
             _ if self.value.is_empty() => return Ok(None),
             Kind::Switch if self.value == CUSTOM => return Ok(None),
             Kind::Flag => "true".to_owned(),
+            // A choice between yes, no and a default.
+            Kind::Choice if self.options.iter().map(|(value, _)| value).eq(["", "true", "false"]) => {
+                (self.value == "true").to_string()
+            }
             Kind::Number => self
                 .value
                 .parse::<serde_json::Number>()

@@ -5,29 +5,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use askama::Template;
-use futures_util::future::{join, join5};
+use futures_util::future::{join, join4};
 use tokio::time::timeout;
 
-use crate::attention::{self, EACH_MAX};
+use crate::attention;
 use crate::charts::Chart;
 use crate::error::PageError;
-use crate::failed::Failures;
 use crate::findings::{self, Finding, Remedy, Severity};
-use crate::flows;
 use crate::format::{grouped, percent, tenths, title_of};
+use crate::host::ACCEPTS_RECENT;
 use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
-use xcron_client::Error;
 use xcron_types::cluster::ClusterStatus;
-use xcron_types::fires::FailedFilter;
-use xcron_types::runs::{RunFilter, RunStatus, Stats, StatsQuery};
+use xcron_types::health::{FindingKind, HealthReport};
+use xcron_types::runs::{Run, RunFilter, Stats, StatsQuery};
 use xcron_types::tasks::{Filter, KindFilter, ListOrder, TaskInfo};
 use xcron_types::tokens::Scope;
 
 const JOBS: usize = 6;
 const SCHEDULES: usize = 4;
 const TIMERS: usize = 2;
-const FAILURES: usize = 200;
 /// How long a read may take. It waits seconds for a group without a leader, and the news of that must not wait.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -105,58 +102,19 @@ impl Reader<'_> {
         .await
     }
 
-    async fn failures(&self) -> Vec<Finding> {
+    /// The health report, and the latest runs that show what the receivers said.
+    async fn health(&self) -> Option<(HealthReport, Vec<Run>)> {
         let v = self.v;
-        let filter = FailedFilter::default();
-        let retrying = RunFilter {
-            status: Some(RunStatus::Retrying),
-            ..RunFilter::default()
-        };
-        let ((failing, failures), retrying) = join(
-            join(
-                self.with_health("failing", EACH_MAX + 1),
-                self.read(Failures::read(v, &filter, None, FAILURES)),
-            ),
-            self.list(list::read(v.scoped(v.api.list_runs(&retrying)), None, 1)),
-        )
-        .await;
-        let (failing, failures) = (failing.unwrap_or_default().entries, failures.unwrap_or_default());
-        self.has_gaps
-            .fetch_or(!failures.list.incomplete.is_empty(), Ordering::Relaxed);
-        let mut found = attention::of_failures(v, &failing, &failures);
-        found.extend(attention::of_retried(v, &failures));
-        found.extend(attention::of_retries(
-            v,
-            &retrying.unwrap_or_default().entries,
-            &failing,
-        ));
-        found
-    }
-
-    async fn settings(&self) -> Vec<Finding> {
-        let v = self.v;
-        let (flows, (channels, calendars)) = join(
-            self.read(flows::list(v)),
-            join(
-                self.read(v.scoped(v.api.list_channels())),
-                self.read(v.scoped(v.api.list_calendars())),
-            ),
-        )
-        .await;
-        let flows = flows.iter().flatten().filter_map(|flow| attention::of_flow(v, flow));
-        let channels = channels
-            .iter()
-            .flat_map(|list| &list.channels)
-            .filter_map(|channel| attention::of_channel(v, channel));
-        let calendars = calendars
-            .iter()
-            .flat_map(|list| &list.calendars)
-            .filter_map(|calendar| attention::of_calendar(v, calendar));
-        (flows
-            .take(EACH_MAX)
-            .chain(channels.take(EACH_MAX))
-            .chain(calendars.take(EACH_MAX)))
-        .collect()
+        // The report covers every namespace that the visitor may see, so the page is never green beside another team's failure.
+        let request = v.api.health_report().header("cache-control", ACCEPTS_RECENT);
+        let report = timeout(READ_TIMEOUT, request).await.ok()?.ok()?;
+        let mut runs = Vec::new();
+        if report.findings.iter().any(|finding| finding.task.is_some()) {
+            let latest = |name, value| self.read(v.scoped(v.api.list_runs(&RunFilter::default())).param(name, value));
+            let (failed, retrying) = join(latest("verdict", "failed"), latest("status", "retrying")).await;
+            runs.extend(retrying.into_iter().chain(failed).flat_map(|page| page.runs));
+        }
+        Some((report, runs))
     }
 
     /// The first few schedules and timers. Millions of timers must not bury the schedules.
@@ -212,37 +170,26 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.api.cluster().param("cached", true).await.ok()
     };
     let stats = v.scoped(v.api.stats(&StatsQuery::default())).param("step", "30m");
-    let (cluster, (stats, running), upcoming, failures, settings) = Box::pin(join5(
+    let (cluster, (stats, running), upcoming, health) = Box::pin(join4(
         cluster,
         join(reader.read(stats), reader.with_health("running", JOBS)),
         reader.upcoming(),
-        reader.failures(),
-        reader.settings(),
+        reader.health(),
     ))
     .await;
     let mut findings: Vec<Finding> = cluster
         .iter()
         .flat_map(|status| findings::of_cluster(&v, status))
         .collect();
-    if findings.is_empty() {
-        findings.extend(
-            not_ready_reason(&v)
-                .await
-                .map(|reason| findings::of_unready(&v, &reason)),
-        );
+    let lacks_report = health.is_none();
+    if let Some((mut report, runs)) = health {
+        // The rows above word the cluster's problems together with their remedies.
+        report
+            .findings
+            .retain(|finding| findings.is_empty() || !matches!(finding.kind, FindingKind::Cluster));
+        findings.extend(attention::of_report(&v, &report, &runs));
     }
-    findings.extend(
-        failures
-            .into_iter()
-            .chain(settings)
-            .chain(attention::of_other_namespaces(&v)),
-    );
-    findings.extend(
-        upcoming
-            .iter()
-            .filter_map(|tasks| attention::of_overdue(&v, tasks.first()?)),
-    );
-    if reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
+    if lacks_report || reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
         let what = v.t("Some data could not be loaded, so this page may be missing problems.");
         findings.push(Finding::new(
             Severity::Warning,
@@ -275,13 +222,4 @@ async fn check_namespace(v: &Visit) -> Result<(), PageError> {
         _ => None,
     }
     .map_or(Ok(()), Err)
-}
-
-async fn not_ready_reason(v: &Visit) -> Option<String> {
-    match v.api.ready().await {
-        Ok(health) => health.reason,
-        // The 503 of `/readyz` is not a problem document. The error shows its reason.
-        Err(error @ Error::UnexpectedResponse { .. }) => Some(error.to_string()),
-        Err(_) => None,
-    }
 }

@@ -42,13 +42,17 @@ impl Visit {
     pub(crate) fn health(&self, task: &TaskInfo) -> Badge {
         let is_proven = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
         match task.health {
+            Health::Failing => Badge::new("bad", self.t("Failing")),
+            _ if task.unfinished.overdue > 0 => Badge::new("bad", self.t("Overdue")),
+            Health::Scheduled | Health::Succeeded if task.unfinished.open_failures > 0 => {
+                Badge::new("bad", self.t("Open failure"))
+            }
             Health::Scheduled if is_proven && task.definition.schedule.is_recurring() => {
                 Badge::new("good", self.t("Healthy"))
             }
             Health::Scheduled | Health::Unknown => Badge::new("idle", self.t("Scheduled")),
             Health::Running => Badge::new("busy", self.t("Running")),
             Health::Retrying => Badge::new("warn", self.t("Retrying")),
-            Health::Failing => Badge::new("bad", self.t("Failing")),
             Health::Paused => Badge::new("paused", self.t("Paused")),
             Health::Succeeded => Badge::new("good", self.t("Succeeded")),
             Health::Failed => Badge::new("bad", self.t("Failed")),

@@ -115,24 +115,33 @@ async fn a_write_with_an_unknown_outcome_says_so() {
     assert!(page.contains("is unknown") && page.contains("no quorum"), "{page}");
 }
 
-#[tokio::test]
-async fn the_overview_says_why_the_node_is_not_ready() {
-    let host = FakeHost::new(&[NO_TASKS, ("/readyz", 503, r#"{"status":"no","reason":"clock jump"}"#)]);
-    let (_, page) = host.page("GET", "/", "").await;
-    assert!(page.contains("This node is not ready: clock jump."), "{page}");
+async fn overview_with(findings: &[&str]) -> String {
+    let findings = findings.join(",");
+    let report = format!(r#"{{"status":"warning","overdue":0,"open_failures":0,"findings":[{findings}]}}"#);
+    FakeHost::new(&[NO_TASKS, ("/v1/health", 200, &report)])
+        .page("GET", "/", "")
+        .await
+        .1
 }
 
 #[tokio::test]
-async fn the_overview_counts_failed_runs() {
-    for (runs, token, expected) in [
-        (1, "null", ">A run of t failed: HTTP 500"),
-        (32, "null", ">32 runs to http://h failed"),
-        (50, r#""more""#, ">50+ runs to http://h failed"),
-    ] {
-        let host = FakeHost::new(&[NO_TASKS, ("/v1/fires", 200, &failed_page(runs, token))]);
-        let (_, page) = host.page("GET", "/", "").await;
-        assert!(page.contains(expected), "{page}");
-    }
+async fn the_overview_says_why_the_node_is_not_ready() {
+    let page =
+        overview_with(&[r#"{"kind":"node","severity":"critical","message":"This node is not ready: clock jump"}"#])
+            .await;
+    assert!(page.contains("This node is not ready: clock jump"), "{page}");
+}
+
+#[tokio::test]
+async fn the_overview_counts_failed_timers_in_one_row() {
+    let named = r#"{"kind":"open_failures","severity":"unfinished","message":"","namespace":"shop","task":"t","count":1,
+        "since":"2030-01-01T00:00:00Z","cause":"failed","reason":"http_500"}"#;
+    let others = r#"{"kind":"open_failures","severity":"unfinished","message":"","namespace":"shop","count":31}"#;
+    let page = overview_with(&[named, others]).await;
+    assert!(
+        page.contains(">A run of t failed: HTTP 500 (and 31 more of other tasks)"),
+        "{page}"
+    );
 }
 
 #[tokio::test]

@@ -101,6 +101,8 @@ declare! {
         periods_open: Gauge = "periods_open";
         /// Time since the oldest of these periods has ended, by its date in UTC.
         periods_oldest: Gauge = "periods_oldest_open_seconds";
+        /// Runs and periods that are unfinished after their task's `overdue_after`, in groups led by this node.
+        work_overdue: Gauge = "work_overdue";
         /// Long jobs that failed, timed out or lost their heartbeat, by reason.
         job_failures: Counters = "job_failures", "reason";
     }

@@ -10,10 +10,12 @@ use futures_util::FutureExt;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::dispatch::Dispatcher;
+use crate::features::alerts::overdue::report_now;
 use crate::features::calendars::has_pending_moves;
 use crate::features::periods::check_now;
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::survey::Surveys;
 use xcron_core::apply::TimerKind;
 use xcron_core::secondary_index::Facet;
 use xcron_runtime::clock::Clock;
@@ -31,6 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const STUCK_AFTER: Duration = Duration::from_millis(1_500);
 /// Longer than the calendars' loop ever sleeps.
 const MOVES_TIMEOUT: Duration = Duration::from_mins(1);
+/// While due times are close together, an advance searches for overdue work only this often.
+const OVERDUE_SEARCH_MS: u64 = 60_000;
 /// Rows that are read at once.
 const PAGE: usize = 1_024;
 
@@ -40,6 +44,7 @@ pub struct TestClock {
     pub clock: Arc<dyn Clock>,
     pub groups: Groups,
     pub windows: Windows,
+    pub surveys: Arc<Surveys>,
     pub dispatcher: Dispatcher,
     pub observed: Arc<ObservedDeliver>,
     /// The timers that no advance waits for again. Its lock lets one advance run at a time.
@@ -77,7 +82,7 @@ impl TestClock {
             Goal::To(ms) => ms,
         };
         self.finish_moves(&events).await?;
-        let mut silent = BTreeSet::new();
+        let (mut silent, mut next_search_ms) = (BTreeSet::new(), 0);
         loop {
             let is_last = self.clock.wall_ms() >= end_ms;
             let next_ms = self.settle((&mut stuck, &mut silent), wait, is_last, &events).await?;
@@ -85,13 +90,20 @@ impl TestClock {
             if has_changed {
                 continue;
             }
-            let next_ms = next_ms.into_iter().chain(alert_ms).min();
+            let mut next_ms = next_ms.into_iter().chain(alert_ms).fold(end_ms, u64::min);
+            if is_last || next_ms >= next_search_ms {
+                let now_ms = self.clock.wall_ms();
+                let overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_ms.max(now_ms))
+                    .await?
+                    .unwrap_or(u64::MAX);
+                (next_ms, next_search_ms) = (next_ms.min(overdue_ms), overdue_ms.min(now_ms + OVERDUE_SEARCH_MS));
+            }
             let Some(frozen) = self.clock.frozen().filter(|_| !is_last && !events.is_closed()) else {
                 let at = Timestamp::from_millis(self.clock.wall_ms());
                 drop(events.send(AdvanceEvent::Done { at }).await);
                 return Ok(());
             };
-            frozen.advance_to(next_ms.unwrap_or(end_ms).min(end_ms));
+            frozen.advance_to(next_ms);
         }
     }
 

@@ -53,6 +53,7 @@ pub struct ApiState {
     pub continuity: Arc<dyn xcron_cluster::router::continuity::ContinuityCalls>,
     pub foresight: Arc<foresight::Foresight>,
     pub tasks: Arc<dyn Tasks>,
+    pub health: Arc<dyn xcron_cluster::router::health::HealthCalls>,
     /// Changes facts about the whole cluster.
     pub directory: Arc<dyn DirectoryCalls>,
     pub alerts: Arc<dyn xcron_cluster::router::alerts::AlertCalls>,

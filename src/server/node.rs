@@ -403,6 +403,7 @@ impl Node {
             continuity: self.router.clone(),
             foresight: self.foresight.clone(),
             alerts: self.router.clone(),
+            health: self.router.clone(),
             calendars: self.router.clone(),
             test_clock: self.test_clock(),
             directory: self.directory.clone(),
@@ -432,6 +433,7 @@ impl Node {
     fn test_clock(&self) -> Option<Arc<TestClock>> {
         Some(Arc::new(TestClock {
             observed: self.observed.clone()?,
+            surveys: self.router.surveys().clone(),
             clock: self.clock.clone(),
             groups: self.groups.clone(),
             windows: self.windows.clone(),

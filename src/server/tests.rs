@@ -401,6 +401,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
     let events = tasks.seen.events.clone();
     let now_ms = NOW_MS + tasks.later_ms;
     let state = ApiState {
+        health: Arc::new(deliveries::NoWork),
         continuity: Arc::new(jobs::Quiet),
         foresight: Arc::default(),
         tasks: Arc::new(tasks),

@@ -27,6 +27,7 @@ mod fires;
 mod flows;
 mod forecast;
 mod generations;
+mod health;
 mod holds;
 mod jobs;
 mod limits;
@@ -60,6 +61,7 @@ pub(crate) fn routes() -> Routes {
         .merge(operations::routes())
         .merge(fires::routes())
         .merge(redrive::routes())
+        .merge(health::routes())
         .merge(runs::routes())
         .merge(stats::routes())
         .merge(explain::routes())

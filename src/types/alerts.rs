@@ -246,6 +246,9 @@ pub struct AlertConditions {
     /// A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost: bool,
+    /// A run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub overdue: Option<bool>,
 }
 
 impl AlertConditions {
@@ -265,6 +268,7 @@ impl AlertConditions {
             running_longer_than,
             no_success_for,
             lost,
+            overdue: None,
         }
     }
 }

@@ -15,6 +15,7 @@ pub mod failures;
 pub mod fires;
 pub mod flows;
 pub mod forecast;
+pub mod health;
 pub mod id;
 pub mod imports;
 pub mod instant;

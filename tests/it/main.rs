@@ -42,6 +42,7 @@ mod linear;
 mod lists;
 mod memory;
 mod outbound;
+mod overdue;
 mod pages;
 mod periods;
 mod power;

@@ -35,7 +35,7 @@ async fn call_all(client: &Client) {
     };
     let channel = ChannelDefinition::new(ChannelKind::Slack, "");
     call! {
-        backup_log(&any()) restore_cluster(&any()) freeze() unfreeze() list_overdue(&any())
+        backup_log(&any()) restore_cluster(&any()) freeze() unfreeze() list_overdue(&any()) health_report() resolve_expired("")
         create_task(&any()) get_task("X") replace_task("X", &any()) update_task("X", &any()) delete_task("X")
         cancel_run("X", &any()) report_job("X", &xcron_types::jobs::ReportRequest::new(xcron_types::jobs::ReportStatus::Running))
         pause_task("X", &any()) resume_task("X") run_task("X") skip_next("X") touch_task("X", &any())

@@ -1,5 +1,6 @@
 //! Asks all nodes for their activity, about once a second while somebody wants to know. `activity.rs` adds it up.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +11,11 @@ use xcron_core::release::Feature;
 
 use crate::admin::Cluster;
 use crate::admin::activity::{Observation, Observer};
-use crate::admin::status::{Answer, Request};
+use crate::admin::status::{Answer, Request, node_text};
 use crate::peer::BoxFuture;
 use xcron_core::activity::NodeActivity;
 use xcron_runtime::recent::Recent;
+use xcron_types::health::HealthFinding;
 
 /// A little less than a second, so that whoever asks every second gets a new observation each time.
 const OBSERVATION_KEPT: Duration = Duration::from_millis(900);
@@ -24,6 +26,11 @@ pub trait OwnActivity: Send + Sync + 'static {
 
     fn measure(&self, _namespace: &str) -> Measurements {
         Measurements::default()
+    }
+
+    /// The problems that no other node can see, such as targets that this node's settings block.
+    fn findings(&self) -> Vec<HealthFinding> {
+        Vec::new()
     }
 }
 
@@ -70,6 +77,22 @@ impl Cluster {
             .recent
             .get(parts.clock.as_ref(), Box::pin(observe))
             .await
+    }
+
+    pub(super) fn own_findings(&self) -> Answer {
+        Answer::Findings(serde_json::to_string(&self.0.observing.own.findings()).expect("plain structs always encode"))
+    }
+
+    pub(super) async fn findings_of_all(&self) -> BTreeMap<String, Vec<HealthFinding>> {
+        let answers = self.ask_all(Request::Findings).await.into_iter();
+        let decode = |(node, answer)| match answer {
+            Answer::Findings(json) => Some((node_text(node), serde_json::from_str(&json).ok()?)),
+            _ => None,
+        };
+        answers
+            .chain([(self.0.node, self.own_findings())])
+            .filter_map(decode)
+            .collect()
     }
 
     pub(super) fn own_measurements(&self, namespace: &str) -> Measurements {

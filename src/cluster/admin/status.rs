@@ -48,6 +48,8 @@ pub(super) enum Request {
     DirectoryAge,
     /// Tell what you have measured of this namespace. Only for nodes that read `Feature::Charging`.
     Measure(String),
+    /// Report the problems that only you know of. A node of an older release gives no answer.
+    Findings,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +82,8 @@ pub(super) enum Answer {
     /// In milliseconds.
     DirectoryAge(u64),
     Measured(Measurements),
+    /// A list of health findings, as JSON.
+    Findings(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

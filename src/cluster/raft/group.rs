@@ -181,7 +181,12 @@ impl Group {
     /// Whether an attempt may start now. This is the last check before it starts. A majority that needs nodes which
     /// will stop soon is not enough, because the outcome could not be recorded.
     pub fn may_fire(&self) -> bool {
-        self.0.pauses.load(Ordering::SeqCst) == 0 && !self.is_frozen() && self.may_act() && self.has_lasting_quorum()
+        !self.is_frozen() && self.may_alert()
+    }
+
+    /// Like [`Self::may_fire`] for an alert message, which a frozen group may send so that a forgotten freeze is noticed.
+    pub fn may_alert(&self) -> bool {
+        self.0.pauses.load(Ordering::SeqCst) == 0 && self.may_act() && self.has_lasting_quorum()
     }
 
     /// Whether it refuses writes and starts no attempt, as applied here.

@@ -37,7 +37,7 @@ requests! { |replicas, group|
     }
 }
 
-async fn set(Replicas(parts, _): &Replicas, group: &Group, update: &CalendarUpdate) -> Result<(), Refusal> {
+async fn set(Replicas(parts, ..): &Replicas, group: &Group, update: &CalendarUpdate) -> Result<(), Refusal> {
     let copy = CalendarCopy::read(group.store().as_ref(), CalendarId::of_key(&update.key))?;
     if copy.is_none_or(|copy| copy.calendar.version < update.version) {
         let set = pin!(group.set_calendar(update.clone(), parts.clock.as_ref()));

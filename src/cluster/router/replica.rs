@@ -11,6 +11,7 @@ use crate::router::flows::FlowLedgers;
 use crate::router::quotas::Quotas;
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
+use crate::router::survey::Surveys;
 use crate::router::turns::Turns;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::FreezeStage;
@@ -64,7 +65,11 @@ pub struct ReplicaParts {
 
 /// The groups of this node, for the calls of clients.
 #[derive(Clone)]
-pub struct Replicas(pub(super) Arc<ReplicaParts>, pub(super) Arc<Editing>);
+pub struct Replicas(
+    pub(super) Arc<ReplicaParts>,
+    pub(super) Arc<Editing>,
+    pub(super) Arc<Surveys>,
+);
 
 /// Lets one edit of the directory be decided at a time.
 #[derive(Default)]
@@ -75,7 +80,7 @@ pub(super) struct Editing {
 
 impl Replicas {
     pub fn new(parts: ReplicaParts) -> Self {
-        Self(Arc::new(parts), Arc::default())
+        Self(Arc::new(parts), Arc::default(), Arc::default())
     }
 
     pub(super) fn groups(&self) -> &Groups {

@@ -16,6 +16,7 @@ pub mod ledger;
 pub mod list;
 pub mod needs;
 pub mod notes;
+pub(crate) mod owed;
 pub mod packed;
 pub mod request;
 pub mod retired;

@@ -44,11 +44,12 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
 
 pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
     let mut shown: AlertRuleDefinition = show(rule).convert();
-    shown.when.get_or_insert_default().lost = rule.when.lost;
+    let when = shown.when.get_or_insert_default();
+    (when.lost, when.overdue) = (rule.when.lost, rule.when.overdue);
     shown
 }
 
-/// Without `lost`.
+/// Without `lost` and `overdue`.
 pub fn show(rule: &Rule) -> AlertDefinition {
     let when = rule.when;
     AlertDefinition {
@@ -81,10 +82,11 @@ fn names(field: &str, given: Vec<String>, most: usize) -> Result<Vec<String>, In
     Ok(BTreeSet::from_iter(given).into_iter().collect())
 }
 
-fn when(given: AlertConditions) -> Result<Conditions, Invalid> {
+fn when(mut given: AlertConditions) -> Result<Conditions, Invalid> {
+    given.overdue = given.overdue.filter(|overdue| *overdue != given.failed.is_some());
     if given == AlertConditions::default() {
         return Err(malformed(
-            "`when` must have at least one of `failed`, `lost`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
+            "`when` must have at least one of `failed`, `overdue`, `lost`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
         ));
     }
     let within = |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
@@ -93,6 +95,7 @@ fn when(given: AlertConditions) -> Result<Conditions, Invalid> {
         failed_after: given.failed.map(after),
         skipped: given.skipped,
         lost: given.lost,
+        overdue: given.overdue,
         late_ms: within("when.late", given.late)?,
         running_longer_than_ms: within("when.running_longer_than", given.running_longer_than)?,
         no_success_for_ms: within("when.no_success_for", given.no_success_for)?,

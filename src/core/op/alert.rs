@@ -1,14 +1,18 @@
 //! The operations on alerts. Each may be applied any number of times.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::AuxKey;
 use crate::features::alerts::conditions::Look;
+use crate::features::alerts::message::EventDigest;
 use crate::features::alerts::rows::{BatchNumber, EventBatch, MailboxId, OutboxId, SendFailure};
 use crate::features::alerts::rules::RuleSet;
 use crate::features::alerts::sending::MessageEnd;
 use crate::features::alerts::shared::SharedOp;
 use crate::task::RuleId;
+use crate::task::overdue::OverdueMarks;
 use xcron_types::id::{FireId, TaskKey};
 
 /// Logs contain it: append-only. Times are in milliseconds since the Unix epoch.
@@ -61,6 +65,28 @@ pub enum AlertOp {
         at_ms: u64,
         ending: MessageEnd,
     },
+    ReportOverdue(OverdueReport),
+    /// Closes this many of the expired failures that the row counts.
+    ResolveExpired(AuxKey, u64),
+}
+
+/// The overdue work of many tasks. One digest for each rule keeps the log entry small when a receiver with a million timers is down.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OverdueReport {
+    /// The new marks of each task, with the version that the leader has read.
+    pub(crate) marks: Vec<(TaskKey, OverdueMarks)>,
+    pub(crate) events: BTreeMap<RuleId, EventDigest>,
+}
+
+impl OverdueReport {
+    pub fn is_empty(&self) -> bool {
+        self.marks.is_empty()
+    }
+
+    /// Whether the report should be proposed before it grows further. A digest can have 12 KiB.
+    pub fn is_full(&self) -> bool {
+        self.marks.len() >= 128 || self.events.values().map(|digest| digest.samples.len()).sum::<usize>() >= 128
+    }
 }
 
 impl AlertOp {

@@ -107,6 +107,7 @@ impl AlertOp {
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
             Self::Shared(_) | Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
+            Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
         }
     }
 }

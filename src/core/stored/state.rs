@@ -53,6 +53,7 @@ sections! {
     LEDGER = 32 in Periods,
     PACKED_LEDGER = 33 in Ledgers,
     RETIRED_LEDGER = 34 in Ledgers,
+    OVERDUE = 35 in Overdue,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -115,6 +116,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(LEDGER, state.ledger.as_ref().filter(|_| upgraded.is_none()));
     sections.put(PACKED_LEDGER, upgraded.map(PackedLedger::of));
     sections.put(RETIRED_LEDGER, state.retired_ledger.as_deref().map(PackedLedger::of));
+    sections.put(OVERDUE, state.overdue.as_ref());
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -191,6 +193,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         is_retry_indexed: sections.get::<()>(WHAT, RETRY_INDEXED)?.is_some(),
         jobs: sections.get(WHAT, JOBS)?.unwrap_or_default(),
         lifecycle: sections.get(WHAT, LIFECYCLE)?.unwrap_or_default(),
+        overdue: sections.get(WHAT, OVERDUE)?,
         alerted: sections.get(WHAT, ALERTED)?.unwrap_or_default(),
     })
 }

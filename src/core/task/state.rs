@@ -13,6 +13,7 @@ use crate::task::history::{AttemptRecord, HistoryPages};
 use crate::task::job::TaskJobs;
 use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
+use crate::task::overdue::OverdueMarks;
 use crate::task::templated::Templated;
 use crate::task::tracking::Tracking;
 use xcron_types::task::Verdict;
@@ -139,6 +140,8 @@ pub struct TaskState {
     pub jobs: TaskJobs,
     pub lifecycle: Lifecycle,
     pub alerted: Alerted,
+    /// `None` until the task has had overdue work or a pause with an end.
+    pub overdue: Option<Box<OverdueMarks>>,
     /// The next due time allows for each change of the task's calendar up to this instant.
     pub calendar_ms: u64,
     pub templated: Templated,
@@ -184,6 +187,7 @@ impl TaskState {
             jobs: TaskJobs::default(),
             lifecycle: Lifecycle::default(),
             alerted: Alerted::default(),
+            overdue: None,
             calendar_ms: 0,
             templated: Templated::default(),
             tracking: Tracking::default(),

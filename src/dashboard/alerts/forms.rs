@@ -93,6 +93,10 @@ fn rule_sections(v: &Visit, channels: &[&str]) -> Vec<Section> {
             v.t("There is no success for"),
         )
         .example("26h"),
+        Field::new("overdue", "when.overdue", Kind::Choice, v.t("Work is overdue"))
+            .option("", v.t("If failures are reported"))
+            .option("true", v.t("Always"))
+            .option("false", v.t("Never")),
         Field::new("lost", "when.lost", Kind::Flag, v.t("A run is lost")),
         Field::new("skipped", "when.skipped", Kind::Flag, v.t("A run is skipped")),
     ];

@@ -1,7 +1,7 @@
 //! The leaders' part in alerts: one task for each group that this node leads.
 //!
-//! `alerts/relay.rs` keeps the group's rules and forwards its events, `alerts/sweep.rs` checks the time-based conditions, and
-//! `alerts/send.rs` sends the messages. All state is in the groups' rows, so a new leader goes on where the old one has stopped.
+//! `alerts/relay.rs` keeps the group's rules and forwards its events, `alerts/sweep.rs` checks the time-based conditions,
+//! `alerts/overdue.rs` finds overdue work, and `alerts/send.rs` sends the messages. All state is in the groups' rows, so a new leader goes on where the old one has stopped.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use xcron_cluster::supervisor::{LeaderLoop, supervise};
 use xcron_storage::store::StoreError;
 
 mod leader;
+pub(crate) mod overdue;
 mod relay;
 mod send;
 mod sweep;
@@ -24,10 +25,19 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped.
 pub async fn keep_alerts(parts: AlertParts) {
+    parts.router.surveys().directory.get_or_init(|| parts.directory.clone());
     let shared = Arc::new(Shared::new(parts));
     let start = |group| -> LeaderLoop {
         let shared = shared.clone();
-        Box::pin(async move { work(&Leader { shared, group }).await })
+        Box::pin(async move {
+            let leader = Leader { shared, group };
+            // The health report and the metric need the search for overdue work even if there is no rule.
+            tokio::select! {
+                biased;
+                ended = work(&leader) => ended,
+                ended = overdue::run(&leader) => ended,
+            }
+        })
     };
     supervise("alerts", &shared.parts.groups, &shared.parts.failure, &start).await;
 }

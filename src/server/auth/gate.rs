@@ -38,6 +38,7 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let may_override = [
         "runTask",
         "resolvePeriod",
+        "resolveExpired",
         "resolveFires",
         "purgeLedger",
         "importLedger",

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
+use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
 use xcron_cluster::admin::OwnActivity;
 use xcron_cluster::raft::{Group, Groups};
@@ -12,7 +13,10 @@ use xcron_core::activity::{AHEAD_SECS, DueCount, Measurements, NodeActivity};
 use xcron_core::apply::{TimerKind, View};
 use xcron_core::features::runs::output::OutputUsage;
 use xcron_fire::dispatch::Dispatcher;
+use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Gauge;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{GroupId, TaskKey};
 
 /// Most entries of the due index that are read for one answer, in all groups together. That takes some milliseconds.
@@ -20,6 +24,8 @@ pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
 
 pub(super) struct ActivitySources {
     pub(super) groups: Groups,
+    pub(super) foresight: Arc<Foresight>,
+    pub(super) trusted_clock: TrustedClock,
     pub(super) output_bytes_max: u64,
     pub(super) dispatcher: Dispatcher,
     pub(super) directory: KnownDirectory,
@@ -27,6 +33,26 @@ pub(super) struct ActivitySources {
 }
 
 impl OwnActivity for ActivitySources {
+    fn findings(&self) -> Vec<HealthFinding> {
+        let expiry_secs = self.metrics.api.certificate_expiry.get().unsigned_abs();
+        let own = [
+            self.foresight
+                .certificate_problem(expiry_secs, self.trusted_clock.real_ms()),
+            self.trusted_clock
+                .hold()
+                .map(|_| "This node's clock has jumped, so it starts no runs".to_owned()),
+        ];
+        let own = own
+            .into_iter()
+            .flatten()
+            .map(|line| HealthFinding::new(FindingKind::Node, None, line));
+        let blocked = self.foresight.problems().into_iter();
+        own.chain(
+            blocked.map(|(namespace, line)| HealthFinding::new(FindingKind::BlockedTarget, Some(&namespace), line)),
+        )
+        .collect()
+    }
+
     fn measure(&self, namespace: &str) -> Measurements {
         let used = |number| {
             let group = self

@@ -84,7 +84,8 @@ impl Node {
         let calendars = keep_calendars(&config, &groups, &directory, &dispatcher, &trusted_clock, &failure);
         watches.spawn(calendars);
         watches.spawn(periods(&world, &groups, &router, &trusted_clock, &failure));
-        let known = (directory.as_ref(), space, dispatcher.clone());
+        let foresight = foresight(&config, &world, &groups, &mut watches);
+        let known = (directory.as_ref(), space, dispatcher.clone(), foresight.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
         let clock = trusted_clock.clone();
@@ -93,7 +94,7 @@ impl Node {
         let searches = dispatcher.searches();
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
         Ok(Self {
-            foresight: foresight(&config, &world, &groups, &mut watches),
+            foresight,
             config,
             channels: channel_parts(&world),
             test_calls: Arc::new(crate::TestCalls::new(world.deliver.clone())),
@@ -306,13 +307,15 @@ fn part_in_cluster<P>(
     config: &Config,
     world: &World<P>,
     groups: &Groups,
-    (directory, space, dispatcher): (&DirectoryFollower, Space, Dispatcher),
+    (directory, space, dispatcher, foresight): (&DirectoryFollower, Space, Dispatcher, Arc<Foresight>),
     (routes, peers): (Routes, Option<Peers>),
     trusted_clock: &TrustedClock,
 ) -> Cluster {
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
     Cluster::new(admin::ClusterParts {
         observing: Arc::new(admin::Observing::new(ActivitySources {
+            foresight,
+            trusted_clock: trusted_clock.clone(),
             output_bytes_max: config.fire.output_bytes_max,
             groups: groups.clone(),
             dispatcher,

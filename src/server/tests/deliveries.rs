@@ -4,9 +4,11 @@ use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::CallResult;
 use xcron_cluster::router::alerts::AlertCalls;
 use xcron_cluster::router::calendars::CalendarCalls;
+use xcron_cluster::router::health::{HealthCalls, WorkReport};
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::rows::{Delivery, KeptMessage};
 use xcron_core::features::calendars::CalendarId;
+use xcron_core::features::overdue::assess::Surroundings;
 use xcron_core::op::calendar::CalendarUpdate;
 use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend};
@@ -50,5 +52,22 @@ impl Deliver for FakeTarget {
             wish: Wish::Nothing,
         };
         Box::pin(async move { Delivered::Ended { answer, is_sent: true } })
+    }
+}
+
+/// A cluster without unfinished work.
+pub(super) struct NoWork;
+
+impl HealthCalls for NoWork {
+    fn work<'a>(&'a self, _: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
+        Box::pin(async { WorkReport::default() })
+    }
+
+    fn resolve_expired<'a>(&'a self, _: &'a str) -> BoxFuture<'a, CallResult<u64>> {
+        Box::pin(async { Ok(0) })
+    }
+
+    fn surroundings(&self, _: u64) -> Option<Surroundings> {
+        None
     }
 }

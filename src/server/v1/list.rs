@@ -155,7 +155,7 @@ async fn list(
     let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
     let views = page.tasks.iter().map(|(_, view)| view).collect();
     let mut outcomes = details::outcomes(&api, views, details).await.into_iter();
-    let show = |view: &TaskView| details::task(view, outcomes.next().flatten(), details, sight);
+    let show = |view: &TaskView| details::task(&api, view, outcomes.next().flatten(), details, sight);
     let (json, token) = encode(page, &tokens, show)?;
     Ok(Page(JsonBytes::new(json), token.map(|token| next_page(&uri, &token))))
 }

@@ -115,7 +115,7 @@ async fn get(
 ) -> Result<Tagged<Json<TaskInfo<TrackedOutcome>>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
-    let task = view::described(&stored, sight, query.describe)?;
+    let task = view::described(&api, &stored, sight, query.describe)?;
     Ok(Tagged(task.revision, Json(task)))
 }
 

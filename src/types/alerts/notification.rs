@@ -45,7 +45,7 @@ pub struct NotifiedCount {
 /// Something that happened to a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotifiedEvent {
-    /// `failed`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`.
+    /// `failed`, `overdue`, `still_overdue`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`.
     pub kind: String,
     /// When it happened.
     pub at: Timestamp,

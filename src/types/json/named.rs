@@ -18,10 +18,12 @@ macro_rules! named_enum {
     (
         $(#[doc = $doc:literal])*
         $(#[derive($($derive:path),*)])?
+        $(#[non_exhaustive $($non_exhaustive:tt)?])?
         pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* $(_ => $unknown:ident,)? }
     ) => {
         $(#[doc = $doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize $($(, $derive)*)?)]
+        $(#[non_exhaustive $($non_exhaustive)?])?
         pub enum $type {
             $($(#[$meta])* #[serde(rename = $name)] $variant,)*
             $(

@@ -97,7 +97,7 @@ impl Replicas {
     }
 }
 
-async fn keep(Replicas(parts, _): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
+async fn keep(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
     // A test does not wait a second before its first run.
     let poll_interval = POLL_INTERVAL / parts.clock.frozen().map_or(1, |_| 500);
     let mut next_look = Duration::ZERO;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::apply::{Batch, View};
 use crate::features::alerts::conditions::{self, Finding, Look};
 use crate::features::alerts::event;
-use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
+use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
 use crate::features::alerts::rule::Conditions;
 use crate::features::alerts::rules::{GroupRule, RuleSet};
@@ -28,6 +28,8 @@ impl<V: View> Batch<'_, V> {
         let is_done = match op {
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
             AlertOp::Inspect(key, look) => self.inspect(*key, *look)?,
+            AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
+            AlertOp::ResolveExpired(row, seen) => self.resolve_expired(row, *seen)?,
             AlertOp::Shared(op) => self.relay_shared(op)?,
             AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
             AlertOp::Close {
@@ -325,10 +327,18 @@ impl<V: View> Batch<'_, V> {
         if !self.is_tracking()? {
             (event.open_failures, event.is_prominent) = (0, false);
         }
+        self.add_digest(rule, event.into())
+    }
+
+    /// Puts events into the outbox of a rule, unless the rule was deleted.
+    pub(crate) fn add_digest(&mut self, rule: RuleId, events: EventDigest) -> Result<(), V::Error> {
+        if self.alert_rules()?.get(rule).is_none() {
+            return Ok(());
+        }
         let source = self.view.home();
         let row = OutboxId { rule, source }.row();
         let mut outbox: Outbox = self.row(&row)?.unwrap_or_default();
-        outbox.open.merge(event.into());
+        outbox.open.merge(events);
         self.put_row(row, &outbox)
     }
 }

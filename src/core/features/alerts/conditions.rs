@@ -4,6 +4,7 @@
 
 use crate::features::alerts::message::EventKind;
 use crate::features::alerts::rule::Conditions;
+use crate::features::periods::ledger::Entry;
 use crate::reason::Reason;
 use crate::task::{
     Definition, FireKey, Lasting, Life, MisfirePolicy, Outcome, Overlap, Phase, TaskState, Trigger, Verdict,
@@ -69,12 +70,24 @@ pub fn at_outcome(
             .map(|_| EventKind::Failed),
         Verdict::Skipped if when.skipped => (!is_requested(outcome)).then_some(EventKind::Skipped),
         Verdict::Delivered => {
-            ((reported.is_some() || !found.is_empty()) && !is_other_overdue()).then_some(EventKind::Recovered)
+            ((reported.is_some() || !found.is_empty()) && !is_other_overdue() && !has_reported_work(state))
+                .then_some(EventKind::Recovered)
         }
         Verdict::Skipped | Verdict::Cancelled => (when.lost && is_lost(state, outcome)).then_some(EventKind::Lost),
     };
     found.extend(kind.map(Finding::at_once));
     found
+}
+
+/// Whether a run or period that was reported as overdue is still under way, so that the task has not recovered yet.
+fn has_reported_work(state: &TaskState) -> bool {
+    let periods = state.ledger.iter().flat_map(|ledger| ledger.entries.values());
+    let periods = periods.filter(|entry| entry.failure().is_none()).map(Entry::fire);
+    let mut owed = state.live.iter().map(|live| live.fire).chain(periods);
+    state
+        .overdue
+        .as_ref()
+        .is_some_and(|marks| owed.any(|fire| marks.has_reported(fire)))
 }
 
 /// The moment at which a leader looks at a task.

@@ -64,7 +64,7 @@ fn tail(text: &str, bytes_max: usize) -> String {
 }
 
 /// Scheme, host and port. The rest of a URL may hold a secret.
-fn target(url: &str) -> String {
+pub(crate) fn target(url: &str) -> String {
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
     let authority = rest.trim_start_matches(['/', '\\']).split(['/', '\\', '?', '#']).next();
     let host = authority.and_then(|authority| authority.rsplit('@').next());

@@ -27,9 +27,17 @@ pub enum EventKind {
     CalendarExpires,
     /// A run was skipped or cancelled although nobody asked for that.
     Lost,
+    /// A run or period is unfinished after its task's `overdue_after`.
+    Overdue,
+    /// The daily reminder of periods that were reported before.
+    StillOverdue,
 }
 
 impl EventKind {
+    pub(crate) fn is_overdue(self) -> bool {
+        matches!(self, Self::Overdue | Self::StillOverdue)
+    }
+
     /// The name of its condition in a rule, if it has one.
     pub fn name(self) -> &'static str {
         match self {
@@ -37,6 +45,8 @@ impl EventKind {
             Self::Skipped => "skipped",
             Self::Late => "late",
             Self::Lost => "lost",
+            Self::Overdue => "overdue",
+            Self::StillOverdue => "still_overdue",
             Self::RunningTooLong => "running_longer_than",
             Self::NoSuccess => "no_success_for",
             Self::Recovered => "recovered",
@@ -71,7 +81,7 @@ pub struct AlertEvent {
     pub target: String,
     /// `None` for [`EventKind::NoSuccess`] and [`EventKind::CalendarExpires`].
     pub run: Option<EventRun>,
-    /// How many runs it stands for. More than 1 only for skipped runs.
+    /// How many runs it stands for. More than 1 for several skipped, missed or overdue runs of one task.
     pub count: u64,
     pub consecutive_failures: u32,
     /// How late the run is, how long it has been running, or how long the task has had no success, in milliseconds.
@@ -191,6 +201,11 @@ impl EventDigest {
     /// The number of events of one kind.
     pub fn total_of(&self, kind: EventKind) -> u64 {
         self.totals.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// The number of events about overdue work, including reminders.
+    pub fn total_overdue(&self) -> u64 {
+        self.total_of(EventKind::Overdue) + self.total_of(EventKind::StillOverdue)
     }
 
     /// Adds events that came after these.

@@ -34,6 +34,14 @@ pub struct Conditions {
     pub no_success_for_ms: Option<u64>,
     /// A run that was skipped or cancelled although nobody asked for that.
     pub lost: bool,
+    /// `None` unless the rule departs from the default, which is to report overdue work together with failures.
+    pub overdue: Option<bool>,
+}
+
+impl Conditions {
+    pub fn reports_overdue(&self) -> bool {
+        self.overdue.unwrap_or(self.failed_after.is_some())
+    }
 }
 
 /// Release 0.2.0 has the `bool` of `skipped` for the flags.
@@ -41,7 +49,9 @@ type Stored = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
 
 impl From<Conditions> for Stored {
     fn from(when: Conditions) -> Self {
-        let flags = u8::from(when.skipped) | u8::from(when.lost) << 1;
+        let flags = u8::from(when.skipped)
+            | u8::from(when.lost) << 1
+            | u8::from(when.reports_overdue() != when.failed_after.is_some()) << 2;
         (
             when.failed_after,
             flags,
@@ -61,6 +71,7 @@ impl From<Stored> for Conditions {
             running_longer_than_ms,
             no_success_for_ms,
             lost: flags & 2 != 0,
+            overdue: (flags & 4 != 0).then_some(failed_after.is_none()),
         }
     }
 }

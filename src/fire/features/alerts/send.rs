@@ -10,6 +10,8 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::features::alerts::leader::{Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
+use xcron_core::auxiliary::AuxKey;
+use xcron_core::directory::Directory;
 use xcron_core::features::alerts::channel::{Channel, NotSent, PARTLY_SENT};
 use xcron_core::features::alerts::rows::Mailbox;
 use xcron_core::features::alerts::sending::{
@@ -21,6 +23,10 @@ use xcron_core::release::Feature;
 use xcron_runtime::metrics::Held;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
+
+/// A little more than the pause between two searches for overdue work.
+const GATHERING_QUIET_MS: u64 = 8_000;
+const GATHERING_MAX: Duration = Duration::from_secs(30);
 
 /// A channel that has a mailbox here.
 #[derive(Default)]
@@ -37,6 +43,8 @@ struct Sender<'l> {
     sends: JoinSet<()>,
     /// When the inbox of each namespace may be emptied again, by the monotonic clock.
     next_distribution: BTreeMap<String, Duration>,
+    /// Since when each mailbox has been waiting for more overdue work, by the monotonic clock.
+    gathering: BTreeMap<AuxKey, Duration>,
 }
 
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
@@ -45,6 +53,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         outlets: BTreeMap::new(),
         sends: JoinSet::new(),
         next_distribution: BTreeMap::new(),
+        gathering: BTreeMap::new(),
     };
     // The log position at which nothing was waiting.
     let mut idle_at = None;
@@ -107,8 +116,8 @@ impl Sender<'_> {
         }
         self.outlets.retain(|key, _| by_channel.contains_key(key));
         // A send whose result cannot be recorded would be repeated without end.
-        let may_send = || parts.router.supports_alerts() && leader.group.may_fire();
-        let directory = leader.shared.directory_if_firing();
+        let may_send = || parts.router.supports_alerts() && leader.group.may_alert();
+        let directory = leader.shared.directory();
         for (key, mailboxes) in &by_channel {
             let outlet = self.outlets.entry(key.clone()).or_default();
             if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
@@ -121,6 +130,9 @@ impl Sender<'_> {
                 && outlet.sending.is_none()
                 && let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms())
                 && outlet.pacer.allows(channel.pace(), parts.clock.monotonic_ms())
+                && directory
+                    .as_ref()
+                    .is_some_and(|directory| mailboxes.iter().any(|mailbox| passes_hold(directory, mailbox)))
                 && may_send()
             {
                 let send = send(leader.clone(), key.clone(), channel.clone(), mailbox.clone());
@@ -133,17 +145,37 @@ impl Sender<'_> {
             .any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
     }
 
+    /// Whether a message that has only overdue work should wait for the other groups' searches. Work that becomes overdue together, or
+    /// that is found at an upgrade, then makes one message.
+    fn is_gathering(&mut self, row: &AuxKey, Mailbox { pending, .. }: &Mailbox) -> bool {
+        let parts = &self.leader.shared.parts;
+        if pending.total_overdue() < pending.total() || parts.trusted_clock.is_frozen() {
+            return false;
+        }
+        let now = parts.clock.monotonic();
+        let is_arriving = parts.trusted_clock.best_ms() < pending.last_ms + GATHERING_QUIET_MS;
+        is_arriving && now < *self.gathering.entry(row.clone()).or_insert(now) + GATHERING_MAX
+    }
+
     /// The mailboxes of current rules, after composing the messages that are due.
-    async fn mailboxes(&self) -> Result<Vec<Mailbox>, StoreError> {
+    async fn mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let (leader, store) = (self.leader, self.leader.group.store());
         let mut rows = alert_rows::<Mailbox>(store, &[]).await?;
         if rows.is_empty() {
             return Ok(Vec::new());
         }
         let (rules, at_ms) = (leader.rules()?, leader.shared.parts.trusted_clock.best_ms());
-        let directory = leader.shared.directory_if_firing();
+        let directory = leader.shared.directory();
+        self.gathering.retain(|key, _| {
+            rows.iter()
+                .any(|(row, mailbox)| row == key && !mailbox.pending.is_empty())
+        });
         let mut composing = Vec::new();
-        for (_, mailbox) in rows.iter().filter(|_| directory.is_some()) {
+        for (row, mailbox) in rows.iter().filter(|(_, mailbox)| {
+            directory
+                .as_ref()
+                .is_some_and(|directory| passes_hold(directory, mailbox))
+        }) {
             let channel = directory
                 .as_ref()
                 .and_then(|directory| directory.channels.get(&mailbox.id.channel_key()));
@@ -155,7 +187,9 @@ impl Sender<'_> {
                     ending: MessageEnd::Forgotten,
                 }));
             }
-            if (mailbox.id.rule_in(&rules)).is_some_and(|rule| is_digest_due(mailbox, rule.digest_ms, at_ms)) {
+            if (mailbox.id.rule_in(&rules)).is_some_and(|rule| is_digest_due(mailbox, rule.digest_ms, at_ms))
+                && !self.is_gathering(row, mailbox)
+            {
                 let mailbox = mailbox.id.clone();
                 composing.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
             }
@@ -168,6 +202,17 @@ impl Sender<'_> {
             .filter(|mailbox| mailbox.id.rule_in(&rules).is_some())
             .collect())
     }
+}
+
+/// While runs are on hold or frozen, messages wait until work becomes overdue, which suggests that the hold was forgotten.
+fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
+    let mut digests = mailbox
+        .message
+        .iter()
+        .map(|message| &message.events)
+        .chain([&mailbox.pending]);
+    !directory.holds_firing()
+        || digests.any(|events| events.total_overdue() > 0 && Some(events.last_ms) > directory.firing_held_ms)
 }
 
 /// Makes one attempt to send the mailbox's message, and records its result.

@@ -20,9 +20,9 @@ use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::{DEFAULT, TaskKey};
 use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
 
-mod overdue;
+mod late;
 
-const STEP_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a pass is this part of the condition's duration.
 const PAUSE_DIVISOR: u64 = 20;
 /// Tasks that are read without yielding to the runs on this thread.
@@ -76,7 +76,7 @@ impl<P> Pass<P> {
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let (shared, store) = (&leader.shared, leader.group.store());
     let (mut due, mut running, mut recurring) = (Pass::new(), Pass::new(), Pass::new());
-    let (mut overdue, mut own) = (overdue::Overdue::default(), OwnTasks::default());
+    let (mut late_runs, mut own) = (late::LateRuns::default(), OwnTasks::default());
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
         // While firing is held, every task would be late.
@@ -100,7 +100,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         };
         let late = if due.is_due(late_ms, now_ms) {
             Some(
-                overdue
+                late_runs
                     .step(store, &watching(|when| when.late_ms), before_ms, limit)
                     .await?,
             )
@@ -109,7 +109,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         };
         let mut candidates = vec![
             due.step(late_ms, now_ms, |_| {
-                Ok((late.unwrap_or_default(), overdue.has_more().then_some(())))
+                Ok((late.unwrap_or_default(), late_runs.has_more().then_some(())))
             })?,
             running.step(of_jobs_ms, now_ms, |from| {
                 with_facet(store, Facet::Running, from, limit)
@@ -139,10 +139,10 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 
 /// Where each namespace goes on in the index of its ids.
 #[derive(Default)]
-struct OwnTasks(BTreeMap<String, Vec<u8>>);
+pub(super) struct OwnTasks(BTreeMap<String, Vec<u8>>);
 
 impl OwnTasks {
-    fn step(
+    pub(super) fn step(
         &mut self,
         store: &GroupStore,
         watching: &BTreeSet<&str>,
@@ -169,7 +169,7 @@ impl OwnTasks {
     }
 }
 
-fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>, limit: usize) -> Step<Vec<u8>> {
+pub(super) fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>, limit: usize) -> Step<Vec<u8>> {
     // Only the facets of targets can be too common for the index.
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
         return Ok((Vec::new(), None));

@@ -128,6 +128,8 @@ HELP xcron_periods_open Periods that are failed or missed, in groups led by this
 TYPE xcron_periods_open gauge
 HELP xcron_periods_oldest_open_seconds Time since the oldest of these periods has ended, by its date in UTC.
 TYPE xcron_periods_oldest_open_seconds gauge
+HELP xcron_work_overdue Runs and periods that are unfinished after their task's `overdue_after`, in groups led by this node.
+TYPE xcron_work_overdue gauge
 HELP xcron_job_failures Long jobs that failed, timed out or lost their heartbeat, by reason.
 TYPE xcron_job_failures counter
 HELP xcron_api_answers API responses, by operation and code.

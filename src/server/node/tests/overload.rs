@@ -21,6 +21,7 @@ fn request(number: usize) -> hyper::Request<Full<Bytes>> {
 
 fn api_of(node: &Node) -> crate::ApiState {
     crate::ApiState {
+        health: node.router.clone(),
         continuity: node.router.clone(),
         foresight: Arc::default(),
         audit: crate::Audit::default(),

@@ -41,12 +41,16 @@ pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: Lis
 }
 
 pub(super) fn task(
+    api: &ApiState,
     stored: &TaskView,
     outcomes: Option<Vec<Outcome>>,
     details: ListDetails,
     sight: Sight,
 ) -> Result<TaskInfo<TrackedOutcome>, ApiError> {
-    let (mut task, key) = (view::described(stored, sight, details.describe)?, stored.task.id.key());
+    let (mut task, key) = (
+        view::described(api, stored, sight, details.describe)?,
+        stored.task.id.key(),
+    );
     if let Some(outcomes) = outcomes {
         task.outcomes = outcomes
             .iter()

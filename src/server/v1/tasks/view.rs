@@ -1,8 +1,12 @@
 //! Converts a stored task into its response.
 
+use std::sync::Arc;
+
+use crate::ApiState;
 use crate::auth::url_visibility::Sight;
 use crate::http::ApiError;
 use xcron_core::explain;
+use xcron_core::features::overdue::assess::{Assessment, Surroundings, may_owe};
 use xcron_core::form::show;
 use xcron_core::task::{Life, LiveFire, Phase, TaskView};
 use xcron_schedule::Seed;
@@ -59,8 +63,9 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
     })
 }
 
-/// The same with its schedule in words, if a language is given.
+/// The task with all of its fields, and with its schedule in words if a language is given.
 pub(crate) fn described(
+    api: &ApiState,
     stored: &TaskView,
     sight: Sight,
     language: Option<TextLanguage>,
@@ -79,6 +84,15 @@ pub(crate) fn described(
     let definition = show::complete(std::mem::take(&mut task.definition), &own.definition);
     let mut task = TaskInfo::from(task);
     task.definition = definition;
+    task.unfinished.open_failures = stored.state.open_failures();
+    let now_ms = api.clock.wall_ms();
+    if may_owe(&stored.state, now_ms) {
+        let around = api
+            .health
+            .surroundings(now_ms)
+            .unwrap_or_else(|| Surroundings::new(now_ms, Arc::default()));
+        task.unfinished.overdue = Assessment::new(Some(own), &stored.state, &around).overdue_count();
+    }
     Ok(task)
 }
 

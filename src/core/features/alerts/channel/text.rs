@@ -50,7 +50,7 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
 /// The page of the event's run in the dashboard at `origin`, or of its task while the run has no outcome.
 pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String {
     let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
-    let has_outcome = event.run.filter(|run| run.reason.is_some());
+    let has_outcome = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
     let run = match has_outcome {
         // It may stand for several periods, which the task's page lists.
         Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
@@ -117,8 +117,24 @@ impl Writer<'_> {
             return format!("xcron: {}", self.headline(event));
         }
         let totals = self.message.events.totals.iter();
-        let totals: Vec<_> = totals.map(|(kind, total)| format!("{total} {}", word(*kind))).collect();
+        let totals: Vec<_> = totals
+            .map(|(kind, total)| format!("{total} {}", self.word(*kind)))
+            .collect();
         format!("xcron: {}", totals.join(", "))
+    }
+
+    /// Like [`word`], but says "recovered" only if none of those tasks can have an open failure.
+    fn word(&self, kind: EventKind) -> &'static str {
+        let digest = &self.message.events;
+        let clear = digest
+            .samples
+            .iter()
+            .filter(|event| event.kind == kind && event.open_failures == 0);
+        if kind == EventKind::Recovered && (clear.count() as u64) < digest.total_of(kind) {
+            "with a successful run"
+        } else {
+            word(kind)
+        }
     }
 
     fn headline(&self, event: &AlertEvent) -> String {
@@ -134,6 +150,11 @@ impl Writer<'_> {
             EventKind::Late => format!("{task} is {elapsed} late"),
             EventKind::RunningTooLong => format!("{task} has been running for {elapsed}"),
             EventKind::NoSuccess => format!("{task} has had no success for {elapsed}"),
+            EventKind::Overdue => format!("{task} is overdue: unfinished after {elapsed}"),
+            EventKind::StillOverdue => format!("{task} is still overdue: unfinished after {elapsed}"),
+            EventKind::Recovered if event.open_failures > 0 => {
+                format!("{task} still has open failures, although a run has succeeded")
+            }
             EventKind::Recovered => format!("{task} recovered"),
             EventKind::CalendarExpires => format!("the calendar of {task} needs new dates"),
         }
@@ -178,7 +199,7 @@ impl Writer<'_> {
         let mut left = digest.total();
         for count in counts.into_iter().take(most) {
             let reason = count.reason.map(|reason| format!(": {}", reason.with_cause()));
-            let (word, target) = (word(count.kind), self.target(&count.target));
+            let (word, target) = (self.word(count.kind), self.target(&count.target));
             self.line(format_args!(
                 "{} {word} at {target}{}",
                 count.count,
@@ -219,6 +240,11 @@ impl Writer<'_> {
         self.line(format_args!("Target: {}", self.target(&event.target)));
         let mut room = excerpt_bytes;
         for line in event.excerpt.trim().lines() {
+            // xcron has written these lines itself, and the command in them must not be cut.
+            if event.kind.is_overdue() {
+                self.line(self.quoted(line, EXCERPT_BYTES));
+                continue;
+            }
             if room <= QUOTE.len() + CUT.len() {
                 self.line(format_args!("{QUOTE}{CUT}"));
                 break;
@@ -285,6 +311,8 @@ fn word(kind: EventKind) -> &'static str {
         EventKind::Skipped => "skipped",
         EventKind::Late => "late",
         EventKind::Lost => "lost",
+        EventKind::Overdue => "overdue",
+        EventKind::StillOverdue => "still overdue",
         EventKind::RunningTooLong => "running too long",
         EventKind::NoSuccess => "without success",
         EventKind::Recovered => "recovered",

@@ -16,7 +16,7 @@ const ROWS_AT_ONCE: usize = 512;
 type Position = (u64, TaskKey);
 
 #[derive(Default)]
-pub(super) struct Overdue {
+pub(super) struct LateRuns {
     /// Where this pass goes on.
     next: Option<Position>,
     /// Where a namespace had used up its share in the previous pass, and in this one. It goes on there in the next.
@@ -25,7 +25,7 @@ pub(super) struct Overdue {
     owners: BTreeMap<Target, String>,
 }
 
-impl Overdue {
+impl LateRuns {
     pub(super) fn has_more(&self) -> bool {
         self.next.is_some() || !self.stopped.is_empty()
     }

@@ -1,0 +1,241 @@
+//! The requests behind the health report: each group's leader says what work is unfinished there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::peer::BoxFuture;
+use crate::raft::Group;
+use crate::router::CallResult;
+use crate::router::alerts::alert_rows;
+use crate::router::call::Router;
+use crate::router::refusal::Refusal;
+use crate::router::replica::{Replicas, unless_frozen};
+use crate::router::rpc::{Route, requests};
+use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkIndex};
+use xcron_core::features::overdue::assess::Surroundings;
+use xcron_core::features::overdue::expired::ExpiredFailures;
+use xcron_core::features::overdue::findings::WorkSummary;
+use xcron_core::op::Op;
+use xcron_core::op::alert::AlertOp;
+use xcron_core::release::Feature;
+use xcron_core::secondary_index::Facet;
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId};
+
+/// An index is read for a report if it has up to about this many tasks in the whole cluster.
+const FRESH_TASKS: usize = 2_048;
+/// The namespaces of a group that are checked for a missing alert rule.
+const NAMESPACES_MAX: usize = 128;
+/// Groups that have not responded by then are reported as unknown.
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// The API's access to unfinished work.
+pub trait HealthCalls: Send + Sync + 'static {
+    /// The unfinished work of one namespace, or of all.
+    fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport>;
+
+    /// Closes the namespace's failures whose tasks have expired, and returns their number.
+    fn resolve_expired<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<u64>>;
+
+    /// What this node knows for judging a single task.
+    fn surroundings(&self, now_ms: u64) -> Option<Surroundings>;
+}
+
+/// The unfinished work of one group or of all. Nodes send it as JSON, so that it can get new fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WorkReport {
+    pub findings: Vec<HealthFinding>,
+    /// The namespaces that have pending tasks.
+    pub namespaces: BTreeSet<String>,
+    /// The groups that have not responded, or whose new leader is still counting.
+    pub unknown_groups: usize,
+}
+
+requests! { |replicas, group|
+    /// Sent during a rolling upgrade too: an older leader refuses it, and only its groups are then unknown.
+    ReadWork(id: GroupId, only: Option<String>) -> String {
+        wire: ([28, 3], [18, 3], Feature::Alerts),
+        to: (Route::Leader, id),
+        serve: serde_json::to_string(&replicas.work(group, only.as_deref()).await?).expect("plain structs always encode"),
+    }
+    CloseExpired(id: GroupId, namespace: String) -> u64 {
+        wire: ([28, 4], [18, 4], Feature::Overdue),
+        to: (Route::Write, id),
+        serve: replicas.close_expired(group, namespace).await?,
+    }
+}
+
+impl Router {
+    pub fn surveys(&self) -> &Arc<Surveys> {
+        &self.0.replicas.2
+    }
+}
+
+impl HealthCalls for Router {
+    fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
+        Box::pin(async move {
+            let (count, mut summary) = (self.groups().count(), WorkSummary::default());
+            let mut all = WorkReport {
+                unknown_groups: count.get().into(),
+                ..WorkReport::default()
+            };
+            let requests = count.iter().map(|group| ReadWork(group, only.map(str::to_owned)));
+            let asking = self.scatter(requests, count.get().into(), |_, json: String| {
+                let Ok(part) = serde_json::from_str::<WorkReport>(&json) else {
+                    return;
+                };
+                all.unknown_groups -= usize::from(part.unknown_groups == 0);
+                all.namespaces.extend(part.namespaces);
+                part.findings.into_iter().for_each(|finding| summary.add(finding));
+            });
+            drop(tokio::time::timeout(DEADLINE, asking).await);
+            WorkReport {
+                findings: summary.findings(only),
+                ..all
+            }
+        })
+    }
+
+    fn resolve_expired<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<u64>> {
+        Box::pin(async move {
+            let mut total = 0;
+            self.ask_all(
+                |group| CloseExpired(group, namespace.to_owned()),
+                |_, count| total += count,
+            )
+            .await?;
+            Ok(total)
+        })
+    }
+
+    fn surroundings(&self, now_ms: u64) -> Option<Surroundings> {
+        self.surveys().surroundings(now_ms)
+    }
+}
+
+impl Replicas {
+    async fn work(&self, group: &Group, only: Option<&str>) -> Result<WorkReport, Refusal> {
+        let (surveys, store, limit) = (&self.2, group.store(), FRESH_TASKS.div_ceil(self.count()));
+        let _reading = surveys.readers.acquire(only.unwrap_or_default(), 1).await;
+        let around = surveys.surroundings(self.0.clock.wall_ms()).ok_or(Refusal::Unknown)?;
+        let (mut summary, mut is_counting) = (WorkSummary::default(), false);
+        let (mut counted, mut sighted) = (Vec::new(), Vec::new());
+        for index in WorkIndex::ALL {
+            let (candidates, next) = index.read(store, &IndexPosition::default(), around.now_ms, limit)?;
+            if next.is_some() {
+                let complete = surveys.findings(group.id(), only, |survey| survey.complete.get(&index));
+                is_counting |= complete.is_none();
+                counted.extend(complete.into_iter().flatten());
+                sighted.extend(
+                    surveys
+                        .findings(group.id(), only, |survey| survey.partial.get(&index))
+                        .into_iter()
+                        .flatten(),
+                );
+            }
+            for candidate in candidates {
+                let Some(task) = SurveyedTask::read(store, candidate.key, around.now_ms).await? else {
+                    continue;
+                };
+                let findings = task.assess(&around).findings();
+                if next.is_none() && index.counts(candidate, &task) {
+                    findings.into_iter().for_each(|finding| summary.add(finding));
+                } else {
+                    sighted.extend(
+                        findings
+                            .into_iter()
+                            .filter(|finding| only.is_none() || finding.namespace.as_deref() == only),
+                    );
+                }
+            }
+        }
+        for minute in 0..2 {
+            let found = surveys.findings(group.id(), only, |survey| survey.sighted.get(minute));
+            sighted.splice(
+                0..0,
+                found.into_iter().flatten().filter(|finding| finding.task.is_some()),
+            );
+        }
+        refresh(store, &around, counted, limit)
+            .await?
+            .into_iter()
+            .for_each(|finding| summary.add(finding));
+        refresh(store, &around, sighted, limit)
+            .await?
+            .into_iter()
+            .for_each(|finding| summary.add_sighting(finding));
+        for (row, expired) in alert_rows::<ExpiredFailures>(store, only.unwrap_or_default().as_bytes()).await? {
+            let mut finding = HealthFinding::new(FindingKind::ExpiredFailures, str::from_utf8(&row.order).ok(), "");
+            finding.count = expired.count;
+            summary.add(finding);
+        }
+        tokio::task::yield_now().await;
+        Ok(WorkReport {
+            findings: summary.findings(only),
+            namespaces: namespaces(store, only)?,
+            unknown_groups: is_counting.into(),
+        })
+    }
+
+    /// A restore with fewer groups can leave several rows for one namespace.
+    async fn close_expired(&self, group: &Group, namespace: &str) -> Result<u64, Refusal> {
+        unless_frozen(group)?;
+        let mut total = 0;
+        for (row, expired) in alert_rows::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
+            if row.order == namespace.as_bytes() {
+                self.propose(group, &Op::Alert(Box::new(AlertOp::ResolveExpired(row, expired.count))))
+                    .await?;
+                total += expired.count;
+            }
+        }
+        Ok(total)
+    }
+}
+
+/// Reads up to `limit` of the tasks that a pass has named again, so that a fix shows at once however long the next pass takes.
+async fn refresh(
+    store: &GroupStore,
+    around: &Surroundings,
+    mut old: Vec<HealthFinding>,
+    limit: usize,
+) -> Result<Vec<HealthFinding>, StoreError> {
+    let key_of = |finding: &HealthFinding| {
+        let namespace = Namespace::parse(finding.namespace.as_deref()?).ok()?;
+        Some(TaskId::parse(finding.task.as_deref()?).ok()?.within(&namespace).key())
+    };
+    old.sort_by_key(|finding| !finding.recurring);
+    let keys: BTreeSet<_> = old.iter().filter_map(key_of).take(limit).collect();
+    old.retain(|finding| key_of(finding).is_none_or(|key| !keys.contains(&key)));
+    for key in keys {
+        let task = SurveyedTask::read(store, key, around.now_ms).await?;
+        old.extend(task.iter().flat_map(|task| task.assess(around).findings()));
+    }
+    Ok(old)
+}
+
+/// The namespaces with pending tasks. The index of ids is sorted by namespace, so one row of each is enough to find them.
+fn namespaces(store: &GroupStore, only: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
+    let mut names = vec![only.unwrap_or(DEFAULT).to_owned()];
+    let mut next = only.is_none().then(Vec::new);
+    while let Some(from) = next.take().filter(|_| names.len() < NAMESPACES_MAX) {
+        let rows = store.with_ids_bounded("", &from, 1)?;
+        if let Some(id) = rows.found.into_iter().next().map(|(id, _)| id).or(rows.stopped_at) {
+            let name = id.split(|byte| *byte == b'/').next().unwrap_or_default();
+            // "0" follows the "/" that ends the namespace.
+            next = Some([name, b"0"].concat());
+            names.push(String::from_utf8_lossy(name).into_owned());
+        }
+    }
+    let mut with_tasks = BTreeSet::new();
+    for name in names {
+        if store.facet_count(Facet::pending(&name))?.tasks > 0 {
+            with_tasks.insert(name);
+        }
+    }
+    Ok(with_tasks)
+}

@@ -1,0 +1,206 @@
+//! Finds the unfinished work of a group without reading its pending timers.
+//!
+//! A task with unfinished work is in at least one [`WorkIndex`]. Leaders pass through these indexes in bounded steps
+//! (`fire/features/alerts/overdue.rs`), and leave the results in [`Surveys`]. A health report reads a short index itself, and takes the
+//! latest pass for a long one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use xcron_core::apply::{TimerKind, View, timers_of};
+use xcron_core::directory::Directory;
+use xcron_core::features::overdue::assess::{Assessment, Surroundings, may_owe};
+use xcron_core::features::overdue::findings::WorkSummary;
+use xcron_core::secondary_index::{Facet, WITH_PERIOD, WITH_UNFINISHED_PERIOD, facets_of};
+use xcron_core::target::Target;
+use xcron_core::task::{Task, TaskState};
+use xcron_runtime::fair_queue::FairQueue;
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::health::HealthFinding;
+use xcron_types::id::{GroupId, TaskKey};
+
+/// A run that was due this recently cannot be overdue, so the start of a burst is not read.
+const YOUNG_MS: u64 = 999;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum WorkIndex {
+    Facet(Facet),
+    /// The part of the due index that lies in the past.
+    Due,
+}
+
+/// Where a pass through an index goes on. The default is its start.
+#[derive(Clone, Debug, Default)]
+pub struct IndexPosition {
+    facet: Vec<u8>,
+    due: Option<(u64, TaskKey)>,
+}
+
+/// A task that may have unfinished work.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct WorkCandidate {
+    pub key: TaskKey,
+    /// The instant and the flow of its entry, if it comes from the due index.
+    pub timer: Option<(u64, Target)>,
+}
+
+impl WorkIndex {
+    /// A task that is in several of these is counted in the first. All tasks with `period` are read, because a skipped due time
+    /// leaves a period owed without any change to the task.
+    pub const ALL: [Self; 7] = [
+        Self::Facet(Facet::Label(WITH_UNFINISHED_PERIOD)),
+        Self::Facet(Facet::Label(WITH_PERIOD)),
+        Self::Facet(Facet::Retrying),
+        Self::Facet(Facet::Running),
+        Self::Facet(Facet::Failed),
+        Self::Facet(Facet::Paused),
+        Self::Due,
+    ];
+
+    /// Up to `limit` candidates, and the next position unless the index has ended.
+    pub fn read(
+        self,
+        store: &GroupStore,
+        from: &IndexPosition,
+        now_ms: u64,
+        limit: usize,
+    ) -> Result<(Vec<WorkCandidate>, Option<IndexPosition>), StoreError> {
+        if let Self::Facet(facet) = self {
+            let Some(rows) = store.with_facet_bounded(facet, &from.facet, limit + 1)? else {
+                return Ok(Default::default());
+            };
+            let next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
+            let found = rows
+                .found
+                .iter()
+                .take(limit)
+                .map(|&(_, key)| WorkCandidate { key, timer: None });
+            return Ok((found.collect(), next.map(|facet| IndexPosition { facet, due: None })));
+        }
+        let (lowest, before_ms) = (
+            (store.low_water_ms(), TaskKey([0; 16])),
+            now_ms.saturating_sub(YOUNG_MS),
+        );
+        let from = from.due.map_or(lowest, |from| from.max(lowest));
+        if from.0 >= before_ms {
+            return Ok(Default::default());
+        }
+        let rows = store.dues_bounded(from, before_ms, limit + 1)?;
+        let due = rows
+            .found
+            .get(limit)
+            .map(|&(at_ms, key, _)| (at_ms, key))
+            .or(rows.stopped_at);
+        let runs = rows
+            .found
+            .iter()
+            .take(limit)
+            .filter(|(.., entry)| starts_run(entry.kind));
+        let found = runs.map(|&(at_ms, key, entry)| WorkCandidate {
+            key,
+            timer: Some((at_ms, entry.target)),
+        });
+        Ok((found.collect(), due.map(|_| IndexPosition { facet: Vec::new(), due })))
+    }
+
+    /// Whether this is the one place at which the task is counted.
+    pub fn counts(self, candidate: WorkCandidate, task: &SurveyedTask) -> bool {
+        let has = |index: &Self| facets_of(&task.state).any(|facet| Self::Facet(facet) == *index);
+        let first_timer = || {
+            timers_of(&task.state)
+                .into_iter()
+                .find(|(_, entry)| starts_run(entry.kind))
+        };
+        Self::ALL.into_iter().find(has).unwrap_or(Self::Due) == self
+            && candidate
+                .timer
+                .is_none_or(|(at_ms, _)| first_timer().is_some_and(|(first_ms, _)| first_ms == at_ms))
+    }
+}
+
+fn starts_run(kind: TimerKind) -> bool {
+    matches!(kind, TimerKind::Fire | TimerKind::Retry)
+}
+
+/// The rows that an [`Assessment`] needs.
+pub struct SurveyedTask {
+    task: Option<Task>,
+    state: TaskState,
+}
+
+impl SurveyedTask {
+    /// `None` if the task does not exist, or has no unfinished work.
+    pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
+        // Reads never wait, so without this a long step would delay the runs on its thread.
+        tokio::task::coop::consume_budget().await;
+        match store.state(key)? {
+            Some(state) if may_owe(&state, now_ms) || !state.failed.is_empty() => Ok(Some(Self {
+                task: store.task(key)?,
+                state,
+            })),
+            _ => Ok(None),
+        }
+    }
+
+    pub fn assess<'a>(&'a self, around: &'a Surroundings) -> Assessment<'a> {
+        Assessment::new(self.task.as_ref(), &self.state, around)
+    }
+}
+
+/// What the leader's passes have found in one group.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct GroupSurvey {
+    /// The latest complete pass through each index, and the pass that is under way.
+    pub complete: BTreeMap<WorkIndex, WorkSummary>,
+    pub partial: BTreeMap<WorkIndex, WorkSummary>,
+    /// Tasks that were found ahead of those passes, in the current minute and in the one before.
+    pub sighted: [WorkSummary; 2],
+    /// This group's part of [`Surroundings::backlog_growth`].
+    pub backlog_growth: BTreeMap<Target, i64>,
+}
+
+/// The surveys of the groups that this node leads.
+pub struct Surveys {
+    pub groups: Mutex<BTreeMap<GroupId, GroupSurvey>>,
+    /// Set when the leaders' loops start.
+    pub directory: OnceLock<watch::Receiver<Option<Arc<Directory>>>>,
+    /// One group is read for a report at a time, and namespaces alternate, so that no team's reports crowd out the others.
+    pub(super) readers: FairQueue,
+}
+
+impl Default for Surveys {
+    fn default() -> Self {
+        Self {
+            groups: Mutex::default(),
+            directory: OnceLock::new(),
+            readers: FairQueue::new(1),
+        }
+    }
+}
+
+impl Surveys {
+    /// `None` until this node knows the directory.
+    pub fn surroundings(&self, now_ms: u64) -> Option<Surroundings> {
+        let mut around = Surroundings::new(now_ms, self.directory.get()?.borrow().clone()?);
+        for (flow, growth) in self.groups.lock().values().flat_map(|survey| &survey.backlog_growth) {
+            *around.backlog_growth.entry(*flow).or_default() += growth;
+        }
+        Some(around)
+    }
+
+    /// The findings of one namespace, or of all, in the part of a group's survey that `part` selects.
+    pub(super) fn findings(
+        &self,
+        group: GroupId,
+        only: Option<&str>,
+        part: impl Fn(&GroupSurvey) -> Option<&WorkSummary>,
+    ) -> Option<Vec<HealthFinding>> {
+        Some(part(self.groups.lock().get(&group)?)?.findings(only))
+    }
+}

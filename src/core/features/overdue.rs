@@ -1,0 +1,21 @@
+//! Overdue work: runs and periods that should be finished by now, whatever holds them up (doc/health.md).
+//!
+//! Each run or period passes through these states:
+//!
+//! ```text
+//! owed --deadline passes--> overdue --leader reports it--> reported --each day, periods only--> reminded
+//! ```
+//!
+//! An item leaves any state when it is delivered or resolved. For example, a clearing that is due at 01:00 and keeps failing is owed from
+//! 01:00, is reported at 01:15, and gets a reminder at 01:15 on the next day.
+//!
+//! `assess.rs` decides what is overdue. Alerts (`notice.rs`), the health report (`findings.rs`) and a task's badge all use that one result.
+
+mod apply;
+pub mod assess;
+pub mod expired;
+pub mod findings;
+pub mod item;
+pub mod notice;
+#[cfg(test)]
+mod tests;

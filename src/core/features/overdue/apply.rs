@@ -1,0 +1,98 @@
+//! The effect of operations on the marks of overdue work, and on the counts of expired failures.
+//!
+//! Release 0.3.0 writes neither, so a resume or an expiry does that only once the group's log shows that all replicas are newer.
+
+use crate::apply::{Batch, View};
+use crate::auxiliary::{AuxKey, AuxRow};
+use crate::features::overdue::expired::ExpiredFailures;
+use crate::op::alert::OverdueReport;
+use crate::op::{Reply, Resume};
+use crate::task::Life;
+use crate::task::overdue::OverdueMarks;
+use xcron_types::id::TaskKey;
+
+impl<V: View> Batch<'_, V> {
+    /// Does nothing if any of the tasks has been reported since the leader read it. The leader's next pass finds the others again.
+    pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
+        for (key, marks) in &report.marks {
+            let stored = self
+                .touch(*key)?
+                .0
+                .after
+                .as_ref()
+                .and_then(|state| state.overdue.as_ref());
+            if stored.is_some_and(|stored| stored.version != marks.version) {
+                return Ok(false);
+            }
+        }
+        for (key, marks) in &report.marks {
+            let Some(state) = self.state_mut(*key) else { continue };
+            let stored: &mut OverdueMarks = state.overdue.get_or_insert_default();
+            let resumed_ms = stored.resumed_ms;
+            stored.clone_from(marks);
+            (stored.version, stored.resumed_ms) = (marks.version.wrapping_add(1), resumed_ms);
+            // These rules now owe a recovery.
+            if state.life == Life::Pending {
+                state.alerted.edit(|alerted| {
+                    for rule in &marks.rules {
+                        alerted.rules.entry(*rule).or_default();
+                    }
+                });
+            }
+        }
+        for (rule, events) in &report.events {
+            self.add_digest(*rule, events.clone())?;
+        }
+        Ok(true)
+    }
+
+    /// Resumes a task, and remembers when a pause with an end was over.
+    pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
+        let until_ms = self
+            .touch(resume.key)?
+            .0
+            .after
+            .as_ref()
+            .and_then(|state| state.pause.as_ref()?.until_ms);
+        let reply = self.resume(resume)?;
+        if let Some(until_ms) = until_ms
+            && self.keeps_ledgers()?
+            && let Some(state) = self.state_mut(resume.key).filter(|state| state.pause.is_none())
+        {
+            state.overdue.get_or_insert_default().resumed_ms = until_ms.min(resume.stamp.at_ms);
+        }
+        Ok(reply)
+    }
+
+    /// Adds the open failures of a task that expires at `at_ms` to the count of its namespace.
+    pub(crate) fn count_expiring_failures(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
+        let state = self.touch(key)?.0.after.as_ref();
+        let expiring = state.filter(|state| {
+            state.life == Life::Finished
+                && !state.failed.is_empty()
+                && state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms)
+        });
+        if let Some((count, id)) = expiring.and_then(|state| Some((state.open_failures(), state.extract.id.clone()?)))
+            && self.keeps_ledgers()?
+        {
+            let row = ExpiredFailures::key(id.namespace(), self.view.home());
+            let before: ExpiredFailures = self.row(&row)?.unwrap_or_default();
+            self.put_row(
+                row,
+                &ExpiredFailures {
+                    count: before.count + count,
+                },
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Subtracts the failures that the leader has seen. Any that have expired since then stay open.
+    pub(crate) fn resolve_expired(&mut self, row: &AuxKey, seen: u64) -> Result<bool, V::Error> {
+        let before: ExpiredFailures = self.row(row)?.unwrap_or_default();
+        match before.count.saturating_sub(seen) {
+            0 => self.remove_row(row.clone()),
+            count => self.put_row(row.clone(), &ExpiredFailures { count }).map(|()| true),
+        }
+    }
+}

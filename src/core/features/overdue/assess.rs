@@ -1,0 +1,202 @@
+//! Decides which runs and periods of a task are overdue. Instants are in milliseconds since the Unix epoch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::directory::Directory;
+use crate::features::overdue::item::{Cause, Owed};
+use crate::features::periods::owed::owed_periods;
+use crate::flow::{FlowLimits, flow_key_of, parts_of};
+use crate::target::Target;
+use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
+use xcron_schedule::steps;
+
+const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
+/// Replaces the default for a run in a backlog that is shrinking.
+const SHRINKING_BACKLOG_MS: u64 = 60 * 60_000;
+
+/// The facts outside a task that decide whether its work is overdue.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Surroundings {
+    pub now_ms: u64,
+    pub directory: Arc<Directory>,
+    /// By how many runs each flow's backlog has grown in the last minutes. A backlog that is younger than that has no entry.
+    pub backlog_growth: BTreeMap<Target, i64>,
+    /// A restore counts like an import: restored work gets its whole `overdue_after` again.
+    restored_ms: u64,
+}
+
+impl Surroundings {
+    pub fn new(now_ms: u64, directory: Arc<Directory>) -> Self {
+        let restored_ms = directory
+            .restored()
+            .map(|restore| restore.at_ms)
+            .max(directory.firing_held_ms);
+        Self {
+            now_ms,
+            directory,
+            backlog_growth: BTreeMap::new(),
+            restored_ms: restored_ms.unwrap_or(0),
+        }
+    }
+
+    fn is_shrinking(&self, flow: Target, limits: Option<&FlowLimits>) -> bool {
+        let pace = limits.map(|limits| limits.pace).unwrap_or_default();
+        match self.backlog_growth.get(&flow) {
+            // A new leader has no measurement yet, and a failover must not cause alerts.
+            None => pace.rate.is_some() || pace.concurrency.is_some(),
+            // A slow rate may have given this node's groups no slot in that time.
+            Some(0) => pace.rate.is_some(),
+            Some(growth) => *growth < 0,
+        }
+    }
+}
+
+/// The work that one task owes at one instant.
+pub struct Assessment<'a> {
+    /// `None` for a deleted task, whose ledger can still have unfinished periods.
+    pub(super) task: Option<&'a Task>,
+    pub(super) state: &'a TaskState,
+    pub(super) around: &'a Surroundings,
+    /// Oldest first, each with the instant from which it is overdue.
+    pub(super) owed: Vec<(Owed, u64)>,
+}
+
+/// Whether the task can have overdue work. If not, an [`Assessment`] needs neither its definition nor its [`Surroundings`].
+pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
+    state.any_ledger().is_some() || !state.live.is_empty() || state.next_start_ms().is_some_and(|at_ms| at_ms <= now_ms)
+}
+
+impl<'a> Assessment<'a> {
+    pub fn new(task: Option<&'a Task>, state: &'a TaskState, around: &'a Surroundings) -> Self {
+        let mut items = Vec::new();
+        // If the schedule is too costly to search here, its next due time stands in for the periods that it would open.
+        let has_all_periods = steps::quickly(|| items = owed_periods(task, state, around.now_ms)).is_some();
+        let has_plain_dues = state.ledger.is_none() || !has_all_periods;
+        if state.life == Life::Pending {
+            items.extend(
+                owed_runs(state, around.now_ms).filter(|run| has_plain_dues || run.fire.trigger != Trigger::Schedule),
+            );
+        }
+        let flows = &around.directory.flows;
+        let flow =
+            task.filter(|_| !items.is_empty() && !flows.is_empty())
+                .and_then(|Task { id, definition, .. }| {
+                    flows.get_key_value(&flow_key_of(id, definition.flow.as_deref(), &definition.callback.url))
+                });
+        let obstacle = match flow {
+            _ if around.directory.is_frozen() => Some(Cause::Frozen),
+            _ if around.directory.holds_firing() => Some(Cause::Held),
+            Some((key, limits)) if limits.pause.is_some() => Some(Cause::FlowPaused(parts_of(key).1.to_owned())),
+            _ => None,
+        };
+        let is_shrinking = around.is_shrinking(state.lane(Trigger::Schedule), flow.map(|(_, limits)| limits));
+        let earliest_ms = task.map_or(0, |task| task.created_ms).max(around.restored_ms);
+        let with_deadline = |mut item: Owed| {
+            if let (Some(obstacle), Cause::Queued | Cause::Retrying(_)) = (&obstacle, &item.cause) {
+                item.cause = obstacle.clone();
+            }
+            let since_ms = item.due_ms.max(earliest_ms);
+            let deadline_ms = match task.and_then(|task| task.definition.overdue_after_ms) {
+                Some(explicit_ms) => since_ms.saturating_add(explicit_ms),
+                None => default_deadline_ms(&item, state, since_ms, is_shrinking),
+            };
+            (item, deadline_ms)
+        };
+        Self {
+            task,
+            state,
+            around,
+            owed: items.into_iter().map(with_deadline).collect(),
+        }
+    }
+
+    pub(super) fn overdue(&self) -> impl Iterator<Item = &Owed> {
+        let overdue = self
+            .owed
+            .iter()
+            .filter(|(_, deadline_ms)| *deadline_ms <= self.around.now_ms);
+        overdue.map(|(item, _)| item)
+    }
+
+    pub fn overdue_count(&self) -> u64 {
+        self.overdue().count() as u64
+    }
+}
+
+/// The deadline of a task without `overdue_after`, which excuses deliberate waits and work that is making progress.
+fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, is_shrinking: bool) -> u64 {
+    let excused_ms = match item.cause {
+        Cause::Parent { has_alerted: true, .. } => return since_ms,
+        Cause::Parent { has_alerted: false, .. } => return u64::MAX,
+        Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms),
+        Cause::Queued | Cause::Running => latest_progress_ms(state),
+        _ => None,
+    };
+    let resumed_ms = state.overdue.as_ref().map(|marks| marks.resumed_ms);
+    let from_ms = [excused_ms, resumed_ms, Some(item.excused_until_ms)]
+        .into_iter()
+        .flatten()
+        .fold(since_ms, u64::max);
+    let is_draining = is_shrinking && item.cause == Cause::Queued;
+    from_ms.saturating_add(if is_draining {
+        SHRINKING_BACKLOG_MS
+    } else {
+        DEFAULT_OVERDUE_AFTER_MS
+    })
+}
+
+/// When the task last finished a run or started a period. A running job counts as progress until its next report is due.
+fn latest_progress_ms(state: &TaskState) -> Option<u64> {
+    let ended = state
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.attempts > 0 && outcome.fire.trigger != Trigger::Result);
+    let is_advancing =
+        |live: &&LiveFire| live.is_running() || (live.attempts == 0 && live.fire.trigger.period().is_some());
+    let advancing = state.live.iter().filter(is_advancing).map(LiveFire::at_ms);
+    ended.map(|outcome| outcome.at_ms).chain(advancing).max()
+}
+
+/// The runs without an outcome, apart from those of periods. A run that has finally failed is an open failure instead.
+fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
+    let is_run = |live: &&LiveFire| !matches!(live.fire.trigger, Trigger::Result | Trigger::Period(_));
+    let live = state.live.iter().filter(is_run).map(|live| {
+        let due_ms = if live.fire.trigger.is_replay() {
+            requested_ms(state, live)
+        } else {
+            state.start_ms(live.fire)
+        };
+        Owed::new(live.fire, due_ms, Cause::of_live(state, live))
+    });
+    // Pausing a plain recurring task asks for its due times to be skipped, so they are not owed.
+    let is_skipped = state.pause.is_some() && state.is_recurring() && state.ledger.is_none();
+    let next = state
+        .next_due_ms
+        .filter(|due_ms| *due_ms <= now_ms && !is_skipped)
+        .map(FireKey::scheduled);
+    let cause = if state.pause.is_some() {
+        Cause::Paused
+    } else {
+        Cause::Queued
+    };
+    live.chain(next.map(|fire| Owed::new(fire, state.start_ms(fire), cause)))
+}
+
+/// When a client asked for this backfill or redrive, whose due time is old on purpose.
+fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
+    let oldest_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
+    match (live.phase, oldest_attempt) {
+        (Phase::Queued { at_ms }, _) => at_ms,
+        (_, Some(attempt)) if attempt.number == 1 => attempt.at_ms,
+        // The first attempt is no longer on record, so the last write before the recorded ones is the best estimate.
+        _ => {
+            let before_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
+            let writes = state.answered.iter().map(|write| write.at_ms);
+            writes
+                .filter(|at_ms| *at_ms <= before_ms)
+                .fold(live.fire.due_ms, u64::max)
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Describes unfinished work for the health report, and sums up any amount of it in bounded space.
+
+use std::collections::BTreeMap;
+
+use crate::features::overdue::assess::Assessment;
+use crate::features::overdue::item::{Cause, Owed, command};
+use xcron_schedule::local_time;
+use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::json::Timestamp;
+
+const PERIODS_NAMED: usize = 8;
+/// The tasks that are named for each namespace and kind of finding.
+const TASKS_NAMED: usize = 20;
+
+impl Assessment<'_> {
+    /// At most one finding each for the task's overdue work, its open failures, and its retries that are not overdue yet.
+    pub fn findings(&self) -> Vec<HealthFinding> {
+        let overdue: Vec<&Owed> = self.overdue().collect();
+        let owed = self.owed.iter().map(|(item, _)| item);
+        let retrying: Vec<&Owed> = owed
+            .clone()
+            .filter(|item| overdue.is_empty() && matches!(item.cause, Cause::Retrying(_)))
+            .collect();
+        let plain = || {
+            self.state
+                .listed_failures()
+                .filter(|outcome| outcome.fire.trigger.period().is_none())
+        };
+        let displaced: u64 = plain().map(|outcome| outcome.count.saturating_sub(1)).sum();
+        let plain: Vec<Owed> = plain()
+            .map(|outcome| Owed::new(outcome.fire, outcome.fire.due_ms, Cause::Failed(*outcome)))
+            .collect();
+        let is_open = |item: &&Owed| {
+            matches!(
+                item.cause,
+                Cause::Failed(_) | Cause::Retired | Cause::Parent { has_alerted: true, .. }
+            )
+        };
+        let failed: Vec<&Owed> = owed.filter(is_open).chain(&plain).collect();
+        let all = [
+            self.finding(FindingKind::Overdue, &overdue, 0),
+            self.finding(FindingKind::OpenFailures, &failed, displaced),
+            self.finding(FindingKind::Retrying, &retrying, 0),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    /// Describes `items` by the oldest one. `unlisted` is the number of further runs of which the task keeps only a count.
+    pub(super) fn finding(&self, kind: FindingKind, items: &[&Owed], unlisted: u64) -> Option<HealthFinding> {
+        let (oldest, id) = (items.first()?, self.state.extract.id.as_ref()?);
+        let (advice, count) = (oldest.advice(id), items.len() as u64 + unlisted);
+        let due = local_time(oldest.due_ms, self.task.and_then(|task| task.definition.timezone()));
+        let message = format!(
+            "Task {} has unfinished work since {due}. {}: {}",
+            id.id(),
+            subject(items, count),
+            advice.why
+        );
+        let run = match &oldest.cause {
+            Cause::Failed(outcome) => outcome.run(),
+            _ => self.state.run(oldest.fire),
+        };
+        let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
+        finding.periods = labels(items);
+        finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
+        (finding.task, finding.count) = (Some(id.id().to_owned()), count);
+        finding.fire_id = Some(run.id(id.key()).to_string());
+        finding.since = Some(Timestamp::from_millis(oldest.due_ms));
+        finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
+        (finding.cause, finding.command) = (Some(advice.name.to_owned()), Some(advice.command));
+        Some(finding)
+    }
+}
+
+fn labels(items: &[&Owed]) -> Vec<String> {
+    items
+        .iter()
+        .filter_map(|item| item.label())
+        .take(PERIODS_NAMED)
+        .collect()
+}
+
+/// Names the items for a sentence that goes on with the cause of the oldest, such as `Period 2027-03-02`.
+pub(super) fn subject(items: &[&Owed], count: u64) -> String {
+    let labels = labels(items);
+    let more = if count > labels.len() as u64 { ", …" } else { "" };
+    match (&labels[..], count) {
+        ([], 1) => "One run".to_owned(),
+        ([], _) => format!("{count} runs; the oldest"),
+        ([label], 1) => format!("Period {label}"),
+        _ => format!("{count} periods ({}{more}); the oldest", labels.join(", ")),
+    }
+}
+
+/// Findings about tasks, by namespace and kind. Recurring tasks and the oldest work are named, and the rest is only counted.
+#[derive(Clone, Debug, Default)]
+pub struct WorkSummary(BTreeMap<(String, FindingKind), Bucket>);
+
+#[derive(Clone, Debug, Default)]
+struct Bucket {
+    named: Vec<HealthFinding>,
+    /// The runs and periods of all other tasks.
+    others: u64,
+}
+
+impl WorkSummary {
+    /// Adds the finding of one task, or the count of a finding without a task. A task that is named already is not counted again.
+    pub fn add(&mut self, finding: HealthFinding) {
+        self.insert(finding, false);
+    }
+
+    /// Like [`Self::add`] for a task that may be among those that are only counted so far.
+    pub fn add_sighting(&mut self, finding: HealthFinding) {
+        self.insert(finding, true);
+    }
+
+    fn insert(&mut self, finding: HealthFinding, may_be_counted: bool) {
+        let bucket = self
+            .0
+            .entry((finding.namespace.clone().unwrap_or_default(), finding.kind))
+            .or_default();
+        if bucket.named.iter().any(|known| known.task == finding.task) {
+            return;
+        }
+        if may_be_counted {
+            bucket.others = bucket.others.saturating_sub(finding.count);
+        }
+        if finding.task.is_none() {
+            bucket.others += finding.count;
+            return;
+        }
+        let place = bucket.named.partition_point(|known| {
+            (!known.recurring, known.since, &known.task) < (!finding.recurring, finding.since, &finding.task)
+        });
+        bucket.named.insert(place, finding);
+        if bucket.named.len() > TASKS_NAMED {
+            bucket.others += bucket.named.pop().map_or(0, |dropped| dropped.count);
+        }
+    }
+
+    /// The number of overdue runs and periods in all namespaces.
+    pub fn overdue(&self) -> u64 {
+        let buckets = self.0.iter().filter(|((_, kind), _)| *kind == FindingKind::Overdue);
+        buckets
+            .map(|(_, bucket)| bucket.others + bucket.named.iter().map(|finding| finding.count).sum::<u64>())
+            .sum()
+    }
+
+    /// The findings of one namespace or of all, with one more for each count of unnamed tasks.
+    pub fn findings(&self, only: Option<&str>) -> Vec<HealthFinding> {
+        let mut findings = Vec::new();
+        for ((namespace, kind), Bucket { named, others }) in &self.0 {
+            if only.is_some_and(|only| only != namespace) {
+                continue;
+            }
+            findings.extend_from_slice(named);
+            let (what, verb) = match kind {
+                _ if *others == 0 => continue,
+                FindingKind::Overdue => ("Overdue runs and periods of further tasks", "task list --order due"),
+                FindingKind::Retrying => ("Runs of further tasks that are being retried", "runs --status retrying"),
+                FindingKind::ExpiredFailures => (
+                    "Failed runs whose tasks have expired unresolved",
+                    "task resolve --expired --note TEXT",
+                ),
+                _ => ("Open failures of further tasks", "task failed --open"),
+            };
+            let mut rest = HealthFinding::new(*kind, Some(namespace), format!("{what}: {others}"));
+            (rest.count, rest.command) = (*others, Some(command(namespace, verb, "", "")));
+            findings.push(rest);
+        }
+        findings
+    }
+}

@@ -1,0 +1,165 @@
+//! One run or period that is still owed, why it is unfinished, and the command that helps.
+
+use crate::reason::Reason;
+use crate::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, TaskState};
+use xcron_types::id::{DEFAULT, TaskId};
+
+/// Instants are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Owed {
+    pub(crate) fire: FireKey,
+    /// The due time with its jitter. For work that a client has asked for, the time of that request.
+    pub(crate) due_ms: u64,
+    /// The end of a deliberate wait, such as for a parent. The default `overdue_after` counts from here if that is later.
+    pub(crate) excused_until_ms: u64,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// Waits for its first response, or for its place behind other runs.
+    Queued,
+    Running,
+    Retrying(Reason),
+    Paused,
+    FlowPaused(String),
+    Held,
+    Frozen,
+    /// A period whose due time has passed without starting it, for example after `skip-next`.
+    NotStarted,
+    /// Waits for the period with this label, because of `in_order` or because its job is in doubt.
+    EarlierPeriod(String),
+    /// `has_alerted` means that the wait has outlasted `needs.alert_after`, and was reported as a failure.
+    Parent {
+        task: String,
+        has_alerted: bool,
+    },
+    Failed(Outcome),
+    /// A period of a task that was deleted or no longer has `period`.
+    Retired,
+}
+
+impl Cause {
+    pub(crate) fn of_live(state: &TaskState, live: &LiveFire) -> Self {
+        match live.phase {
+            Phase::Running { .. } => Self::Running,
+            _ if state.is_held(live) => Self::Paused,
+            Phase::Retrying { reason, .. } => Self::Retrying(reason),
+            Phase::Queued { .. } | Phase::Claimed { .. } => Self::Queued,
+        }
+    }
+
+    /// How the last attempt ended, if that is the cause.
+    pub(super) fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) => Some(*reason),
+            _ => None,
+        }
+    }
+}
+
+/// A [`Cause`] as people and programs are told it.
+pub(super) struct Advice {
+    /// The `cause` in the API.
+    pub(super) name: &'static str,
+    pub(super) why: String,
+    pub(super) command: String,
+}
+
+impl Owed {
+    pub(crate) fn new(fire: FireKey, due_ms: u64, cause: Cause) -> Self {
+        Self {
+            fire,
+            due_ms,
+            excused_until_ms: 0,
+            cause,
+        }
+    }
+
+    pub(super) fn label(&self) -> Option<String> {
+        self.fire.trigger.period().map(PeriodRun::label)
+    }
+
+    /// Never suggests a command that would repeat work in doubt.
+    pub(super) fn advice(&self, id: &TaskId) -> Advice {
+        let (namespace, label) = (id.namespace(), self.label());
+        let on_task = |verb: &str| command(namespace, verb, id.id(), "");
+        let on_period = |verb: &str, more: &str| {
+            let flags = format!(" --period {}{more}", label.as_deref()?);
+            Some(command(namespace, verb, id.id(), &flags))
+        };
+        let retry = || on_period("task run", "").unwrap_or_else(|| on_task("task retry"));
+        let look = || {
+            on_task(if label.is_some() {
+                "task periods"
+            } else {
+                "task history"
+            })
+        };
+        let (name, why, command) = match &self.cause {
+            Cause::Queued => (
+                "queued",
+                "waiting behind other runs, or for a response".into(),
+                on_task("task explain"),
+            ),
+            Cause::Running => ("running", "the job is still running".into(), on_task("task history")),
+            Cause::Retrying(reason) => (
+                "retrying",
+                format!("being retried after {}", reason.with_cause()),
+                retry(),
+            ),
+            Cause::Paused => ("paused", "the task is paused".into(), on_task("task resume")),
+            Cause::FlowPaused(flow) => (
+                "flow_paused",
+                "the task's flow is paused".into(),
+                command(namespace, "flow resume", flow, ""),
+            ),
+            Cause::Held => (
+                "held",
+                "all runs are on hold".into(),
+                "xcron cluster resume-firing --dry-run".into(),
+            ),
+            Cause::Frozen => (
+                "frozen",
+                "the cluster is frozen (if another cluster has taken over, stop this one instead)".into(),
+                "xcron cluster unfreeze".into(),
+            ),
+            Cause::NotStarted => ("not_started", "the due time passed without a run".into(), retry()),
+            Cause::EarlierPeriod(earlier) => ("earlier_period", format!("waiting for period {earlier}"), look()),
+            Cause::Parent { task, .. } => (
+                "parent",
+                format!("waiting for task {task}"),
+                command(namespace, "task periods", task, ""),
+            ),
+            Cause::Failed(outcome) if outcome.reason == Reason::WaitingForParent => {
+                ("parent", "waiting for another task".into(), look())
+            }
+            Cause::Failed(outcome) if outcome.is_in_doubt() => (
+                "in_doubt",
+                "the work may be done already, so check before you retry".into(),
+                look(),
+            ),
+            Cause::Failed(outcome) => ("failed", format!("ended as {}", outcome.reason.with_cause()), retry()),
+            Cause::Retired => (
+                "retired",
+                "the task was deleted, or no longer has `period`".into(),
+                on_period("task resolve", " --note TEXT").unwrap_or_else(look),
+            ),
+        };
+        Advice { name, why, command }
+    }
+}
+
+/// A line that is safe to paste into a shell. `name` is a user's text, and may be empty. `flags` begins with a space.
+pub fn command(namespace: &str, verb: &str, name: &str, flags: &str) -> String {
+    let flags = match namespace {
+        DEFAULT => flags.to_owned(),
+        _ => format!("{flags} --namespace={namespace}"),
+    };
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._:/-".contains(c));
+    match name {
+        "" => format!("xcron {verb}{flags}"),
+        _ if is_plain && !name.starts_with('-') => format!("xcron {verb} {name}{flags}"),
+        _ => format!("xcron {verb}{flags} -- '{}'", name.replace('\'', r"'\''")),
+    }
+}

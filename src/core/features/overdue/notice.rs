@@ -1,0 +1,152 @@
+//! Decides what alert rules are told about overdue work: each item once, and a daily reminder of unfinished periods.
+//!
+//! The leader writes the events into the operation, because replicas know neither time zones nor the directory while they apply.
+
+use crate::features::alerts::event;
+use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
+use crate::features::alerts::rules::{GroupRule, RuleSet};
+use crate::features::overdue::assess::Assessment;
+use crate::features::overdue::findings::subject;
+use crate::features::overdue::item::{Cause, Owed, command};
+use crate::op::alert::OverdueReport;
+use crate::reason::Reason;
+use crate::task::{FireKey, Verdict};
+use xcron_types::id::TaskKey;
+
+const REMINDER_MS: u64 = 24 * 60 * 60_000;
+
+impl Assessment<'_> {
+    /// Adds to `report` whatever the matching rules have not been told yet.
+    pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
+        let (overdue, now_ms) = (Vec::from_iter(self.overdue()), self.around.now_ms);
+        let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
+        let rules: Vec<&GroupRule> = rules
+            .rules
+            .iter()
+            .take_while(|_| !overdue.is_empty())
+            .filter(is_watching)
+            .collect();
+        if rules.is_empty() {
+            return;
+        }
+        let old = self.state.overdue.as_deref().cloned().unwrap_or_default();
+        let mut marks = old.clone();
+        let is_known = |item: &Owed| old.has_reported(item.fire);
+        if !self.owed.iter().any(|(item, _)| is_known(item)) {
+            // The first day counts from the alert of a failure, so a period that failed before the upgrade is mentioned at once.
+            let failed_ms = overdue
+                .iter()
+                .filter_map(|item| self.failure_alerted_ms(rules[0], item));
+            marks.reminded_ms = failed_ms.fold(now_ms, u64::min);
+        }
+        let has_reminder = marks.reminded_ms + REMINDER_MS <= now_ms && overdue.iter().any(|item| is_period(item));
+        marks.rules = rules.iter().map(|rule| rule.id).collect();
+        if !has_reminder && marks.rules == old.rules && overdue.iter().all(|item| is_known(item)) {
+            return;
+        }
+        for rule in rules {
+            let was_told = |item: &&Owed| {
+                (old.rules.contains(&rule.id) && is_known(item)) || self.failure_alerted_ms(rule, item).is_some()
+            };
+            let (mut reminded, new): (Vec<&Owed>, Vec<&Owed>) = overdue.iter().copied().partition(was_told);
+            reminded.retain(|item| has_reminder && is_period(item));
+            for event in [
+                self.event(EventKind::Overdue, &new),
+                self.event(EventKind::StillOverdue, &reminded),
+            ]
+            .into_iter()
+            .flatten()
+            {
+                report.events.entry(rule.id).or_default().merge(event.into());
+            }
+        }
+        if has_reminder {
+            marks.reminded_ms = now_ms;
+        }
+        // An item that is making progress again keeps its mark, so that another setback does not report it twice.
+        let reported = self
+            .owed
+            .iter()
+            .filter(|(item, deadline_ms)| *deadline_ms <= now_ms || is_known(item));
+        marks.set_reported(reported.map(|(item, _)| item.fire));
+        report.marks.push((key, marks));
+    }
+
+    /// The first instant after `after_ms` at which there may be something new to report. The test clock stops there.
+    pub fn next_report_ms(&self, after_ms: u64) -> Option<u64> {
+        let reminded = self.state.overdue.as_ref().filter(|_| self.overdue().any(is_period));
+        let deadlines = self.owed.iter().map(|(_, deadline_ms)| *deadline_ms);
+        deadlines
+            .chain(reminded.map(|marks| marks.reminded_ms + REMINDER_MS))
+            .filter(|at_ms| *at_ms > after_ms)
+            .min()
+    }
+
+    /// When the rule has reported this period as a failure, if it has.
+    fn failure_alerted_ms(&self, rule: &GroupRule, item: &Owed) -> Option<u64> {
+        let after = rule.when.failed_after?;
+        let at_ms = match &item.cause {
+            Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.around.now_ms)?,
+            Cause::Failed(outcome) => {
+                let was_alerted = match outcome.reason {
+                    Reason::Missed | Reason::Restored => true,
+                    _ => {
+                        outcome.verdict == Verdict::Failed
+                            && outcome.reason != Reason::Cancelled
+                            && self.state.consecutive_failures().max(1) >= after
+                    }
+                };
+                was_alerted.then_some(outcome.at_ms)?
+            }
+            _ => return None,
+        };
+        let stored = self
+            .around
+            .directory
+            .rules
+            .get(&format!("{}/{}", rule.namespace, rule.name))?;
+        (stored.created_ms <= at_ms).then_some(at_ms)
+    }
+
+    fn event(&self, kind: EventKind, items: &[&Owed]) -> Option<AlertEvent> {
+        let (oldest, id, count) = (items.first()?, self.state.extract.id.as_ref()?, items.len() as u64);
+        let (mut advice, definition) = (oldest.advice(id), self.task.map(|task| &task.definition));
+        // Chats would fetch a URL for a preview, so the renderer breaks URLs up. The list shows the flow's name intact.
+        if advice.command.contains("://") {
+            advice.command = command(id.namespace(), "flow list", "", "");
+        }
+        let live = self.state.live.iter().find(|live| live.fire == oldest.fire);
+        Some(AlertEvent {
+            kind,
+            at_ms: self.around.now_ms,
+            task: id.id().to_owned(),
+            timezone: definition
+                .and_then(|definition| definition.timezone())
+                .map(str::to_owned),
+            target: definition.map_or_else(
+                || "none".to_owned(),
+                |definition| event::target(&definition.callback.url),
+            ),
+            run: Some(EventRun {
+                id: self.state.run(oldest.fire).id(id.key()),
+                fire: FireKey {
+                    due_ms: oldest.due_ms.min(oldest.fire.due_ms),
+                    ..oldest.fire
+                },
+                attempts: live.map_or(0, |live| live.attempts),
+                reason: oldest.cause.reason(),
+            }),
+            count,
+            consecutive_failures: self.state.consecutive_failures(),
+            elapsed_ms: Some(self.around.now_ms.saturating_sub(oldest.due_ms)),
+            excerpt: format!("{}: {}\nRun: {}", subject(items, count), advice.why, advice.command),
+            open_failures: 0,
+            is_prominent: self.state.is_recurring()
+                || definition.is_none_or(|definition| definition.callback.completion().is_some()),
+        })
+    }
+}
+
+fn is_period(item: &Owed) -> bool {
+    item.fire.trigger.period().is_some()
+}

@@ -1,0 +1,121 @@
+//! Deadlines, reports and stored bytes. `tests/it/overdue.rs` has the same from a user's view.
+
+use std::sync::Arc;
+
+use crate::apply::testing::MemoryGroup;
+use crate::directory::Directory;
+use crate::features::alerts::rows::Outbox;
+use crate::features::alerts::rule::Rule;
+use crate::features::alerts::rules::RuleSet;
+use crate::features::overdue::assess::{Assessment, Surroundings};
+use crate::features::overdue::findings::WorkSummary;
+use crate::features::overdue::item::command;
+use crate::op::alert::{AlertOp, OverdueReport};
+use crate::op::{Op, Reply};
+use crate::stored::encode_state;
+use crate::task::overdue::OverdueMarks;
+use crate::task::testing::{once, task, view};
+use crate::task::{FireKey, RuleId, TaskView};
+use xcron_types::health::{FindingKind, HealthFinding};
+
+const MINUTE_MS: u64 = 60_000;
+const DUE_MS: u64 = 1_000 * MINUTE_MS;
+
+fn timer() -> TaskView {
+    view(task("t", once(DUE_MS, "http://shop/")), DUE_MS)
+}
+
+/// The minutes after the due time at which the timer is overdue, if its flow's backlog has grown by `growth` runs.
+fn overdue_after_minutes(timer: &TaskView, growth: i64) -> u64 {
+    let mut around = Surroundings::new(DUE_MS, Arc::default());
+    around.backlog_growth.insert(timer.state.target, growth);
+    (Assessment::new(Some(&timer.task), &timer.state, &around).owed[0].1 - DUE_MS) / MINUTE_MS
+}
+
+#[test]
+fn only_a_shrinking_backlog_is_excused_for_an_hour() {
+    assert_eq!(
+        [-1, 0, 1].map(|growth| overdue_after_minutes(&timer(), growth)),
+        [60, 15, 15]
+    );
+}
+
+#[test]
+fn an_explicit_limit_excuses_no_backlog() {
+    let mut timer = timer();
+    timer.task.definition.overdue_after_ms = Some(15 * MINUTE_MS);
+    assert_eq!(overdue_after_minutes(&timer, -1), 15);
+}
+
+#[test]
+fn the_limit_counts_from_the_later_of_jitter_and_creation() {
+    let mut timer = timer();
+    timer.state.delay_ms = 5 * MINUTE_MS;
+    assert_eq!(overdue_after_minutes(&timer, 0), 20);
+    timer.task.created_ms = DUE_MS + 30 * MINUTE_MS;
+    assert_eq!(overdue_after_minutes(&timer, 0), 45);
+}
+
+#[test]
+fn a_report_that_is_proposed_twice_raises_one_event() {
+    let (timer, mut group, mut directory, mut rule) =
+        (timer(), MemoryGroup::default(), Directory::default(), Rule::default());
+    (directory.revision, rule.when.failed_after) = (1, Some(1));
+    directory.rules.insert("default/all".into(), rule);
+    let (key, rules, mut report) = (timer.task.id.key(), RuleSet::of(&directory), OverdueReport::default());
+    let around = Surroundings::new(2 * DUE_MS, Arc::new(directory));
+    Assessment::new(Some(&timer.task), &timer.state, &around).report(key, &rules, &mut report);
+    group.apply(Op::Migrated {
+        key,
+        task: None,
+        state: Some(encode_state(&timer.state).into()),
+    });
+    group.apply(Op::Alert(Box::new(AlertOp::SetRules { rules, replaces: None })));
+    let replies = [(); 2].map(|()| group.apply(Op::Alert(Box::new(AlertOp::ReportOverdue(report.clone())))));
+    assert_eq!(replies, [Reply::Done, Reply::Changed]);
+    assert_eq!(group.rows::<Outbox>()[0].1.open.total(), 1);
+}
+
+#[test]
+fn a_summary_names_the_recurring_task_among_many_timers_and_counts_all() {
+    let mut summary = WorkSummary::default();
+    for number in 0..500 {
+        let mut finding = HealthFinding::new(FindingKind::Overdue, Some("shop"), "");
+        (finding.task, finding.count, finding.recurring) = (Some(format!("t{number}")), 1, number == 400);
+        summary.add(finding);
+    }
+    let findings = summary.findings(None);
+    assert_eq!(
+        (findings[0].task.as_deref(), findings.len(), summary.overdue()),
+        (Some("t400"), 21, 500)
+    );
+}
+
+#[test]
+fn a_name_in_a_command_is_never_a_flag_or_shell_syntax() {
+    assert_eq!(
+        command("a", "task retry", "--all", ""),
+        "xcron task retry --namespace=a -- '--all'"
+    );
+    assert_eq!(
+        command("default", "flow show", "http://a'$b", ""),
+        r"xcron flow show -- 'http://a'\''$b'"
+    );
+}
+
+#[test]
+fn the_bytes_of_a_report_and_its_marks_are_frozen() {
+    let mut marks = OverdueMarks::default();
+    (marks.version, marks.rules, marks.reminded_ms, marks.resumed_ms) = (2, vec![RuleId([3; 8])], 4, 5);
+    marks.set_reported([6, 7, 9].map(FireKey::scheduled).into_iter());
+    let key = timer().task.id.key();
+    let report = OverdueReport {
+        marks: vec![(key, marks)],
+        ..OverdueReport::default()
+    };
+    let expected = [&[12, 1][..], &key.0, &[2, 1], &[3; 8], &[2, 6, 7, 9, 9, 4, 5, 0]].concat();
+    assert_eq!(
+        postcard::to_stdvec(&AlertOp::ReportOverdue(report)).expect("it encodes"),
+        expected
+    );
+}

@@ -1,0 +1,119 @@
+//! Lists the periods that a task still owes, for `features/overdue.rs`.
+
+use crate::features::overdue::item::{Cause, Owed};
+use crate::features::periods::dates::Dates;
+use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage, unsent};
+use crate::reason::Reason;
+use crate::task::{Outcome, StartedBy, Task, TaskState};
+
+/// The periods whose due time has come and that are not closed. `task` is `None` for a deleted task.
+pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) -> Vec<Owed> {
+    let Some(ledger) = state.any_ledger() else {
+        return Vec::new();
+    };
+    let dates = task.and_then(Dates::of);
+    let created_ms = task.map_or(0, |task| task.created_ms);
+    // A period from before the task's creation is owed only from the due time that opens it.
+    let scheduled_ms = |index| dates.as_ref()?.due_of(index).filter(|due_ms| *due_ms >= created_ms);
+    let mut owed = Vec::new();
+    if let Some(dates) = dates.as_ref().filter(|_| !ledger.is_imported) {
+        owed.extend(dates.overlooked(ledger).map(|index| {
+            let missed = unsent(ledger.first_round(index), Reason::Missed, now_ms);
+            Owed::new(missed.fire, dates.end_ms(index), late_workday(missed))
+        }));
+        let passed = dates.passed(ledger, state, now_ms);
+        for index in passed.filter(|index| dates.owes(ledger, *index) && ledger.mark(*index) == Mark::Unopened) {
+            let first_due_ms = || {
+                dates
+                    .timetable
+                    .as_ref()?
+                    .next_after(created_ms)
+                    .filter(|_| ledger.next == ledger.first)
+            };
+            let due_ms = scheduled_ms(index)
+                .or_else(first_due_ms)
+                .unwrap_or_else(|| dates.end_ms(index));
+            let cause = match state.next_due_ms {
+                _ if state.pause.is_some() => Cause::Paused,
+                Some(next_ms) if next_ms <= now_ms => Cause::Queued,
+                _ => Cause::NotStarted,
+            };
+            let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
+            owed.push(Owed {
+                // A client has postponed the due time, which is like a pause with an end.
+                excused_until_ms: state.next_due_ms.filter(|_| state.is_touched).unwrap_or(0),
+                ..Owed::new(
+                    ledger.first_round(index).fire(due_ms, 0),
+                    not_before_ms.max(due_ms + state.delay_ms),
+                    cause,
+                )
+            });
+        }
+    }
+    let blocker = blocker(ledger, state);
+    let has_parents = dates.as_ref().is_some_and(|dates| !dates.rule.needs.is_empty());
+    for entry in ledger.entries.values() {
+        // A retry or a late start moves `entry.due_ms`, but must not make the period look young.
+        let first_ms = scheduled_ms(entry.run.index).filter(|_| entry.run.round == 0);
+        let due_ms = entry.due_ms.min(first_ms.unwrap_or(u64::MAX)) + state.delay_ms;
+        let cause = match (cause_of(entry, state), &blocker) {
+            (Cause::Queued, Some((index, cause))) if *index != entry.run.index => cause.clone(),
+            (own, _) => own,
+        };
+        // The fire of a child is due when its parents were met.
+        let has_waited = has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none();
+        owed.push(Owed {
+            excused_until_ms: if has_waited { entry.fire().due_ms } else { 0 },
+            ..Owed::new(entry.fire(), due_ms.max(entry.not_before_ms), cause)
+        });
+    }
+    owed.extend(ledger.missed().map(|index| {
+        let missed = unsent(ledger.first_round(index), Reason::Missed, ledger.missed_ms);
+        Owed::new(
+            missed.fire,
+            ledger.missed_ms.min(scheduled_ms(index).unwrap_or(u64::MAX)),
+            Cause::Failed(missed),
+        )
+    }));
+    if task.is_none() || state.ledger.is_none() {
+        for item in &mut owed {
+            item.cause = Cause::Retired;
+        }
+    }
+    owed.sort_by_key(|item| item.fire.trigger);
+    owed
+}
+
+/// A later period has covered the hours of a date that became a workday afterwards, so nobody should retry it unchecked.
+fn late_workday(missed: Outcome) -> Cause {
+    Cause::Failed(Outcome {
+        has_reported_doubt: true,
+        ..missed
+    })
+}
+
+fn cause_of(entry: &Entry, state: &TaskState) -> Cause {
+    let live = state.live.iter().find(|live| live.fire == entry.fire());
+    match (&entry.stage, live) {
+        (Stage::Failed(outcome), _) if entry.is_missed() => late_workday(*outcome),
+        (Stage::Failed(outcome), _) => Cause::Failed(*outcome),
+        (Stage::Waiting(Parents::Unmet { task, is_overdue, .. }), _) => Cause::Parent {
+            task: task.clone(),
+            has_alerted: *is_overdue,
+        },
+        (_, Some(live)) => Cause::of_live(state, live),
+        _ if state.pause.is_some() && entry.run.by == StartedBy::Schedule => Cause::Paused,
+        _ => Cause::Queued,
+    }
+}
+
+/// The stuck period that holds up all others, and the cause that this gives them. A period that is making progress is not stuck.
+fn blocker(ledger: &PeriodLedger, state: &TaskState) -> Option<(u32, Cause)> {
+    let in_doubt = ledger.doubt.map(|(index, _)| index);
+    let index = in_doubt.or_else(|| ledger.oldest_unclosed().filter(|_| ledger.in_order))?;
+    match ledger.entries.get(&index).map(|entry| cause_of(entry, state)) {
+        Some(Cause::Queued | Cause::Running) => None,
+        Some(parent @ Cause::Parent { .. }) => Some((index, parent)),
+        _ => Some((index, Cause::EarlierPeriod(ledger.unit.label(index)))),
+    }
+}

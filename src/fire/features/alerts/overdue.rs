@@ -1,0 +1,320 @@
+//! A leader's search for overdue work. It raises the alerts, and keeps the counts for the health report and the metric.
+//!
+//! Each index of candidates has its own pass, with the same budget as the conditions in `sweep.rs`. A million stuck timers make one pass
+//! take minutes, so meanwhile the leader also goes through the recurring tasks, and through each watched namespace's own tasks.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
+use std::mem::take;
+use std::sync::Arc;
+
+use crate::features::alerts::leader::Leader;
+use crate::features::alerts::sweep::{OwnTasks, STEP_INTERVAL, with_facet};
+use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkIndex};
+use xcron_core::features::alerts::rules::RuleSet;
+use xcron_core::features::overdue::assess::Surroundings;
+use xcron_core::features::overdue::findings::WorkSummary;
+use xcron_core::op::Op;
+use xcron_core::op::alert::{AlertOp, OverdueReport};
+use xcron_core::release::Feature;
+use xcron_core::secondary_index::{Facet, periodic};
+use xcron_core::target::Target;
+use xcron_storage::store::StoreError;
+use xcron_types::health::HealthFinding;
+use xcron_types::id::TaskKey;
+use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
+
+/// The pause after a pass, in steps: this many for each step that the pass took, and at most [`PAUSE_STEPS_MAX`].
+const PAUSE_STEPS: u64 = 5;
+const PAUSE_STEPS_MAX: u64 = 30;
+/// A backlog is compared with its size this long ago, or up to twice as long.
+const TREND_MS: u64 = 5 * 60_000;
+/// The flows of a group whose backlog is measured.
+const BACKLOGS_MAX: usize = 256;
+
+/// The number of due runs that wait in each flow.
+type Backlogs = BTreeMap<Target, i64>;
+
+#[derive(Default)]
+struct Pass {
+    /// `None` between two passes.
+    position: Option<IndexPosition>,
+    /// The step at which this pass has begun, or at which the next one begins.
+    first_step: u64,
+    backlogs: Backlogs,
+}
+
+struct Search<'l> {
+    leader: &'l Leader,
+    /// The backlogs at two earlier instants, the older first.
+    history: VecDeque<(u64, Backlogs)>,
+    recurring: Option<Vec<u8>>,
+    own_tasks: OwnTasks,
+}
+
+pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
+    let parts = &leader.shared.parts;
+    let mut search = Search {
+        leader,
+        history: VecDeque::new(),
+        recurring: None,
+        own_tasks: OwnTasks::default(),
+    };
+    let (mut passes, mut step) = (WorkIndex::ALL.map(|index| (index, Pass::default())), 0_u64);
+    // Groups take their steps at different moments, so that together they do not hold up a run.
+    tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
+    loop {
+        tokio::time::sleep(STEP_INTERVAL).await;
+        step += 1;
+        if step.is_multiple_of(60) {
+            search.edit(|survey| survey.sighted[1] = take(&mut survey.sighted[0]));
+        }
+        let now_ms = parts
+            .trusted_clock
+            .wall_ms()
+            .filter(|_| passes.iter().any(|(_, pass)| pass.first_step <= step));
+        let Some(around) = now_ms.and_then(|now_ms| parts.router.surveys().surroundings(now_ms)) else {
+            continue;
+        };
+        // An advance of the test clock reports by itself. This loop could see a run between the jump of the clock and its attempt.
+        let may_report = leader.group.store().has_started_ledgers()
+            && parts.router.supports(Feature::Overdue)
+            && !parts.trusted_clock.is_frozen();
+        let rules = if may_report { leader.rules()? } else { Arc::default() };
+        let mut reporter = Reporter {
+            group: &leader.group,
+            around,
+            rules,
+            report: OverdueReport::default(),
+            seen: BTreeSet::new(),
+        };
+        for (index, pass) in passes.iter_mut().filter(|(_, pass)| pass.first_step <= step) {
+            search.advance(*index, pass, step, &mut reporter).await?;
+        }
+        let is_slow = passes
+            .iter()
+            .any(|(_, pass)| pass.position.is_some() && step - pass.first_step >= PAUSE_STEPS);
+        search.look_ahead(is_slow, &mut reporter).await?;
+        reporter.propose().await;
+        search.publish();
+    }
+}
+
+impl Search<'_> {
+    fn limit(&self) -> usize {
+        self.leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND)
+    }
+
+    fn edit(&self, change: impl FnOnce(&mut GroupSurvey)) {
+        change(
+            self.leader
+                .shared
+                .parts
+                .router
+                .surveys()
+                .groups
+                .lock()
+                .entry(self.leader.group.id())
+                .or_default(),
+        );
+    }
+
+    /// Makes one step of the pass through an index.
+    async fn advance(
+        &mut self,
+        index: WorkIndex,
+        pass: &mut Pass,
+        step: u64,
+        reporter: &mut Reporter<'_>,
+    ) -> Result<(), StoreError> {
+        let (from, now_ms) = (pass.position.take().unwrap_or_default(), reporter.around.now_ms);
+        let (candidates, next) = index.read(self.leader.group.store(), &from, now_ms, self.limit())?;
+        let mut found = Vec::new();
+        for candidate in candidates {
+            if let Some((_, flow)) = candidate.timer
+                && (pass.backlogs.len() < BACKLOGS_MAX || pass.backlogs.contains_key(&flow))
+            {
+                *pass.backlogs.entry(flow).or_default() += 1;
+            }
+            found.extend(
+                reporter
+                    .inspect(candidate.key, |task| index.counts(candidate, task))
+                    .await?,
+            );
+        }
+        self.edit(|survey| {
+            let partial = survey.partial.entry(index).or_default();
+            found.into_iter().for_each(|finding| partial.add(finding));
+            if next.is_none() {
+                survey.complete.insert(index, take(partial));
+            }
+        });
+        if next.is_none() {
+            pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * (step - pass.first_step).max(1));
+            if index == WorkIndex::Due {
+                self.compare_backlogs(take(&mut pass.backlogs), now_ms);
+            }
+        }
+        pass.position = next;
+        Ok(())
+    }
+
+    fn compare_backlogs(&mut self, backlogs: Backlogs, now_ms: u64) {
+        if self.history.back().is_none_or(|(at_ms, _)| at_ms + TREND_MS <= now_ms) {
+            self.history.push_back((now_ms, backlogs.clone()));
+            self.history.drain(..self.history.len().saturating_sub(2));
+        }
+        let earlier = self
+            .history
+            .front()
+            .filter(|_| self.history.len() == 2)
+            .into_iter()
+            .flat_map(|(_, earlier)| earlier);
+        let growth = earlier.map(|(flow, before)| (*flow, backlogs.get(flow).unwrap_or(&0) - before));
+        self.edit(|survey| survey.backlog_growth = growth.collect());
+    }
+
+    /// Looks at tasks that a slow pass would reach too late. Recurring tasks always get a small share, because a run that waits for
+    /// a cancelled job to stop is in no other index.
+    async fn look_ahead(&mut self, is_slow: bool, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
+        let (store, limit) = (self.leader.group.store(), self.limit().div_ceil(4));
+        let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
+        self.recurring = next;
+        if is_slow {
+            let watching = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
+            keys.extend(
+                self.own_tasks
+                    .step(store, &watching.map(|rule| rule.namespace.as_str()).collect(), limit)?,
+            );
+        }
+        for key in keys {
+            for finding in reporter.inspect(key, |_| true).await? {
+                self.edit(|survey| survey.sighted[0].add(finding));
+            }
+        }
+        Ok(())
+    }
+
+    fn publish(&self) {
+        let parts = &self.leader.shared.parts;
+        let groups = parts.router.surveys().groups.lock();
+        let of_group = |survey: &GroupSurvey| -> u64 {
+            let of_index = |(index, partial): (&WorkIndex, &WorkSummary)| {
+                partial
+                    .overdue()
+                    .max(survey.complete.get(index).map_or(0, WorkSummary::overdue))
+            };
+            survey.partial.iter().map(of_index).sum()
+        };
+        parts
+            .metrics
+            .work_overdue
+            .set(groups.values().map(of_group).sum::<u64>());
+    }
+}
+
+/// The next leader counts the group's work from now on.
+impl Drop for Search<'_> {
+    fn drop(&mut self) {
+        self.leader
+            .shared
+            .parts
+            .router
+            .surveys()
+            .groups
+            .lock()
+            .remove(&self.leader.group.id());
+        self.publish();
+    }
+}
+
+/// Collects what the rules must be told about the tasks of one step.
+struct Reporter<'g> {
+    group: &'g Group,
+    around: Surroundings,
+    rules: Arc<RuleSet>,
+    report: OverdueReport,
+    /// A task can be in several indexes, but must be in a report only once.
+    seen: BTreeSet<TaskKey>,
+}
+
+impl Reporter<'_> {
+    /// Reports the task's overdue work, and returns its findings if `is_wanted` asks for them.
+    async fn inspect(
+        &mut self,
+        key: TaskKey,
+        is_wanted: impl FnOnce(&SurveyedTask) -> bool,
+    ) -> Result<Vec<HealthFinding>, StoreError> {
+        if self.report.is_full() {
+            self.propose().await;
+        }
+        let Some(task) = SurveyedTask::read(self.group.store(), key, self.around.now_ms).await? else {
+            return Ok(Vec::new());
+        };
+        let assessment = task.assess(&self.around);
+        if self.seen.insert(key) {
+            assessment.report(key, &self.rules, &mut self.report);
+        }
+        Ok(if is_wanted(&task) {
+            assessment.findings()
+        } else {
+            Vec::new()
+        })
+    }
+
+    /// If the proposal fails, the next pass finds the same work.
+    async fn propose(&mut self) {
+        if !self.report.is_empty() {
+            let op = Op::Alert(Box::new(AlertOp::ReportOverdue(take(&mut self.report))));
+            let _ = self.group.propose_waiting(&op).await;
+        }
+    }
+}
+
+/// Reports all overdue work at once for the test clock, which is about to jump to `until_ms`. Returns when more work becomes overdue.
+pub(crate) async fn report_now(
+    groups: &Groups,
+    surveys: &Surveys,
+    now_ms: u64,
+    until_ms: u64,
+) -> Result<Option<u64>, StoreError> {
+    let Some((around, ahead)) = surveys.surroundings(now_ms).zip(surveys.surroundings(until_ms)) else {
+        return Ok(None);
+    };
+    let (rules, mut next_ms) = (Arc::new(RuleSet::of(&around.directory)), None);
+    let is_watched = rules.rules.iter().any(|rule| rule.when.reports_overdue());
+    for group in groups.with_tasks().filter(|_| is_watched).collect::<Vec<_>>() {
+        let mut keys = BTreeSet::new();
+        for index in WorkIndex::ALL
+            .into_iter()
+            .chain([WorkIndex::Facet(Facet::Label(periodic()))])
+        {
+            let mut position = (index != WorkIndex::Facet(Facet::Failed)).then(IndexPosition::default);
+            while let Some(from) = position {
+                let candidates;
+                (candidates, position) = index.read(group.store(), &from, until_ms, ALERT_SWEEP_TASKS_PER_SECOND)?;
+                keys.extend(candidates.iter().map(|candidate| candidate.key));
+            }
+        }
+        let mut reporter = Reporter {
+            group: &group,
+            around: around.clone(),
+            rules: rules.clone(),
+            report: OverdueReport::default(),
+            seen: BTreeSet::new(),
+        };
+        for key in &keys {
+            reporter.inspect(*key, |_| false).await?;
+        }
+        reporter.propose().await;
+        for key in keys {
+            let task = SurveyedTask::read(group.store(), key, until_ms).await?;
+            let own_ms = task
+                .iter()
+                .flat_map(|task| [&around, &ahead].map(|at| task.assess(at).next_report_ms(now_ms)));
+            next_ms = own_ms.chain([next_ms]).flatten().min();
+        }
+    }
+    Ok(next_ms)
+}

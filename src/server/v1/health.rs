@@ -1,0 +1,261 @@
+//! `GET /v1/health`: the one report from which the dashboard and `xcron check` take their verdict.
+
+use std::collections::BTreeSet;
+
+use axum::extract::State;
+use futures_util::future::{OptionFuture, join_all, join5};
+
+use crate::auth::access::Caller;
+use crate::auth::audit::Change;
+use crate::auth::url_visibility::Sight;
+use crate::http::{ApiError, Context, Extended, Json, Operation, Routes};
+use crate::v1::backup::{of_groups, own_fingerprints};
+use crate::v1::channels::as_seen;
+use crate::v1::writes::check_note;
+use crate::{ApiState, Shared};
+use xcron_cluster::admin::activity::Observation;
+use xcron_core::activity::Breaker;
+use xcron_core::directory::Directory;
+use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_after};
+use xcron_core::features::overdue::item::command;
+use xcron_core::flow::parts_of;
+use xcron_core::release::Feature;
+use xcron_types::cluster::{ClusterStatus, GroupStatus};
+use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
+use xcron_types::id::Namespace;
+use xcron_types::json::Timestamp;
+use xcron_types::language::Language;
+use xcron_types::problem::Code;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route(&RESOLVE_EXPIRED, resolve_expired)
+        .route(&REPORT, report)
+}
+
+static REPORT: Operation = Operation {
+    id: "healthReport",
+    summary: "Get the health report",
+    description: "Lists overdue work, open failures, and the problems of nodes, backups, channels and calendars, for all namespaces \
+                  that the token may see. The response is 200 whatever was found: read `status`.",
+    ..Operation::get("/v1/health")
+};
+
+async fn report(
+    State(api): Shared,
+    caller: Caller,
+    sight: Sight,
+    only: Option<Namespace>,
+) -> Result<Json<HealthReport>, ApiError> {
+    let (only, sees_cluster) = (only.as_ref().map(Namespace::as_str), caller.namespace.is_none());
+    let known = api.directory.known();
+    let directory = known.clone().unwrap_or_default();
+    let keys = directory.rules.keys().chain(directory.calendars.keys());
+    let configured: BTreeSet<&str> = keys
+        .map(|key| parts_of(key).0)
+        .filter(|name| only.is_none_or(|only| only == *name))
+        .collect();
+    let settings = join_all(
+        configured
+            .into_iter()
+            .map(|name| of_settings(&api, &directory, name, sight)),
+    );
+    // Operators stop the next node once this report is clean, so their status must not come from the cache.
+    let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
+    let (work, fresh, observed, mut nodes, settings) = join5(
+        api.health.work(only),
+        fresh,
+        api.cluster.observe(),
+        api.cluster.node_findings(),
+        settings,
+    )
+    .await;
+
+    let status = fresh.as_ref().unwrap_or(&observed.status);
+    let mut findings = of_cluster(&api, &directory, status, sees_cluster);
+    let mut unread = Vec::from_iter(
+        known
+            .is_none()
+            .then(|| "the alert rules, calendars and flows".to_owned()),
+    );
+    for node in status.nodes.iter().filter(|node| node.alive || node.responds) {
+        let name = if sees_cluster {
+            format!("node {}", node.id)
+        } else {
+            "a node".to_owned()
+        };
+        let own = nodes.remove(&node.id);
+        unread.extend(own.is_none().then(|| format!("the problems of {name}")));
+        for mut finding in own
+            .into_iter()
+            .flatten()
+            .filter(|finding| sees_cluster || finding.namespace.is_some())
+        {
+            finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
+            finding.name = sees_cluster.then(|| node.id.clone());
+            if !findings.contains(&finding) {
+                findings.push(finding);
+            }
+        }
+    }
+    if work.unknown_groups > 0 {
+        unread.push(format!(
+            "all unfinished work in {} of {} groups",
+            work.unknown_groups,
+            api.tasks.group_count()
+        ));
+    }
+    findings.extend(
+        unread
+            .iter()
+            .map(|part| HealthFinding::new(FindingKind::Unknown, None, format!("Could not read {part}"))),
+    );
+    findings.extend(
+        work.findings
+            .into_iter()
+            .chain(settings.into_iter().flatten())
+            .chain(of_flows(&directory, &observed)),
+    );
+    for name in work
+        .namespaces
+        .iter()
+        .filter(|name| known.is_some() && directory.rules_of(name).next().is_none())
+    {
+        let mut finding = HealthFinding::new(
+            FindingKind::NoAlertRule,
+            Some(name),
+            "There is no alert rule, so nobody is told about failed or overdue work",
+        );
+        finding.command = Some(command(name, "alert set", "all", " --channel NAME"));
+        findings.push(finding);
+    }
+    findings.retain(|finding| only.is_none() || finding.namespace.is_none() || finding.namespace.as_deref() == only);
+    Ok(Json(HealthReport::new(only.map(str::to_owned), findings)))
+}
+
+/// A team's token learns only of the problems that keep its tasks from running, without the names of nodes.
+fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, sees_cluster: bool) -> Vec<HealthFinding> {
+    let finding = |kind, severity, line: String| {
+        let mut finding = HealthFinding::new(kind, None, line);
+        finding.severity = severity;
+        finding
+    };
+    let is_leaderless = status.groups.iter().any(GroupStatus::is_leaderless);
+    let problems = if sees_cluster {
+        status.problems.clone()
+    } else {
+        let leaderless = is_leaderless.then(|| "Some groups have no leader: their tasks do not run".to_owned());
+        leaderless.into_iter().chain(directory.hold_problem()).collect()
+    };
+    let severity = if is_leaderless {
+        FindingSeverity::Critical
+    } else {
+        FindingSeverity::Warning
+    };
+    let mut findings: Vec<_> = problems
+        .into_iter()
+        .map(|line| finding(FindingKind::Cluster, severity, line))
+        .collect();
+    if let Some(reason) = api.readiness.borrow().reason() {
+        findings.push(finding(
+            FindingKind::Node,
+            FindingSeverity::Critical,
+            format!("This node is not ready: {reason}"),
+        ));
+    }
+    if sees_cluster {
+        let fingerprints = own_fingerprints(api);
+        let problems = directory.backup_problems(&fingerprints, api.clock.wall_ms());
+        findings.extend(problems.map(|line| finding(FindingKind::Backup, FindingSeverity::Warning, line)));
+    }
+    if !api.tasks.supports(Feature::Overdue) {
+        let line = "Overdue work raises no alerts while a node has an older release or allows a downgrade";
+        findings.push(finding(FindingKind::Node, FindingSeverity::Note, line.to_owned()));
+    }
+    findings
+}
+
+/// The calendars of a namespace that run out, and its channels that fail.
+async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sight: Sight) -> Vec<HealthFinding> {
+    let (mut findings, now_ms) = (Vec::new(), api.clock.wall_ms());
+    for (name, calendar) in directory.calendars_of(namespace).collect::<Vec<_>>() {
+        let Some(warning) = running_out_warning(name, &calendar.days, now_ms, Language::English) else {
+            continue;
+        };
+        let mut finding = HealthFinding::new(FindingKind::Calendar, Some(namespace), warning);
+        finding.name = Some(name.to_owned());
+        finding.since =
+            runs_out_after(&calendar.days, now_ms).map(|day| Timestamp::from_millis(day.0.unsigned_abs() * 86_400_000));
+        if calendar.days.valid_until.is_none() {
+            // The end is only inferred from the holidays, so it must not change the exit code of `xcron check`.
+            finding.severity = FindingSeverity::Note;
+            if api.calendars.users(CalendarId::of(namespace, name)).await == Ok(0) {
+                continue;
+            }
+        }
+        findings.push(finding);
+    }
+    if directory.rules_of(namespace).next().is_none() {
+        return findings;
+    }
+    let about_channels = |line: &str| HealthFinding::new(FindingKind::Channel, Some(namespace), line);
+    match api.alerts.deliveries(namespace).await {
+        Ok(deliveries) => findings.extend(as_seen(deliveries, sight).into_iter().filter_map(|delivery| {
+            let mut finding = about_channels(&delivery.problem()?);
+            finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
+            (finding.name, finding.reason) = (Some(delivery.channel), Some(delivery.failure?.cause));
+            Some(finding)
+        })),
+        Err(_) => findings.push(about_channels(
+            "Alerts may be delayed: the group that sends them is unavailable",
+        )),
+    }
+    findings
+}
+
+/// The flows that hold up their runs. They are notes, because their runs are reported when they become overdue.
+fn of_flows(directory: &Directory, observed: &Observation) -> Vec<HealthFinding> {
+    let paused = directory.user_flows().filter(|(_, limits)| limits.pause.is_some());
+    let silent = observed
+        .flows
+        .iter()
+        .filter(|(_, activity)| activity.breaker == Breaker::Open);
+    let finding = |key: &str, cause: &str, verb: &str| {
+        let (namespace, name) = parts_of(key);
+        let mut finding = HealthFinding::new(FindingKind::Flow, Some(namespace), format!("Flow {name} is {cause}"));
+        (finding.name, finding.cause) = (Some(name.to_owned()), Some(cause.to_owned()));
+        finding.command = Some(command(namespace, verb, name, ""));
+        finding
+    };
+    let paused = paused.map(|(key, _)| finding(key, "paused", "flow resume"));
+    paused
+        .chain(silent.map(|(key, _)| finding(key, "unresponsive", "flow show")))
+        .collect()
+}
+
+static RESOLVE_EXPIRED: Operation = Operation {
+    id: "resolveExpired",
+    summary: "Resolve the failures of expired tasks",
+    description: "A failed task that reaches the end of its retention leaves a count in the health report. This sets the \
+                  namespace's count to zero.",
+    problems: &[&[Code::Unknown]],
+    examples: &[r#"{"note":"released by the nightly sweep"}"#],
+    ..Operation::post("/v1/fires:resolve-expired")
+};
+
+async fn resolve_expired(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    namespace: Namespace,
+    Json(request): Json<ResolveExpired>,
+) -> Result<Extended<Json<ExpiredResolved>, Change>, ApiError> {
+    check_note(&request.note, "why their work needs no run")?;
+    let mut response = ExpiredResolved::default();
+    response.resolved = of_groups(
+        limit,
+        "not all failures were resolved",
+        api.health.resolve_expired(namespace.as_str()),
+    )
+    .await?;
+    Ok(Extended(Json(response), Some(Change::of("resolve", &request))))
+}

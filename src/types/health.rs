@@ -1,0 +1,208 @@
+//! The health report of `GET /v1/health`: everything that needs a person's attention.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::{Timestamp, is_default};
+use crate::named_enum;
+
+/// Unfinished work and other problems, as far as the token may see them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct HealthReport {
+    /// The verdict on all findings.
+    pub status: HealthStatus,
+    /// The only namespace that the report covers. Omitted if it covers the whole cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub namespace: Option<String>,
+    /// The number of overdue runs and periods.
+    pub overdue: u64,
+    /// The number of open failures, including those whose tasks have expired.
+    pub open_failures: u64,
+    /// The most severe first. Recurring tasks come before one-shots.
+    pub findings: Vec<HealthFinding>,
+}
+
+impl HealthReport {
+    /// Sorts the findings, and derives the status and the totals from them.
+    pub fn new(namespace: Option<String>, mut findings: Vec<HealthFinding>) -> Self {
+        findings.sort_by_key(|finding| (finding.severity, !finding.recurring, finding.task.is_none()));
+        let total = |kind| -> u64 {
+            let of_kind = findings.iter().filter(|finding| finding.kind == kind);
+            of_kind.map(|finding| finding.count).sum()
+        };
+        Self {
+            status: match findings.first().map(|worst| worst.severity) {
+                Some(FindingSeverity::Critical) => HealthStatus::Critical,
+                Some(FindingSeverity::Warning | FindingSeverity::Unfinished) => HealthStatus::Warning,
+                Some(FindingSeverity::Unknown) => HealthStatus::Unknown,
+                Some(FindingSeverity::Note) | None => HealthStatus::Ok,
+            },
+            namespace,
+            overdue: total(FindingKind::Overdue),
+            open_failures: total(FindingKind::OpenFailures) + total(FindingKind::ExpiredFailures),
+            findings,
+        }
+    }
+}
+
+named_enum! {
+    /// `ok` only if everything could be read and nothing but notes was found.
+    #[non_exhaustive]
+    pub enum HealthStatus {
+        /// Everything could be read, and nothing needs attention.
+        Ok = "ok",
+        /// Work is unfinished, or the cluster has a problem.
+        Warning = "warning",
+        /// Some tasks cannot run.
+        Critical = "critical",
+        /// No problem was found, but a part could not be read.
+        #[serde(other)]
+        Unknown = "unknown",
+    }
+}
+
+named_enum! {
+    /// `critical` and `warning` are faults of the cluster or its settings. `unfinished` is overdue or failed work.
+    /// `unknown` is a part that could not be read. A `note` does not affect the status.
+    #[derive(PartialOrd, Ord)]
+    #[non_exhaustive]
+    pub enum FindingSeverity {
+        /// Some tasks cannot run.
+        Critical = "critical",
+        /// Tasks run, but the cluster or its settings need attention.
+        Warning = "warning",
+        /// Work is overdue or has failed.
+        Unfinished = "unfinished",
+        /// A part of the report could not be read.
+        Unknown = "unknown",
+        /// Information that does not affect the status.
+        Note = "note",
+    }
+}
+
+named_enum! {
+    /// What a finding is about. Later releases may add kinds.
+    #[derive(PartialOrd, Ord)]
+    #[non_exhaustive]
+    pub enum FindingKind {
+        /// Runs or periods that should be finished by now.
+        Overdue = "overdue",
+        /// Failures that nobody has retried or resolved.
+        OpenFailures = "open_failures",
+        /// Open failures whose tasks were removed at the end of their retention.
+        ExpiredFailures = "expired_failures",
+        /// Runs that wait for their next attempt, and are not overdue yet.
+        Retrying = "retrying",
+        /// A problem of `GET /v1/cluster`.
+        Cluster = "cluster",
+        /// A problem that only one node knows of, such as its certificate.
+        Node = "node",
+        /// A problem of the continuous backup or of a restore.
+        Backup = "backup",
+        /// An alert channel that fails.
+        Channel = "channel",
+        /// A calendar that runs out of dates.
+        Calendar = "calendar",
+        /// A target that a node's settings block.
+        BlockedTarget = "blocked_target",
+        /// A flow that is paused or whose target does not respond.
+        Flow = "flow",
+        /// A namespace with tasks, but no alert rule.
+        NoAlertRule = "no_alert_rule",
+        /// A part of the report that could not be read.
+        #[serde(other)]
+        Unknown = "unknown",
+    }
+}
+
+/// One entry of the health report.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct HealthFinding {
+    /// What the finding is about.
+    pub kind: FindingKind,
+    /// How urgent the finding is.
+    pub severity: FindingSeverity,
+    /// The finding in English. The wording may change.
+    pub message: String,
+    /// The command that fixes the problem, or that shows what to decide.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub command: Option<String>,
+    /// Omitted for a finding about the whole cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub namespace: Option<String>,
+    /// The task's id. The work of tasks that are not listed one by one is counted in a finding without `task`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub task: Option<String>,
+    /// Whether the task is recurring.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recurring: bool,
+    /// The name of the channel, calendar, flow or node.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub name: Option<String>,
+    /// The number of runs or periods.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub count: u64,
+    /// The labels of the 8 oldest of these periods.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub periods: Vec<String>,
+    /// The `webhook-id` of the oldest of these runs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fire_id: Option<String>,
+    /// When the oldest of these runs was due. For a calendar, the last date that it covers, at midnight UTC.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub since: Option<Timestamp>,
+    /// What holds up the oldest of these runs, such as `retrying`, `paused` or `parent`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cause: Option<String>,
+    /// How the last attempt ended, such as `http_503`. For a channel, its latest error.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reason: Option<String>,
+}
+
+impl HealthFinding {
+    /// A finding with the usual severity of its kind.
+    pub fn new(kind: FindingKind, namespace: Option<&str>, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            severity: match kind {
+                FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::ExpiredFailures => {
+                    FindingSeverity::Unfinished
+                }
+                FindingKind::Retrying | FindingKind::Flow | FindingKind::NoAlertRule => FindingSeverity::Note,
+                FindingKind::Unknown => FindingSeverity::Unknown,
+                _ => FindingSeverity::Warning,
+            },
+            message: message.into(),
+            command: None,
+            namespace: namespace.map(str::to_owned),
+            task: None,
+            recurring: false,
+            name: None,
+            count: 0,
+            periods: Vec::new(),
+            fire_id: None,
+            since: None,
+            cause: None,
+            reason: None,
+        }
+    }
+}
+
+/// A request to close the failures whose tasks have expired.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ResolveExpired {
+    /// Why their work needs no run, in up to 256 characters. The audit log keeps the note.
+    pub note: String,
+}
+
+/// The result of closing the failures whose tasks have expired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ExpiredResolved {
+    /// The number of failures that were closed.
+    pub resolved: u64,
+}
