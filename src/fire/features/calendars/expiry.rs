@@ -1,16 +1,15 @@
-//! Tells the alert rules that match tasks of a calendar that it is near or past `valid_until`.
+//! Tells the alert rules that match tasks of a calendar that it is near or past `valid_until`, or that its holidays run out.
 
 use std::collections::BTreeMap;
 
 use crate::features::calendars::{Leader, seen};
 use xcron_core::apply::View;
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
-use xcron_core::features::calendars::{CalendarCopy, CalendarId, expiry_warning};
+use xcron_core::features::calendars::{CalendarCopy, CalendarId, runs_out_after};
 use xcron_core::flow::parts_of;
 use xcron_core::op::calendar::CalendarOp;
 use xcron_core::task::Life;
 use xcron_storage::store::StoreError;
-use xcron_types::language::Language;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 /// How often the warning is repeated.
@@ -22,10 +21,11 @@ pub(super) struct Looks(BTreeMap<(CalendarId, u64), (u64, u64)>);
 
 impl Looks {
     pub(super) async fn warn(&mut self, leader: &Leader, copy: &CalendarCopy, now_ms: u64) -> Result<(), StoreError> {
-        let ((namespace, name), seen, store) = (parts_of(&copy.key), seen(copy), leader.group.store());
-        let is_due = now_ms >= copy.warned_ms + REMINDER_MS
-            && expiry_warning(name, &copy.calendar.days, now_ms, Language::English).is_some();
-        if !is_due || store.facet_count(seen.id.users())?.tasks == 0 {
+        let ((namespace, _), seen, store) = (parts_of(&copy.key), seen(copy), leader.group.store());
+        let is_due = now_ms >= copy.warned_ms + REMINDER_MS && runs_out_after(&copy.calendar.days, now_ms).is_some();
+        let has_end = copy.calendar.days.valid_until.is_some();
+        // `WarnOfMissingYear` needs release 0.4.0 on every replica, which the group's marker for ledgers proves.
+        if !is_due || !(has_end || store.has_started_ledgers()) || store.facet_count(seen.id.users())?.tasks == 0 {
             return Ok(());
         }
         let RuleSet { version, mut rules } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
@@ -51,13 +51,13 @@ impl Looks {
             tokio::task::yield_now().await;
         }
         if !tasks.is_empty() {
-            leader
-                .propose(CalendarOp::Warn {
-                    seen,
-                    tasks,
-                    at_ms: now_ms,
-                })
-                .await;
+            let at_ms = now_ms;
+            let op = if has_end {
+                CalendarOp::Warn { seen, tasks, at_ms }
+            } else {
+                CalendarOp::WarnOfMissingYear { seen, tasks, at_ms }
+            };
+            leader.propose(op).await;
         }
         Ok(())
     }
