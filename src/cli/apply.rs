@@ -27,6 +27,7 @@ mod manifest;
 mod needs;
 mod planner;
 mod prune;
+mod renames;
 mod report;
 mod runs;
 #[cfg(test)]
@@ -66,6 +67,9 @@ struct Sources {
     /// Change and take over what belongs to another owner
     #[arg(long)]
     take_over: bool,
+    /// Go on although a new task looks like a renamed one, and would repeat or overlook its periods
+    #[arg(long)]
+    force_rename: bool,
     #[command(flatten)]
     online: Online,
 }
@@ -110,6 +114,9 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     } else {
         print(&report::text(&plan))?;
     }
+    for objection in &plan.objections {
+        complain(&format!("warning: apply will stop: {objection}"));
+    }
     Ok(ExitCode::from(if args.exit_code && !plan.steps.is_empty() {
         EXIT_CHANGES
     } else {
@@ -123,8 +130,11 @@ pub fn is_apply_file(name: &str, text: &str) -> bool {
 
 pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (client, plan) = runtime.block_on(args.sources.plan())?;
+    let (client, mut plan) = runtime.block_on(args.sources.plan())?;
     print(&report::text(&plan))?;
+    if !plan.objections.is_empty() {
+        return Err(manifest::refusal(&plan.objections));
+    }
     if plan.steps.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -132,7 +142,7 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         complain("nothing was changed");
         return Ok(Exit::Failed.into());
     }
-    runtime.block_on(execute::run(&client, &plan.steps))?;
+    runtime.block_on(execute::run(&client, &mut plan))?;
     print(&format!(
         "applied: {}\n",
         report::counts(&plan.steps, ["created", "updated", "deleted"])
@@ -158,10 +168,15 @@ impl Sources {
             prunes: self.prune || self.prune_all,
             prunes_all: self.prune_all,
             takes_over: self.take_over,
+            // Release 0.3.0 has added both `period` and the cluster's id.
+            knows_periods: caller.cluster.is_some(),
             now,
         };
         let mut plan = planner::plan(&client, &items, options).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
+        if !self.force_rename {
+            renames::check(&client, &items, &mut plan).await?;
+        }
         losses::add_notes(&client, &items, &mut plan).await?;
         planner::add_runs(&client, &mut plan, now).await?;
         limits::check(

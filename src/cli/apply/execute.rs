@@ -5,16 +5,19 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
 use crate::apply::manifest::{Body, Kind};
-use crate::apply::planner::{AT_ONCE, Action, Step, put};
+use crate::apply::planner::{AT_ONCE, Action, Plan, SKIPPED, Step, has_ended, put};
 use crate::complain;
 use crate::resource::{self, NO_LIMITS, Stored, found};
-use xcron_client::Client;
+use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
+use xcron_types::problem::Code;
 
-/// Stops at the first failure. Deletes come last, so that a renamed task never has a gap.
-pub(super) async fn run(client: &Client, steps: &[Step]) -> anyhow::Result<()> {
+/// Stops at the first failure. Deletes come last, so that a renamed task never has a gap. Removes the steps that it skips
+/// from the plan.
+pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> {
+    let mut skipped = Vec::new();
     let stage = |step: &Step| (step.kind, step.rank, step.action == Action::Delete);
-    for steps in steps.chunk_by(|one, next| stage(one) == stage(next)) {
+    for steps in plan.steps.chunk_by(|one, next| stage(one) == stage(next)) {
         // A namespace changes the directory one edit at a time.
         let at_once = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
         let writes = stream::iter(steps).map(async |step| {
@@ -25,14 +28,29 @@ pub(super) async fn run(client: &Client, steps: &[Step]) -> anyhow::Result<()> {
                     step.name
                 )
             };
-            write(client, step).await.with_context(stopped)
+            match write(client, step, plan.knows_periods).await {
+                // A plan cannot see that a new task has ended if the task's calendar is new too.
+                Err(error)
+                    if step.action == Action::Create
+                        && error
+                            .downcast_ref()
+                            .is_some_and(|error: &Error| error.code() != Some(&Code::Past) && has_ended(error)) =>
+                {
+                    complain(&format!("note: task {}: {SKIPPED}", step.name));
+                    Ok(Some(step.name.clone()))
+                }
+                written => written.map(|()| None).with_context(stopped),
+            }
         });
-        writes.buffer_unordered(at_once).try_collect::<()>().await?;
+        let results: Vec<_> = writes.buffer_unordered(at_once).try_collect().await?;
+        skipped.extend(results.into_iter().flatten());
     }
+    plan.steps
+        .retain(|step| step.kind != Kind::TASK || !skipped.contains(&step.name));
     Ok(())
 }
 
-async fn write(client: &Client, step: &Step) -> anyhow::Result<()> {
+async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Result<()> {
     let (word, name, revision) = (step.kind.word(), &step.name, &step.revision);
     match &step.body {
         Some(Body::Resource(_, definition)) => {
@@ -50,7 +68,7 @@ async fn write(client: &Client, step: &Step) -> anyhow::Result<()> {
             client.resource::<RawJson>(Method::DELETE, word, Some(name)).await,
         )?),
         Some(Body::Task(task)) => {
-            let put = put(client, name, task, revision.is_none())?;
+            let put = put(client, name, task, revision.is_none(), knows_periods)?;
             match revision {
                 Some(revision) => put.if_match(*revision).await?,
                 None => put.revive().if_absent().await?,

@@ -7,11 +7,11 @@ use futures_util::TryStreamExt;
 use crate::apply::manifest::{Body, Item, Kind};
 use crate::apply::needs::parents;
 use crate::apply::planner::{Action, Plan};
+use crate::apply::renames::{is_closed, labels, periods_of};
 use xcron_client::Client;
 use xcron_core::features::periods::notes::ADVICE;
 use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::fires::FailedFilter;
-use xcron_types::periods::PeriodQuery;
 use xcron_types::tasks::{Filter, TaskInfo};
 
 /// Deleted tasks whose state is read.
@@ -61,15 +61,11 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
 
 async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     if task.definition.period.is_some() {
-        let list = client
-            .list_periods(&task.id, &PeriodQuery::default())
-            .page_size(1)
-            .await?;
-        let newest = list.periods.first().map_or("none", |newest| &newest.period);
-        return Ok(vec![format!(
-            "keeps its ledger for 90 days, for this id only (newest period: {newest}; failed or missed: {}). Under another id, set `period.first` to the first that is not done.",
-            list.open
-        )]);
+        let unfinished = labels(&periods_of(client, &task.id).await?, |period| !is_closed(period));
+        let left = unfinished.map(|labels| format!("leaves unfinished periods behind: {labels}. Retry them first, or close each with 'xcron task resolve {} --period LABEL --note TEXT'", task.id));
+        return Ok(vec![
+            left.unwrap_or("keeps its ledger for 90 days, for this id only".to_owned()),
+        ]);
     }
     // Release 0.2.0 cannot list those of one task.
     let open = client

@@ -1,6 +1,6 @@
 //! Finds out what would change. The node judges and compares each item in a dry run, so that no rule of the API exists twice.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -17,12 +17,13 @@ use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, TaskSpec};
-use xcron_types::tasks::TaskRevision;
+use xcron_types::tasks::{PauseRequest, TaskRevision};
 
 /// Requests in flight.
 pub(super) const AT_ONCE: usize = 32;
 /// Tasks whose runs are listed.
 const RUNS_OF_MAX: usize = 200;
+pub(super) const SKIPPED: &str = "skipped: its time has passed, and its schedule has no future run";
 
 #[derive(Clone, Copy)]
 pub(super) struct Options<'a> {
@@ -30,6 +31,8 @@ pub(super) struct Options<'a> {
     pub(super) prunes: bool,
     pub(super) prunes_all: bool,
     pub(super) takes_over: bool,
+    /// False for a node of release 0.2.0, which refuses even `"period": null`.
+    pub(super) knows_periods: bool,
     pub(super) now: Timestamp,
 }
 
@@ -41,6 +44,12 @@ pub(super) struct Plan {
     /// The items of the files, as the cluster spells them.
     pub(super) names: BTreeSet<(Kind, String)>,
     pub(super) notes: Vec<String>,
+    /// The owner's tasks with `period` that the files no longer have, by id.
+    pub(super) dropped: BTreeMap<String, TaskSpec>,
+    /// Why `apply` must not carry out this plan.
+    pub(super) objections: Vec<String>,
+    /// See [`Options::knows_periods`].
+    pub(super) knows_periods: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -125,6 +134,7 @@ struct Planner<'a> {
 
 pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
     let (planner, mut plan, mut errors) = (Planner { client, items, options }, Plan::default(), Vec::new());
+    plan.knows_periods = options.knows_periods;
     let ranks = crate::apply::needs::ranks(client, items).await?;
     let compared = stream::iter(items).map(async |item| {
         let mut body = planner.body_of(item);
@@ -208,19 +218,24 @@ fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
     change
 }
 
+/// The request that makes the task match its file. A `period` that the file lacks is removed.
 pub(super) fn put(
     client: &Client,
     id: &str,
     task: &TaskSpec,
     is_new: bool,
+    knows_periods: bool,
 ) -> serde_json::Result<Request<TaskRevision>> {
     let mut task = task.clone();
     if !is_new {
         task.paused = Patch::Keep;
     }
-    Ok(client
-        .replace_task(id, &Definition::default())
-        .json(serde_json::to_string(&task)?))
+    let request = client.put_task(id, &task);
+    Ok(if knows_periods {
+        request
+    } else {
+        request.json(serde_json::to_string(&task)?)
+    })
 }
 
 impl Planner<'_> {
@@ -233,6 +248,17 @@ impl Planner<'_> {
         let mut body = item.body.clone();
         if let Body::Task(task) = &mut body {
             task.owner = self.options.owner.map(str::to_owned);
+            // The node would refuse a pause that has ended since the file was written.
+            let pause = task
+                .paused
+                .value()
+                .and_then(|json| serde_json::from_str::<PauseRequest>(json.as_str()).ok());
+            if pause
+                .and_then(|pause| pause.until)
+                .is_some_and(|until| until <= self.options.now)
+            {
+                task.paused = Patch::Keep;
+            }
         }
         body
     }
@@ -301,17 +327,22 @@ impl Planner<'_> {
             .any(|rule| self.has("calendar", rule.name.as_deref().unwrap_or_default()));
         let (diff, mut notes) = match self.dry_run(id, task).await? {
             Ok(explanation) => (explanation.diff, explanation.notes),
-            Err(error) => match error.problem().map(|problem| (&problem.code, &problem.detail)) {
-                Some((Code::UnknownCalendar, _)) if is_in_file => {
-                    (self.diff_before_calendar(id, task).await?, Vec::new())
-                }
-                Some((code, detail))
-                    if [Code::Past, Code::Finished].contains(code) || has_ended(task, self.options.now, detail) =>
-                {
-                    return self.skip_past(id).await;
-                }
-                _ => return Err(error.into()),
-            },
+            Err(error) if is_in_file && error.code() == Some(&Code::UnknownCalendar) => {
+                let diff = self.diff_before_calendar(id, task).await?;
+                let first = task
+                    .period
+                    .as_ref()
+                    .and_then(|period| period.first.as_ref())
+                    .filter(|_| diff.is_none());
+                let note = |first| {
+                    format!(
+                        "every period from {first} on is owed, including past ones; they cannot be listed before its calendar exists"
+                    )
+                };
+                (diff, Vec::from_iter(first.map(note)))
+            }
+            Err(error) if has_ended(&error) && has_begun(task, self.options.now) => return self.skip_past(id).await,
+            Err(error) => return Err(error.into()),
         };
         let (revision, changes) = diff.map(|diff| (diff.revision, diff.changes)).unzip();
         let other = changes
@@ -399,7 +430,7 @@ impl Planner<'_> {
             );
             return Err(Failure::Wrong(Some("schedule".to_owned()), why));
         }
-        let notes = vec!["skipped: its time has passed".to_owned()];
+        let notes = vec![SKIPPED.to_owned()];
         Ok(Comparison {
             changes: Some(Vec::new()),
             notes,
@@ -433,11 +464,17 @@ impl Planner<'_> {
 
     /// `paused` counts only if the task is new.
     async fn rehearse(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
-        let first = put(self.client, id, task, false)?.revive().dry_run().await;
+        let first = put(self.client, id, task, false, self.options.knows_periods)?
+            .revive()
+            .dry_run()
+            .await;
         if task.paused.is_keep() || !first.as_ref().is_ok_and(|explanation| explanation.diff.is_none()) {
             return Ok(first);
         }
-        Ok(put(self.client, id, task, true)?.revive().dry_run().await)
+        Ok(put(self.client, id, task, true, self.options.knows_periods)?
+            .revive()
+            .dry_run()
+            .await)
     }
 
     /// The node cannot compare a task whose calendar comes with this apply. Apart from that, it has found the task valid.
@@ -448,7 +485,7 @@ impl Planner<'_> {
         let mut new = task.clone();
         // Without it, `{{due-1bd}}` is refused, and then only the schedule and the owner can be compared.
         new.schedule.calendar.clone_from(&old.definition.schedule.calendar);
-        let put = put(self.client, id, &new, false)?;
+        let put = put(self.client, id, &new, false, self.options.knows_periods)?;
         let [stored, wanted] = [
             (&old.definition.schedule, &old.definition.owner),
             (&task.schedule, &task.owner),
@@ -470,15 +507,19 @@ impl Planner<'_> {
     }
 }
 
-/// Whether the node has refused a recurring task only because it is over.
-fn has_ended(task: &TaskSpec, now: Timestamp, detail: &str) -> bool {
-    let has_end = task.schedule.end_at.is_some() || task.schedule.any.iter().flatten().any(|entry| entry.at.is_some());
-    let has_begun = task
-        .schedule
-        .start_at
-        .and_then(ScheduleTime::timestamp)
-        .is_none_or(|start| start <= now);
-    has_end && has_begun && detail.contains("no future run")
+/// Whether the node has refused a task because it has no future run.
+pub(super) fn has_ended(error: &Error) -> bool {
+    error.problem().is_some_and(|problem| match problem.code {
+        Code::Past | Code::Finished => true,
+        Code::BadSchedule => problem.detail.contains("future run"),
+        _ => false,
+    })
+}
+
+/// A schedule that has no run left before it has even begun is a mistake, and not the result of time passing.
+fn has_begun(task: &TaskSpec, now: Timestamp) -> bool {
+    let start = task.schedule.start_at.and_then(ScheduleTime::timestamp);
+    start.is_none_or(|start| start <= now)
 }
 
 pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -> anyhow::Result<()> {
@@ -490,14 +531,14 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
     let calendars: BTreeSet<String> = calendars.map(|step| step.name.clone()).collect();
     let mut steps = plan.steps.iter_mut().filter(moves_runs);
     let listed = stream::iter(steps.by_ref().take(RUNS_OF_MAX)).map(async |step| {
-        let old = step.revision.map(|_| client.get_task(&step.name).into_future());
+        let old = step.revision.map(|_| client.read_task(&step.name).into_future());
         let old = OptionFuture::from(old).await.transpose()?;
         let new = if let Some(Body::Task(task)) = &step.body {
-            Some(&task.schedule)
+            Some(&**task)
         } else {
             None
         };
-        let calendar = new.and_then(|new| new.calendar.as_ref()?.name.as_ref());
+        let calendar = new.and_then(|new| new.schedule.calendar.as_ref()?.name.as_ref());
         step.runs = if calendar.is_some_and(|name| calendars.contains(name)) {
             Runs {
                 unknown: true,

@@ -22,7 +22,7 @@ pub(super) async fn add_deletes(
         owner: Some(owner.to_owned()),
         ..Filter::default()
     };
-    let mut pages = client.list_tasks(&filter).page_size(1_000).pages();
+    let mut pages = client.list_task_infos(&filter).page_size(1_000).pages();
     let (mut others, mut own_users) = (BTreeSet::new(), BTreeMap::<_, u64>::new());
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
@@ -30,10 +30,13 @@ pub(super) async fn add_deletes(
             "cannot list all tasks of {owner}: some groups have no leader"
         );
         for task in page.value.tasks {
-            let calendar = task.definition.schedule.calendar.and_then(|rule| rule.name);
+            let calendar = task.definition.schedule.calendar.clone().and_then(|rule| rule.name);
             *own_users.entry(calendar).or_default() += u64::from(task.next_due_at.is_some());
             if !plan.names.contains(&(Kind::TASK, task.id.clone())) {
-                others.insert((task.id, task.revision));
+                others.insert((task.id.clone(), task.revision));
+                if task.definition.period.is_some() {
+                    plan.dropped.insert(task.id, task.definition);
+                }
             }
         }
     }

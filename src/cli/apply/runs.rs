@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::task::schedule::zone;
-use xcron_client::{Client, Error};
+use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
+use xcron_schedule::period::Unit;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
-use xcron_types::explain::PreviewRequest;
+use xcron_types::explain::{ExplainQuery, Explanation, PreviewRequest};
 use xcron_types::json::Timestamp;
-use xcron_types::task::Schedule;
-use xcron_types::tasks::Task;
+use xcron_types::task::{OnHoliday, Schedule, TaskSpec};
+use xcron_types::tasks::TaskInfo;
 
 const DAY_MS: u64 = 86_400_000;
 const HORIZON_MS: u64 = 30 * DAY_MS;
@@ -82,8 +83,8 @@ pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
 pub(super) async fn of_task(
     client: &Client,
     id: &str,
-    old: Option<&Task>,
-    new: Option<&Schedule>,
+    old: Option<&TaskInfo>,
+    new: Option<&TaskSpec>,
     now: Timestamp,
 ) -> Result<Runs, Error> {
     let preview = async |schedule: Option<&Schedule>| {
@@ -105,30 +106,71 @@ pub(super) async fn of_task(
             Err(error) => Err(error),
         }
     };
-    let pending = old
-        .filter(|old| old.next_due_at.is_some())
-        .map(|old| &old.definition.schedule);
-    let zone = new.or(pending).and_then(zone);
-    Ok(match (preview(pending).await?, preview(new).await?) {
-        (Some(old), Some(new)) => compare(&old, &new, zone, now.as_millis()),
-        _ => Runs {
+    let pending = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
+    let [old_schedule, new_schedule] = [pending, new].map(|task| task.map(|task| &task.schedule));
+    let (Some(mut old_runs), Some(mut new_runs)) = (preview(old_schedule).await?, preview(new_schedule).await?) else {
+        return Ok(Runs {
             unknown: true,
             ..Runs::default()
-        },
-    })
+        });
+    };
+    let known_until = [&old_runs, &new_runs]
+        .into_iter()
+        .filter_map(|runs| runs.get(COUNT - 1).copied())
+        .min();
+    if let Some(task) = pending {
+        keep_openings(&mut old_runs, task, client.explain_task(id, &ExplainQuery::default())).await?;
+    }
+    if let Some(mut task) = new.cloned() {
+        // Neither changes a due time, and the node could refuse both in this dry run.
+        (task.needs, task.paused) = Default::default();
+        keep_openings(&mut new_runs, &task, client.put_task(id, &task).revive().dry_run()).await?;
+    }
+    let zone = new_schedule.or(old_schedule).and_then(zone);
+    Ok(compare(&old_runs, &new_runs, known_until, zone, now.as_millis()))
+}
+
+/// For a task with `period`, keeps only the due times that open a period. The explanation names the first of them.
+async fn keep_openings(
+    dues: &mut Vec<Timestamp>,
+    task: &TaskSpec,
+    explanation: Request<Explanation>,
+) -> Result<(), Error> {
+    let (Some(period), Ok(clock)) = (&task.period, LocalClock::new(zone(&task.schedule).unwrap_or("UTC"))) else {
+        return Ok(());
+    };
+    let next = explanation.await?.next;
+    dues.retain(|due| next.first().is_some_and(|first| first.at <= *due));
+    // A run that a holiday has moved into another week or month still opens its own period.
+    let may_move = task
+        .schedule
+        .calendar
+        .iter()
+        .any(|rule| matches!(rule.on_holiday, Some(OnHoliday::Next | OnHoliday::Previous)));
+    let unit = if may_move {
+        Unit::Day
+    } else {
+        Unit::ALL[period.unit as usize]
+    };
+    dues.dedup_by_key(|due| unit.index(clock.day(due.as_millis())));
+    Ok(())
 }
 
 /// A run that vanishes and one that appears on the same local date are one that moves. So are the only runs of two one-shots.
-pub(super) fn compare(old: &[Timestamp], new: &[Timestamp], zone: Option<&str>, now_ms: u64) -> Runs {
-    let known_ms = [old, new]
-        .into_iter()
-        .filter_map(|runs| runs.get(COUNT - 1))
-        .map(|last| last.as_millis())
-        .min();
+/// `known_until` is set if a list was cut off at that time.
+pub(super) fn compare(
+    old: &[Timestamp],
+    new: &[Timestamp],
+    known_until: Option<Timestamp>,
+    zone: Option<&str>,
+    now_ms: u64,
+) -> Runs {
     let is_one_shot = old.len() <= 1 && new.len() <= 1;
-    let end_ms = known_ms
-        .unwrap_or(u64::MAX)
-        .min(if is_one_shot { u64::MAX } else { now_ms + HORIZON_MS });
+    let end_ms = known_until.map_or(u64::MAX, Timestamp::as_millis).min(if is_one_shot {
+        u64::MAX
+    } else {
+        now_ms + HORIZON_MS
+    });
     let only_in = |runs: &[Timestamp], others: &[Timestamp]| {
         let runs = runs.iter().copied().filter(|run| others.binary_search(run).is_err());
         runs.collect::<Vec<_>>().into_iter().peekable()

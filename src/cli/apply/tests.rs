@@ -116,6 +116,7 @@ fn runs_on_the_same_date_move_and_others_appear_or_vanish() {
         &old,
         &runs(&["01-02T02:00", "01-03T01:00", "01-05T01:00", "01-31T01:00"]),
         None,
+        None,
         0,
     )
     .changes;

@@ -1,0 +1,122 @@
+//! Finds new tasks that look like renamed ones. A ledger belongs to its id, so a renamed task does not know which periods are done.
+
+use futures_util::TryStreamExt;
+
+use crate::apply::manifest::{Body, Item};
+use crate::apply::needs::parents;
+use crate::apply::planner::{Action, Plan};
+use xcron_client::{Client, Error};
+use xcron_types::ledgers::LedgerPreview;
+use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
+use xcron_types::problem::Code;
+use xcron_types::task::TaskSpec;
+
+/// Periods that a message names.
+const LABELS_SHOWN: usize = 10;
+
+/// Adds an objection for each apparent rename that is unsafe, and a note for the others.
+pub(super) async fn check(client: &Client, items: &[Item], plan: &mut Plan) -> Result<(), Error> {
+    for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
+        let (id, Some(Body::Task(new))) = (&step.name, &step.body) else {
+            continue;
+        };
+        let alike = plan
+            .dropped
+            .iter()
+            .filter(|(old_id, old)| is_alike((old_id, old), (id, new)));
+        let likeness = |old: &TaskSpec| {
+            (
+                old.callback.url == new.callback.url,
+                old.callback.body == new.callback.body,
+            )
+        };
+        let Some((old_id, _)) = alike.max_by_key(|(_, old)| likeness(old)) else {
+            continue;
+        };
+        let is_needed = items
+            .iter()
+            .any(|item| matches!(&item.body, Body::Task(task) if parents(task).is_some_and(|ids| ids.contains(id))));
+        let (periods, first) = (periods_of(client, old_id).await?, first_period(client, id, new).await?);
+        let newest = periods.last().map_or("none", |newest| &newest.period);
+        let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
+        match harm(&periods, first.as_deref(), is_needed) {
+            Some(harm) => plan.objections.push(format!(
+                "{finding}, and {harm}. Pause {old_id}, retry or resolve its unfinished periods, and set `period.first` of {id} to the \
+                 period after the last closed one. To go on regardless, add --force-rename"
+            )),
+            None => plan.notes.extend(first.map(|first| format!("{finding}, and begins with {first}"))),
+        }
+    }
+    Ok(())
+}
+
+/// Whether two tasks, each given with its id, have the same period unit and call the same path. The path may contain the id.
+fn is_alike((old_id, old): (&str, &TaskSpec), (new_id, new): (&str, &TaskSpec)) -> bool {
+    let [old_unit, new_unit] = [old, new].map(|task| task.period.as_ref().map(|period| period.unit));
+    let [old_path, new_path] = [old, new].map(|task| {
+        let without_query = task.callback.url.split('?').next().unwrap_or_default();
+        without_query.splitn(4, '/').nth(3).unwrap_or_default()
+    });
+    old_unit == new_unit && (old_path == new_path || old_path.replace(old_id, new_id) == new_path)
+}
+
+/// What goes wrong if a task that begins with `first` replaces one with these periods. Labels of one unit sort by date.
+fn harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool) -> Option<String> {
+    let Some(first) = first else {
+        return (!periods.is_empty()).then(|| "its first period cannot be determined in advance".to_owned());
+    };
+    let may_be_done =
+        |period: &PeriodStatus| is_closed(period) || period.in_doubt || period.state == PeriodState::Running;
+    if let Some(repeated) = labels(periods, |period| *period.period >= *first && may_be_done(period)) {
+        return Some(format!("would repeat {repeated}"));
+    }
+    let overlooked = labels(periods, |period| {
+        is_needed && *period.period < *first && !is_closed(period)
+    })?;
+    Some(format!("the tasks that need it would no longer wait for {overlooked}"))
+}
+
+/// The oldest period that a new task would run. Without the task's calendar, or in release 0.3.0, the node cannot tell.
+async fn first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
+    let mut alone = task.clone();
+    // The parents may come with this apply.
+    alone.needs = None;
+    let effect = match client
+        .put_task(id, &alone)
+        .revive()
+        .dry_run()
+        .decode_as::<LedgerPreview>()
+        .await
+    {
+        Err(error) if error.code() == Some(&Code::UnknownCalendar) => None,
+        preview => preview?.periods,
+    };
+    let oldest = effect.and_then(|effect| effect.would_run.into_iter().chain([effect.next]).min());
+    Ok(oldest.or_else(|| alone.period?.first))
+}
+
+/// All periods of a task, oldest first.
+pub(super) async fn periods_of(client: &Client, id: &str) -> Result<Vec<PeriodStatus>, Error> {
+    let request = client.list_periods(id, &PeriodQuery::default()).page_size(1_000);
+    let mut periods: Vec<_> = request.items().try_collect().await?;
+    periods.reverse();
+    Ok(periods)
+}
+
+pub(super) fn is_closed(period: &PeriodStatus) -> bool {
+    matches!(period.state, PeriodState::Succeeded | PeriodState::Resolved)
+}
+
+/// Names the periods that pass the test. `None` if no period does.
+pub(super) fn labels(periods: &[PeriodStatus], test: impl Fn(&PeriodStatus) -> bool) -> Option<String> {
+    let labels: Vec<_> = periods
+        .iter()
+        .filter(|period| test(period))
+        .map(|period| &*period.period)
+        .collect();
+    match labels.split_at(labels.len().min(LABELS_SHOWN)) {
+        ([], _) => None,
+        (shown, []) => Some(shown.join(", ")),
+        (shown, rest) => Some(format!("{} and {} more", shown.join(", "), rest.len())),
+    }
+}
