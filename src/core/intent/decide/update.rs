@@ -55,13 +55,14 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// An update that leaves no due time is refused, since its client may expect a callback. But a task with failed fires must be
-    /// corrected before they are sent again.
+    /// corrected before they are sent again, and so must one with `period`, whose periods can still be run by name.
     fn update(&self, old: Task, definition: &Definition, state: &TaskState, is_named: bool) -> Decided<V> {
         let is_redriven = state
             .live
             .iter()
             .any(|live| matches!(live.fire.trigger, Trigger::Redrive(_)));
-        let may_amend = state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty());
+        let may_amend =
+            state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty() || state.ledger.is_some());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
             Ok(due) if self.keeps_runs(&old, due, state)? => self.change_schedule(old, definition, due, state),
