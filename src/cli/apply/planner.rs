@@ -21,6 +21,8 @@ use xcron_types::tasks::{PauseRequest, TaskRevision};
 
 /// Requests in flight.
 pub(super) const AT_ONCE: usize = 32;
+/// A node makes one long search at a time, and refuses a preview that has waited too long for its turn.
+const PREVIEWS_AT_ONCE: usize = 4;
 /// Tasks whose runs are listed.
 const RUNS_OF_MAX: usize = 200;
 pub(super) const SKIPPED: &str = "skipped: its time has passed, and its schedule has no future run";
@@ -552,7 +554,7 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
         step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
         anyhow::Ok(())
     });
-    listed.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+    listed.buffer_unordered(PREVIEWS_AT_ONCE).try_collect::<()>().await?;
     plan.notes.extend(
         steps
             .next()
