@@ -28,7 +28,7 @@ from typing import Any
 Record = dict[str, Any]
 
 # Fields whose value differs from run to run, or whose wording is not promised.
-VARYING = {"uuid", "create_time", "message", "detail", "title", "instance", "request_id", "cursor", "next_cursor"}
+VARYING = {"uuid", "cluster", "create_time", "message", "detail", "title", "instance", "request_id", "cursor", "next_cursor"}
 # Instants that follow the calendar. Those that the steps give lie after 2199.
 NEAR_INSTANT = re.compile(r"2[01]\d\d-\d\d-\d\dT")
 HEADERS = ("content-type", "etag", "location", "xcron-ignored-fields")

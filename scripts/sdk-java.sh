@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks the Java SDK: Checkstyle, javac's lints and its tests. Then it tests the README's shop against the installed jars,
-# outside the checkout, and builds the application of the conformance suite.
+# outside the checkout, builds the application of the conformance suite, and tests the shop of each release's README.
 # Usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]. Maven's repository is in the target folder.
 set -euo pipefail
 XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]}")
@@ -8,13 +8,19 @@ export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/sdk-java")
 command -v mvn >/dev/null || { echo 'NOT RUN: the Java SDK needs a JDK, 17 or newer, and Maven' && exit; }
-work=$(mktemp -d)
+work=$(mktemp -d) releases=$PWD/tests/releases
 trap 'rm -rf "$work"' EXIT
 
 maven() {
     timeout 600 mvn -B -ntp -Dmaven.repo.local="$tools/repository" -DargLine="$MAVEN_OPTS" "$@" >"$work/log" 2>&1 ||
         { grep -vP '^\tat ' "$work/log" | tail -80 && exit 1; }
     grep -a 'Tests run:.* in ' "$work/log"
+}
+
+# Writes the examples of ../README.md into the current folder. Each example names its file in its first line.
+write_examples() {
+    mkdir -p src/{main,test}/java/shop src/main/resources
+    awk '/^```/ { file = "" } file { print > file } /^(\/\/|#|--) (src\/[^ ]+|xcron\.yaml)$/ { file = $2 }' ../README.md
 }
 
 tar -C src/sdk/java --exclude target -c . | tar -C "$work" -x
@@ -24,9 +30,26 @@ maven -Plint install
 
 cd app
 [ -z "${2:-}" ] || sed -i "0,/<version>[^<]*/s//<version>$2/" pom.xml
-mkdir -p src/{main,test}/java/shop src/main/resources
-# Each example names its file in its first line.
-awk '/^```/ { file = "" } file { print > file } /^(\/\/|#|--) (src\/[^ ]+|xcron\.yaml)$/ { file = $2 }' ../README.md
+write_examples
 rm -rf "$tools/conformance"
 maven test dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$tools/conformance"
 jar cf "$tools/conformance/app.jar" -C target/classes conformance
+
+# The examples of a release work with the SDK of that release, and compile and work with today's SDK.
+for archive in "$releases"/*/sdks.tar.gz; do
+    release=$(mktemp -d -p "$work")
+    tar -xzf "$archive" -C "$release"
+    # Release 0.2.0 has no Java SDK.
+    [ -d "$release/src/sdk/java" ] || continue
+    mkdir "$release/src/sdk/java/app"
+    cd "$release/src/sdk/java/app"
+    cp "$work/app/pom.xml" .
+    write_examples
+    maven test
+    # As a module of the release's own build, the shop gets the release's classes.
+    version=$(grep -A1 '>xcron-parent<' ../pom.xml | tail -1)
+    sed -i "/>xcron-spring-boot-starter</{n;s|.*|$version|}" pom.xml
+    sed -i 's|</modules>|<module>app</module>&|' ../pom.xml
+    rm -r target
+    maven -f ../pom.xml test
+done

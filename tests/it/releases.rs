@@ -3,18 +3,20 @@
 //! `tests/releases` has them, with the answers that the release gave. A new release adds a folder there, and its lines here.
 
 mod fixture;
-mod of_7924237;
+mod ledgers;
+mod usage;
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 
-use serde_json::Value;
+use hyper::Method;
+use serde_json::{Value, json};
 
 use crate::harness::client::{CallResult, one_shot};
 use crate::harness::command::ends;
 use crate::harness::node::Launch;
 use crate::harness::{eventually, shim};
-use fixture::{Fixture, differences, stored, text_of};
+use fixture::{Fixture, differences, text_of};
 
 /// Seconds since the Unix epoch, long after every fixture was written.
 const FAR_SECS: u64 = 4_000_000_000;
@@ -24,7 +26,7 @@ async fn opens(test: &str, name: &str) {
     let Some(fixture) = Fixture::new(test, name) else {
         return;
     };
-    fixture.unpack(name);
+    fixture.unpack(name.split_once('/').expect("a release and a name").1);
     let mut nodes = Vec::new();
     for _ in 0..2 {
         nodes.clear();
@@ -36,8 +38,8 @@ async fn opens(test: &str, name: &str) {
     if let Some(secret) = fixture.saved["signing_secret_billing"].as_str() {
         ends(&format!("secret billing --secret-file {}", fixture.secret()), 0, secret);
     }
-    if name.starts_with("7924237") {
-        of_7924237::goes_on(&fixture, &nodes[0]).await;
+    if fixture.saved["use"].is_object() {
+        usage::goes_on(&fixture, &nodes[0], ledgers::Source::Directory).await;
     }
     let mut client = nodes[0].client();
     eventually("a create is acknowledged", async || {
@@ -75,6 +77,34 @@ directories! {
     a_stopped_node_of_7924237_opens: "7924237/one-clean",
     a_killed_node_of_7924237_opens: "7924237/one-kill9",
     a_killed_cluster_of_7924237_opens: "7924237/three-kill9",
+    a_stopped_node_of_359c0a0_opens: "359c0a0/one-clean",
+    a_killed_node_of_359c0a0_opens: "359c0a0/one-kill9",
+    a_killed_cluster_of_359c0a0_opens: "359c0a0/three-kill9",
+}
+
+/// The release created 1,500 orders, deleted every tenth, and merged its tables into compressed ones.
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_tables_of_359c0a0_are_read() {
+    let Some(fixture) = Fixture::new("compressed_tables_of_359c0a0_are_read", "359c0a0/compressed") else {
+        return;
+    };
+    fixture.unpack("compressed");
+    let node = &fixture.start().await[0];
+    let exported = usage::by_name(&usage::command(&fixture, node, "export"));
+    assert_eq!(exported.len(), 1_350);
+    for order in (0..1_500).filter(|order| order % 10 != 0) {
+        let name = format!(r#"task null "order-{order}""#);
+        let body = json!({"order": order, "lines": vec!["one widget, blue"; 60]});
+        let due = format!("2036-01-01T00:{:02}:{:02}.000Z", order / 60, order % 60);
+        usage::assert_kept(
+            &name,
+            &json!([{"callback": {"body": body}}, due, true]),
+            &exported[&name],
+        );
+    }
+    for (path, status) in [("/v1/tasks/order-700", 404), ("/v1/tasks/order-701", 200)] {
+        assert_eq!(usage::call(node.client(), Method::GET, path, "").await[0], status);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,7 +112,7 @@ async fn a_backup_of_0742030_is_restored() {
     let Some(fixture) = Fixture::new("a_backup_of_0742030_is_restored", "0742030/one-clean") else {
         return;
     };
-    fixture.restore("0742030/backup");
+    fixture.restore("backup");
     fixture.is_answered_by(&fixture.start().await[0]).await;
 }
 
@@ -91,7 +121,7 @@ async fn an_export_of_0742030_is_imported() {
     let Some(fixture) = Fixture::new("an_export_of_0742030_is_imported", "0742030/one-clean") else {
         return;
     };
-    let (nodes, file) = (fixture.start().await, stored("0742030/export.ndjson"));
+    let (nodes, file) = (fixture.start().await, fixture.file("export.ndjson"));
     let api = nodes[0].address();
     ends(&format!("import {} --api {api}", file.display()), 0, "");
     let lines = |text: &str| -> Vec<Value> { text.lines().map(|line| line.parse().expect("JSON")).collect() };
@@ -125,7 +155,7 @@ async fn a_crash_at_any_step_of_a_migration_is_harmless() {
     let mut versions = Vec::new();
     // Up to the first crash after the migration has ended.
     while versions.last() != Some(&(4, false)) {
-        fixture.unpack(name);
+        fixture.unpack("one-kill9");
         let step = versions.len() + 1;
         let preload = format!("export LD_PRELOAD={} CRASH_AT={step}", shim.display());
         let ended = Launch::new(&data, &log).before(&preload).spawn().ended().await;
@@ -148,7 +178,7 @@ async fn commands_say_how_a_directory_of_d25d430_becomes_readable() {
     let Some(fixture) = Fixture::new("commands_say_how_a_directory_of_d25d430_becomes_readable", name) else {
         return;
     };
-    fixture.unpack(name);
+    fixture.unpack("three-clean");
     let data = format!("--data {}", fixture.place.path("n2").display());
     let (export, recover) = (
         format!("export {data}"),

@@ -32,6 +32,11 @@ examples!(
     "../releases/7924237/examples",
     "../../../it/sdk/examples.rs"
 );
+examples!(
+    examples_of_359c0a0,
+    "../releases/359c0a0/examples",
+    "../../../it/sdk/examples.rs"
+);
 
 use std::time::Duration;
 

@@ -31,6 +31,11 @@ async fn what_7924237_has_answered_is_still_answered() {
     replay("7924237", include_str!("releases/7924237.ndjson")).await;
 }
 
+#[tokio::test]
+async fn what_359c0a0_has_answered_is_still_answered() {
+    replay("359c0a0", include_str!("releases/359c0a0.ndjson")).await;
+}
+
 async fn replay(release: &str, recording: &str) {
     let place = Place::new();
     let node = place.node().set("groups", 4).start().await;

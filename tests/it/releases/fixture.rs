@@ -5,7 +5,7 @@ use std::process::Command;
 
 use bytes::Bytes;
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::clock::{WrongClock, becomes_ready};
 use crate::harness::client::Client;
@@ -22,13 +22,15 @@ const CHANGED: [(&str, &str); 2] = [
     (r#""format": "2114380800""#, r#""format": "2114380801""#),
 ];
 
-pub fn stored(name: &str) -> PathBuf {
+fn stored(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("tests/releases")
         .join(name)
 }
 
 pub struct Fixture {
+    /// The commit of the release, which names its folder.
+    pub release: String,
     pub place: Place,
     pub saved: Value,
     /// It shows the time at which the data was written, so nothing in it comes due or expires as the years pass.
@@ -48,25 +50,35 @@ impl Fixture {
         let text = std::fs::read_to_string(stored(&format!("{name}.json"))).expect("a fixture");
         let text = CHANGED.iter().fold(text, |text, (old, new)| text.replace(old, new));
         let (mut saved, place): (Value, _) = (serde_json::from_str(&text).expect("JSON"), Place::new());
-        let keys = format!("{}/keys", name.split('/').next().expect("a release"));
-        let has_keys = stored(&format!("{keys}.tar.gz")).exists();
+        let release = name.split('/').next().expect("a release").to_owned();
+        let has_keys = stored(&format!("{release}/keys.tar.gz")).exists();
         if has_keys {
             normalize(&mut saved);
         }
         let written: jiff::Timestamp = text_of(&saved["written_at"]).parse().expect("an instant");
         let clock = WrongClock::new(&place, &test)?;
         clock.set(written.as_second() + 10 - wall_secs().cast_signed());
-        let fixture = Self { place, saved, clock };
+        let fixture = Self {
+            release,
+            place,
+            saved,
+            clock,
+        };
         if has_keys {
-            fixture.unpack(&keys);
+            fixture.unpack("keys");
         }
         Some(fixture)
     }
 
-    /// Unpacks `NAME.tar.gz`.
+    /// The path of one of the release's files.
+    pub fn file(&self, name: &str) -> PathBuf {
+        stored(&self.release).join(name)
+    }
+
+    /// Unpacks the release's `NAME.tar.gz`.
     pub fn unpack(&self, name: &str) {
         let mut tar = Command::new("tar");
-        tar.arg("xzf").arg(stored(&format!("{name}.tar.gz")));
+        tar.arg("xzf").arg(self.file(&format!("{name}.tar.gz")));
         tar.args(["--no-same-owner", "-C"]).arg(self.place.path(""));
         assert!(tar.status().expect("the program tar is there").success());
     }
@@ -112,6 +124,9 @@ impl Fixture {
             if others.is_empty() {
                 return self.clock.before(launch);
             }
+            if self.release == "359c0a0" {
+                launch = launch.set_text("name", &format!("node-{number}"));
+            }
             (self.clock.before(launch))
                 .set_text("peer_listen", &format!("{address}:8100"))
                 .set_text("secret_file", &self.secret())
@@ -153,7 +168,7 @@ impl Fixture {
     }
 }
 
-/// Gives the saved answers of 7924237 the form of the earlier ones. Each begins with the days for which it holds, and `written_at`
+/// Gives the saved answers of 7924237 and later releases the form of the earlier ones. Each begins with the days for which it holds, and `written_at`
 /// is when the writing began.
 fn normalize(saved: &mut Value) {
     let ended = jiff::Timestamp::from_second(saved["written_at"].as_i64().expect("seconds") + 600);
@@ -163,7 +178,7 @@ fn normalize(saved: &mut Value) {
         "--retention-secs=316224000",
         "--failed-retention-secs=316224000"
     ]);
-    for answer in saved["answers"].as_object_mut().expect("answers by path").values_mut() {
+    for answer in saved["answers"].as_object_mut().into_iter().flat_map(Map::values_mut) {
         answer.as_array_mut().expect("a list").remove(0);
     }
 }
@@ -190,6 +205,8 @@ pub fn differences(at: &str, saved: &Value, found: &Value, wrong: &mut Vec<Strin
                 "type" => fields.contains_key("title"),
                 // It grows while the run is open.
                 "duration_ms" => saved["status"] == "running" || saved["status"] == "retrying",
+                // A cancelled job counts as stopping for ten minutes only.
+                "stopping" => true,
                 // A message that is still being retried gets a new one.
                 "error" => at.starts_with("/v1/alerts/") || at.starts_with("/v1/channels"),
                 _ => NOT_COMPARED.contains(&name),

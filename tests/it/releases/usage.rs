@@ -1,5 +1,5 @@
-//! What release 7924237 was the first to store: secrets of channels, running jobs, verdicts of deletes, apply files and a worker's
-//! ledger. Reads do not show all of it, so these tests use it.
+//! Uses the stored data of releases 7924237 and later: secrets of channels, running jobs, verdicts of deletes, apply files and a
+//! worker's state. Reading the API does not show whether these have survived.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +8,8 @@ use hyper::Method;
 use serde_json::{Value, json};
 use xcron::signature::SigningSecret;
 
-use super::fixture::{Fixture, differences, stored, text_of};
+use super::fixture::{Fixture, differences, text_of};
+use super::ledgers::{self, Source};
 use crate::harness::client::Client;
 use crate::harness::command::xcron;
 use crate::harness::eventually;
@@ -19,8 +20,32 @@ use crate::worker::fixture::{Worker, written};
 /// Where the stored tasks and channels lead.
 const RECEIVER: &str = "127.0.24.9:9000";
 
-fn fixture(test: &str) -> Option<Fixture> {
-    Fixture::new(&format!("of_7924237::{test}"), "7924237/one-clean")
+/// Declares each test once for each of these releases.
+macro_rules! for_each_release {
+    ($($test:ident,)*) => {
+        for_each_release!(of_7924237, "7924237": $($test)*);
+        for_each_release!(of_359c0a0, "359c0a0": $($test)*);
+    };
+    ($module:ident, $release:literal: $($test:ident)*) => {
+        mod $module {$(
+            #[tokio::test(flavor = "multi_thread")]
+            async fn $test() {
+                let test = concat!("usage::of_", $release, "::", stringify!($test));
+                if let Some(fixture) = super::Fixture::new(test, concat!($release, "/one-clean")) {
+                    super::$test(fixture).await;
+                }
+            }
+        )*}
+    };
+}
+
+for_each_release! {
+    a_backup_is_restored,
+    an_export_is_imported,
+    a_file_of_tasks_means_the_same,
+    while_a_downgrade_is_kept_possible_all_of_it_is_still_served,
+    a_downgrade_that_its_data_rules_out_is_refused,
+    a_worker_reports_its_open_runs_and_repeats_none,
 }
 
 /// With a secret of its own, a new node founds a cluster by itself.
@@ -33,7 +58,7 @@ async fn start_empty(fixture: &Fixture) -> Node {
 }
 
 /// The output of a command that succeeds, at the fixture's time.
-fn command(fixture: &Fixture, node: &Node, line: &str) -> String {
+pub(super) fn command(fixture: &Fixture, node: &Node, line: &str) -> String {
     let variables = [
         &fixture.clock.variables()[..],
         &[("CLEARING_TOKEN", "made-up-apply-token")],
@@ -46,7 +71,7 @@ fn command(fixture: &Fixture, node: &Node, line: &str) -> String {
 
 /// Runs `plan` or `apply` on the release's file.
 fn with_file(fixture: &Fixture, node: &Node, line: &str) {
-    let file = stored("7924237/apply.yaml");
+    let file = fixture.file("apply.yaml");
     command(
         fixture,
         node,
@@ -55,13 +80,13 @@ fn with_file(fixture: &Fixture, node: &Node, line: &str) {
 }
 
 /// The status and the JSON of the response.
-async fn call(mut client: Client, method: Method, path: &str, body: &'static str) -> Value {
-    let reply = client.request(method, path, body).await.expect("a response");
+pub(super) async fn call(mut client: Client, method: Method, path: &str, body: &str) -> Value {
+    let reply = client.request(method, path, body.to_owned()).await.expect("a response");
     json!([reply.status.as_u16(), serde_json::from_slice::<Value>(&reply.body).ok()])
 }
 
 #[track_caller]
-fn assert_kept(what: &str, saved: &Value, found: &Value) {
+pub(super) fn assert_kept(what: &str, saved: &Value, found: &Value) {
     let mut wrong = Vec::new();
     differences(what, saved, found, &mut wrong);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -76,9 +101,8 @@ async fn ends_as(node: &Node, id: &str, reason: &str) {
 }
 
 /// Checks that channels and callbacks are sent with their stored secrets, and that the file of tasks has nothing to change.
-async fn sends_the_same(fixture: &Fixture, node: &Node) {
+async fn sends_the_same(fixture: &Fixture, node: &Node, sink: &Sink) {
     with_file(fixture, node, "plan --prune --exit-code");
-    let sink = Sink::start_on(RECEIVER).await;
     let sent = async |request: &str, path: &str| {
         call(node.client(), Method::POST, request, "").await;
         eventually(path, async || {
@@ -106,7 +130,7 @@ async fn sends_the_same(fixture: &Fixture, node: &Node) {
 }
 
 /// Checks that the clients and receivers of the release can finish what they have begun.
-pub(super) async fn goes_on(fixture: &Fixture, node: &Node) {
+pub(super) async fn goes_on(fixture: &Fixture, node: &Node, source: Source) {
     let saved = &fixture.saved;
     for (id, verdict) in saved["deletes"].as_object().expect("responses by id") {
         assert_kept(
@@ -119,19 +143,24 @@ pub(super) async fn goes_on(fixture: &Fixture, node: &Node) {
     call(late, Method::DELETE, "/v1/tasks/revived", "").await;
     assert_eq!(call(node.client(), Method::GET, "/v1/tasks/revived", "").await[0], 200);
     assert_eq!(command(fixture, node, "secret worker").trim(), saved["signing_secret"]);
-    sends_the_same(fixture, node).await;
+    let sink = Sink::start_on(RECEIVER).await;
+    sends_the_same(fixture, node, &sink).await;
     let (_, report) = text_of(&saved["job_headers"]["xcron-report-url"])
         .split_once(":8000")
         .expect("a URL");
     let response = call(node.client(), Method::POST, report, r#"{"status":"succeeded"}"#).await;
     assert_kept("the report", &json!([200, {"cancel": false}]), &response);
     ends_as(node, "open-job", "job_succeeded").await;
+    ledgers::go_on(fixture, node, &sink, source).await;
 }
 
 /// What an import keeps of each line of an export, by kind, namespace and name.
-fn by_name(export: &str) -> BTreeMap<String, Value> {
+pub(super) fn by_name(export: &str) -> BTreeMap<String, Value> {
     let entry = |line: &str| {
-        let line: Value = line.parse().expect("JSON");
+        let mut line: Value = line.parse().expect("JSON");
+        if let Some(Value::Object(ledger)) = line.pointer_mut("/task/ledger") {
+            ledger.retain(|field, _| ["first", "next", "states"].contains(&field.as_str()));
+        }
         let kinds = ["task", "flow", "quota", "calendar", "channel", "alert"];
         let kind = kinds
             .into_iter()
@@ -150,44 +179,35 @@ fn by_name(export: &str) -> BTreeMap<String, Value> {
 
 /// Checks that the node exports exactly those lines of the release's export whose names are wanted.
 fn exports(fixture: &Fixture, node: &Node, is_wanted: fn(&str) -> bool) {
-    let mut saved = by_name(&fs::read_to_string(stored("7924237/export.ndjson")).expect("a fixture"));
+    let mut saved = by_name(&fs::read_to_string(fixture.file("export.ndjson")).expect("a fixture"));
     saved.retain(|name, _| is_wanted(name));
     let found = by_name(&command(fixture, node, "export --all"));
     assert_kept("export", &json!(saved), &json!(found));
     assert_eq!(saved.len(), found.len());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_restored() {
-    let Some(fixture) = fixture("a_backup_is_restored") else {
-        return;
-    };
-    fixture.restore("7924237/backup");
+async fn a_backup_is_restored(mut fixture: Fixture) {
+    fixture.restore("backup");
+    ledgers::allow_for_restore(&mut fixture);
     let node = &fixture.start().await[0];
     fixture.is_answered_by(node).await;
-    goes_on(&fixture, node).await;
+    goes_on(&fixture, node, Source::Backup).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_export_is_imported() {
-    let Some(fixture) = fixture("an_export_is_imported") else {
-        return;
-    };
+async fn an_export_is_imported(fixture: Fixture) {
     let node = &start_empty(&fixture).await;
     command(
         &fixture,
         node,
-        &format!("import {}", stored("7924237/export.ndjson").display()),
+        &format!("import {}", fixture.file("export.ndjson").display()),
     );
     exports(&fixture, node, |_| true);
-    sends_the_same(&fixture, node).await;
+    let sink = Sink::start_on(RECEIVER).await;
+    sends_the_same(&fixture, node, &sink).await;
+    ledgers::go_on(&fixture, node, &sink, Source::Export).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_file_of_tasks_means_the_same() {
-    let Some(fixture) = fixture("a_file_of_tasks_means_the_same") else {
-        return;
-    };
+async fn a_file_of_tasks_means_the_same(fixture: Fixture) {
     let node = &start_empty(&fixture).await;
     with_file(&fixture, node, "apply --yes");
     exports(&fixture, node, |name| {
@@ -196,42 +216,38 @@ async fn a_file_of_tasks_means_the_same() {
     with_file(&fixture, node, "plan --prune --exit-code");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn with_allow_downgrade_all_of_it_is_still_served() {
-    let Some(fixture) = fixture("with_allow_downgrade_all_of_it_is_still_served") else {
-        return;
+async fn while_a_downgrade_is_kept_possible_all_of_it_is_still_served(fixture: Fixture) {
+    fixture.unpack("one-clean");
+    let flag = if fixture.release == "7924237" {
+        "--downgrade-to=0.2.0"
+    } else {
+        "--allow-downgrade"
     };
-    fixture.unpack("7924237/one-clean");
-    let node = fixture.launches().remove(0).argument("--allow-downgrade").start().await;
+    let node = fixture.launches().remove(0).argument(flag).start().await;
     fixture.is_answered_by(&node).await;
-    goes_on(&fixture, &node).await;
+    goes_on(&fixture, &node, Source::Directory).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_downgrade_that_its_data_rules_out_is_refused() {
-    let Some(fixture) = fixture("a_downgrade_that_its_data_rules_out_is_refused") else {
-        return;
-    };
-    fixture.unpack("7924237/one-clean");
+async fn a_downgrade_that_its_data_rules_out_is_refused(fixture: Fixture) {
+    fixture.unpack("one-clean");
+    let older = if fixture.release == "7924237" { "0.1.0" } else { "0.2.0" };
     let refused = fixture
         .launches()
         .remove(0)
-        .argument("--downgrade-to=0.1.0")
+        .set_text("downgrade_to", older)
         .spawn()
         .ended()
         .await;
-    assert!(refused.stderr.contains("release 0.1.0 cannot read"), "{refused}");
+    assert!(
+        refused.stderr.contains(&format!("release {older} cannot read")),
+        "{refused}"
+    );
     fixture.is_answered_by(&fixture.start().await[0]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_worker_reports_its_open_runs_and_repeats_none() {
-    const BODY: &str = r#"{"job":"ok"}"#;
-    let Some(fixture) = fixture("a_worker_reports_its_open_runs_and_repeats_none") else {
-        return;
-    };
-    fixture.unpack("7924237/one-clean");
-    fixture.unpack("7924237/worker");
+async fn a_worker_reports_its_open_runs_and_repeats_none(fixture: Fixture) {
+    fixture.unpack("one-clean");
+    fixture.unpack("worker");
     let (node, saved) = (&fixture.start().await[0], &fixture.saved);
     let worker = Worker::start_with(&fixture.place, "worker/jobs.toml", &fixture.clock.variables());
     ends_as(node, "open-worker-unreported", "job_succeeded").await;
@@ -240,15 +256,16 @@ async fn a_worker_reports_its_open_runs_and_repeats_none() {
     let now: jiff::Timestamp = text_of(&saved["written_at"]).parse().expect("an instant");
     let (id, now) = (text_of(&saved["worker_succeeded"]), now.as_second().to_string());
     let secret = SigningSecret::parse(text_of(&saved["signing_secret"])).expect("valid");
+    let body = r#"{"job":"ok","day":"2036-01-01"}"#;
     let origin = format!("http://{}", node.address());
     let repeat = Client::new(worker.address)
         .with_header("webhook-id", id)
         .with_header("webhook-timestamp", &now)
-        .with_header("webhook-signature", &secret.sign(id, &now, BODY.as_bytes()))
+        .with_header("webhook-signature", &secret.sign(id, &now, body.as_bytes()))
         .with_header("xcron-report-url", &format!("{origin}/v1/reports/{id}.unused"))
         .with_header("xcron-report-origins", &origin)
         .with_header("xcron-job-timeout", "600");
-    assert_eq!(call(repeat, Method::POST, "/", BODY).await[0], 200);
+    assert_eq!(call(repeat, Method::POST, "/", body).await[0], 200);
     assert!(!fixture.place.path("worker/ran").exists(), "a command has run again");
 
     call(node.client(), Method::POST, "/v1/tasks/worker-ok/run", "").await;

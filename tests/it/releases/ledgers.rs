@@ -1,0 +1,172 @@
+//! Uses what release 359c0a0 was the first to store: ledgers of periods, open failures, claims of jobs, and continuous backups.
+
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::fixture::{Fixture, text_of};
+use super::usage::{assert_kept, call, goes_on};
+use crate::harness::command::ends;
+use crate::harness::eventually;
+use crate::harness::node::Node;
+use crate::harness::sink::Sink;
+
+/// How the release's data has reached the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Directory,
+    Backup,
+    Export,
+}
+
+async fn post(node: &Node, path: &str, body: Value) -> Value {
+    call(node.client(), Method::POST, path, &body.to_string()).await
+}
+
+/// The state of each of the task's periods, by label.
+async fn states(node: &Node, id: &str) -> Value {
+    let page = call(node.client(), Method::GET, &format!("/v1/tasks/{id}/periods"), "").await;
+    let periods = page[1]["periods"].as_array().into_iter().flatten();
+    periods
+        .map(|period| (text_of(&period["period"]), period["state"].clone()))
+        .collect()
+}
+
+/// Drops the saved answers that a restore changes by design: it fails the unfinished periods, and starts a new cluster.
+pub fn allow_for_restore(fixture: &mut Fixture) {
+    let Value::Array(changed) = fixture.saved["changed_by_a_restore"].take() else {
+        return;
+    };
+    let counts = ["/v1/stats", "/v1/tasks:count", "/v1/tasks?health=failing"];
+    let answers = fixture.saved["answers"].as_object_mut().expect("answers by path");
+    answers.retain(|path, _| {
+        path != "/v1/runs" && !changed.contains(&json!(path)) && !counts.iter().any(|count| path.starts_with(count))
+    });
+    for token in fixture.saved["tokens"].as_object_mut().expect("tokens").values_mut() {
+        token[2].as_object_mut().expect("a response").remove("cluster");
+    }
+}
+
+/// Finishes the periods and runs that the release left open, if it had ledgers, and checks what the receiver gets.
+pub async fn go_on(fixture: &Fixture, node: &Node, sink: &Sink, source: Source) {
+    let saved = &fixture.saved;
+    let Some(ledgers) = saved["periods"].as_object() else {
+        return;
+    };
+    for (id, periods) in ledgers {
+        let mut wanted = periods.clone();
+        for state in wanted.as_object_mut().expect("states by label").values_mut() {
+            // The old cluster may have run a waiting period since.
+            if state == "waiting" && source != Source::Directory {
+                *state = json!("failed");
+            }
+        }
+        let has_states = async || (states(node, id).await == wanted).then_some(());
+        eventually(&format!("{id} has the periods {wanted}"), has_states).await;
+    }
+    retries_the_failed_period(saved, node, sink, source).await;
+    // The release exported neither failures, nor deleted tasks, nor running jobs.
+    if source == Source::Export {
+        return;
+    }
+
+    let failure = json!({"task": "f-edited", "fire_id": saved["failed_id"]});
+    post(node, "/v1/fires:redrive", json!({"fires": [failure]})).await;
+    assert_eq!(sink.wait_for("f-edited", 1).await[0].fire, saved["failed_id"]);
+
+    let schedule = json!({"cron": "0 1 * * *", "start_at": "2036-01-01T00:00:00Z"});
+    let task = json!({"schedule": schedule, "period": {"unit": "day"}, "callback": {"url": sink.url("/day")}});
+    call(
+        node.client(),
+        Method::PUT,
+        "/v1/tasks/p-deleted?revive=true",
+        &task.to_string(),
+    )
+    .await;
+    let day = |ago: usize| text_of(&saved["days"][ago]);
+    let kept = json!({day(1): "succeeded", day(2): "failed", day(3): "succeeded"});
+    assert_eq!(states(node, "p-deleted").await, kept);
+
+    for (claimant, wanted) in [("second", &json!({"cancel": true})), ("first", &saved["claim"])] {
+        let report = json!({"status": "running", "claimant": claimant});
+        let response = post(node, text_of(&saved["claim_path"]), report).await;
+        assert_kept(claimant, &json!([200, wanted]), &response);
+    }
+}
+
+/// A closed period stays closed. The failed one is sent under its old id, and its child follows.
+async fn retries_the_failed_period(saved: &Value, node: &Node, sink: &Sink, source: Source) {
+    let run = async |id: &str, day: &Value| post(node, &format!("/v1/tasks/{id}/run"), json!({"period": day})).await;
+    let [day, id, body] = [0, 1, 2].map(|index| &saved["failed_period"][index]);
+    assert_eq!(run("p-day", &saved["days"][1]).await[0], 409);
+    run("p-day", day).await;
+    let sent = sink.wait_for("p-day", 1).await;
+    assert_eq!((sent.len(), sent[0].fire.as_str()), (1, text_of(id)));
+    if source != Source::Export {
+        assert_eq!(sent[0].body, text_of(body));
+    }
+    if source != Source::Directory {
+        run("p-child", day).await;
+    }
+    assert_eq!(
+        sink.wait_for("p-child", 1).await[0].headers["xcron-period"],
+        text_of(day)
+    );
+}
+
+/// The base of each continuous backup is empty, so a restore replays every operation that the release logged.
+async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
+    fixture.unpack(name);
+    let backup = format!("{} {key_option}", fixture.place.path(name).display());
+    let data = fixture.place.path("n1");
+    ends(&format!("backup verify {backup}"), 0, "");
+    ends(
+        &format!("backup restore {backup} --data {} --until latest", data.display()),
+        0,
+        "",
+    );
+    allow_for_restore(&mut fixture);
+    fixture.saved["addresses"].as_array_mut().expect("a list").truncate(1);
+    let node = &fixture.start().await[0];
+    eventually("firing resumes", async || {
+        (call(node.client(), Method::POST, "/v1/cluster/resume-firing", "").await[0] == 200).then_some(())
+    })
+    .await;
+    fixture.is_answered_by(node).await;
+    goes_on(&fixture, node, Source::Backup).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continuous_backup_replays_to_the_same_result() {
+    let test = "ledgers::a_continuous_backup_replays_to_the_same_result";
+    if let Some(fixture) = Fixture::new(test, "359c0a0/one-kill9") {
+        replays(fixture, "follow", "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_encrypted_backup_of_a_cluster_replays_to_the_same_result() {
+    let test = "ledgers::an_encrypted_backup_of_a_cluster_replays_to_the_same_result";
+    if let Some(fixture) = Fixture::new(test, "359c0a0/three-kill9") {
+        let key_option = format!("--key-file {}", fixture.place.path("backup-key").display());
+        replays(fixture, "follow-encrypted", &key_option).await;
+    }
+}
+
+#[test]
+fn a_continuous_backup_is_restored_to_a_point_in_time() {
+    let test = "ledgers::a_continuous_backup_is_restored_to_a_point_in_time";
+    let Some(fixture) = Fixture::new(test, "359c0a0/one-kill9") else {
+        return;
+    };
+    fixture.unpack("follow");
+    let [backup, data, keys] =
+        ["follow", "n1", "header-keys"].map(|name| fixture.place.path(name).display().to_string());
+    let until = text_of(&fixture.saved["before_last_write"]);
+    ends(&format!("backup restore {backup} --data {data} --until {until}"), 0, "");
+    let export = ends(
+        &format!("export --data {data} --header-key-file {keys}"),
+        0,
+        r#""revived""#,
+    );
+    assert!(!export.contains("last-write"));
+}

@@ -1,0 +1,54 @@
+//! A price change at 08:00:00 sharp, corrected before it is due.
+//!
+//! Start `xcron`, then: `cargo run -p xcron-client --example price_change`
+
+#![allow(clippy::print_stdout, reason = "an example prints its result")]
+
+use serde_json::json;
+use xcron_client::types::json::Timestamp;
+use xcron_client::types::task::{Callback, Definition, Schedule};
+use xcron_client::types::tasks::Task;
+use xcron_client::{BoxError, Client};
+
+/// A row of the shop's database, and the body of a callback.
+#[derive(Clone, Copy, Debug, serde::Deserialize)]
+pub struct Price {
+    pub price: u32,
+    /// Higher for a price that takes effect later.
+    pub version: u64,
+}
+
+/// The handler of the callback. Callbacks are not ordered: a retry of 08:00 may arrive after the price of 08:05.
+pub fn on_price(stored: &mut Price, new: Price) {
+    // UPDATE prices SET price = $1, version = $2 WHERE sku = $3 AND version < $2
+    if stored.version < new.version {
+        *stored = new;
+    }
+}
+
+pub async fn run(client: &Client, url: &str) -> Result<Task, BoxError> {
+    let from: Timestamp = "2100-01-01T08:00:00+08:00".parse()?;
+    let (schedule, version) = (Schedule::at(from), from.as_millis());
+    // Each change has its own task, so that the one for 08:05 does not replace this one.
+    let id = format!("price-4711-{version}");
+    let callback = Callback::new(url).with_body(json!({"sku": 4711, "price": 99, "sale": true, "version": version}));
+    client.replace_task(&id, &Definition::new(schedule, callback)).await?;
+
+    // Read, change, write. If somebody else writes in between, `if_match` makes this fail as `outdated`.
+    let mut task = client.get_task(&id).await?;
+    // With its higher version, the correction wins even if the first price is already on its way.
+    task.definition.callback.body = Some(json!({"sku": 4711, "price": 89, "version": version + 1}).into());
+    let correction = client.replace_task(&task.id, &task.definition);
+    correction.if_match(task.revision).await?;
+
+    // From here on, the old price is never sent.
+    Ok(client.get_task(&id).await?)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    let task = run(&Client::new("127.0.0.1:8000")?, "http://127.0.0.1:9000/price").await?;
+    let due = task.next_due_at.ok_or("the task has no next run")?;
+    println!("revision {} runs at {due}", task.revision);
+    Ok(())
+}
