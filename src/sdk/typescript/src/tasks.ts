@@ -64,7 +64,7 @@ export class Tasks {
     });
   }
 
-  /** Creates a task, or replaces its whole definition. */
+  /** Creates a task, or replaces its definition. Omitting `period` keeps it and `needs`; `null` removes both. */
   put(id: string, definition: Definition, options: PutOptions & DryRun): Promise<Schemas["Explanation"]>;
   put(id: string, definition: Definition, options?: PutOptions): Promise<Written>;
   async put(id: string, definition: Definition, options?: WriteOptions): Promise<unknown> {

@@ -109,6 +109,7 @@ def put_task(
 ) -> Call[TaskWritten]:
     """Creates a task, or replaces its whole definition.
 
+    Without `period`, the task keeps its `period` and `needs`; `period=None` removes both.
     `if_match` is the revision that it must have. `revive` takes the id of a deleted task.
     `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
     `open_runs` decides for all runs that have not ended; the result's `notes` name those that were cancelled.

@@ -29,6 +29,7 @@ public final class Schedules implements AutoCloseable {
     private final String owner;
     private final Map<String, Definition> tasks;
     private final Set<String> superseded = ConcurrentHashMap.newKeySet();
+    private final Set<String> ended = ConcurrentHashMap.newKeySet();
     private final ExecutorService upkeep;
 
     /** Fails if xcron rejects a task. If it does not respond, or loses a task, the next round puts it. */
@@ -58,8 +59,9 @@ public final class Schedules implements AutoCloseable {
     }
 
     private Optional<String> refusal(String id) {
+        JsonNode stored = Json.object();
         try {
-            JsonNode stored = client.get(id).orElseGet(Json::object);
+            stored = client.get(id).orElseGet(Json::object);
             if (!stored.path("owner").asText(owner).equals(owner)) {
                 return Optional.of("it belongs to " + stored.path("owner") + ". Choose another id, or set its owner");
             }
@@ -68,10 +70,22 @@ public final class Schedules implements AutoCloseable {
             if (!e.isFinal()) {
                 throw e;
             }
+            if (hasEnded(e.problem()) && !stored.hasNonNull("next_due_at")) {
+                if (ended.add(id)) {
+                    Background.LOG.log(Level.WARNING, "skipped the task " + id + ": " + e.getMessage());
+                }
+                return Optional.empty();
+            }
             // With 412, another instance was quicker, and the next round looks again.
             return Optional.of(e.getMessage()).filter(reason -> e.problem().status() != 412);
         }
         return Optional.empty();
+    }
+
+    /** A task whose last run has passed must not keep its application from starting. */
+    private static boolean hasEnded(Problem problem) {
+        return List.of("past", "finished").contains(problem.code())
+                || problem.code().equals("bad_schedule") && problem.detail().contains("future run");
     }
 
     private void declare(String id, JsonNode stored) {
@@ -87,6 +101,9 @@ public final class Schedules implements AutoCloseable {
         String label = Stream.concat(Stream.of(digest), history.stream()).filter(text -> !text.isEmpty())
                 .limit(HISTORY_MAX).collect(Collectors.joining("."));
         Definition task = tasks.get(id).with("/owner", owner).with("/labels/declared", label);
+        if (stored.has("period") && !task.fields().has("period")) {
+            task = task.with("/period", null);
+        }
         Map<String, String> condition = stored.isEmpty()
                 ? Map.of("if-none-match", "*") : Map.of("if-match", "\"" + stored.path("revision") + "\"");
         var written = client.call("PUT", Xcron.path("tasks", id) + "?revive=true", task.fields(), condition).json();

@@ -79,7 +79,10 @@ public final class Xcron {
         return Json.as(result.orElseGet(() -> call("POST", "/v1/tasks", fields)), Written.class);
     }
 
-    /** Creates a task, or replaces its whole definition. */
+    /**
+     * Creates a task, or replaces its definition. Without a period, the task keeps its period and needs;
+     * {@code task.with("/period", null)} removes both.
+     */
     public Written put(String id, Definition task) {
         return Json.as(call("PUT", path("tasks", id), task.fields()), Written.class);
     }

@@ -51,6 +51,24 @@ class SchedulesTest {
     }
 
     @Test
+    void onlyADeclarationRemovesThePeriodByOmittingIt() {
+        start(Map.of("a", daily(1)));
+        Definition plain = Definition.cron("0 2 * * *", "UTC").to("http://127.0.0.1:9000/", "shop")
+                .with("/delivery", "at_least_once");
+        node.client().put("a", plain);
+        assertTrue(node.client().get("a").orElseThrow().has("period"));
+        start(Map.of("a", plain));
+        assertTrue(node.client().get("a").orElseThrow().path("period").isMissingNode());
+    }
+
+    @Test
+    void aTaskThatHasEndedDoesNotFailTheStart() {
+        start(Map.of("a", daily(1).with("/schedule/end_at", "2026-12-01T00:00:00Z"), "b", daily(2)));
+        assertTrue(node.client().get("a").isEmpty());
+        assertEquals("0 2 * * *", cron("b"));
+    }
+
+    @Test
     void aDeletedTaskReturns() {
         start(Map.of("a", daily(1)));
         assertEquals(new Deleted("no"), node.client().delete("a"));
