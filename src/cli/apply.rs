@@ -67,9 +67,6 @@ struct Sources {
     /// Change and take over what belongs to another owner
     #[arg(long)]
     take_over: bool,
-    /// Go on although a new task looks like a renamed one, and would repeat or overlook its periods
-    #[arg(long)]
-    force_rename: bool,
     #[command(flatten)]
     online: Online,
 }
@@ -98,6 +95,9 @@ pub(super) struct ApplyArgs {
     /// Apply without confirmation
     #[arg(long)]
     yes: bool,
+    /// Go on although a new task looks like a renamed one, and would repeat or overlook its periods
+    #[arg(long)]
+    force_rename: bool,
 }
 
 pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
@@ -132,7 +132,7 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (client, mut plan) = runtime.block_on(args.sources.plan())?;
     print(&report::text(&plan))?;
-    if !plan.objections.is_empty() {
+    if !plan.objections.is_empty() && !args.force_rename {
         return Err(manifest::refusal(&plan.objections));
     }
     if plan.steps.is_empty() {
@@ -168,15 +168,13 @@ impl Sources {
             prunes: self.prune || self.prune_all,
             prunes_all: self.prune_all,
             takes_over: self.take_over,
-            // Release 0.3.0 has added both `period` and the cluster's id.
-            knows_periods: caller.cluster.is_some(),
             now,
         };
-        let mut plan = planner::plan(&client, &items, options).await?;
+        // Release 0.3.0 has added both `period` and the cluster's id.
+        let knows_periods = caller.cluster.is_some();
+        let mut plan = planner::plan(&client, &items, options, knows_periods).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
-        if !self.force_rename {
-            renames::check(&client, &items, &mut plan).await?;
-        }
+        renames::check(&client, &items, &mut plan).await?;
         losses::add_notes(&client, &items, &mut plan).await?;
         planner::add_runs(&client, &mut plan, now).await?;
         limits::check(

@@ -38,7 +38,13 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
                 let stored = found(client.read_task(&name).await)?;
                 known.insert(name.clone(), stored.and_then(|task| parents(&task.definition)));
             }
-            walk.found(known[&name].clone())
+            let mut its_parents = known[&name].clone();
+            // As in the API, a task may keep a parent that has since been deleted or has expired.
+            if its_parents.is_none() && !items.iter().any(|other| other.kind == item.kind && other.name == name) {
+                let stored = found(client.read_task(&item.name).await)?.and_then(|task| parents(&task.definition));
+                its_parents = stored.is_some_and(|ids| ids.contains(&name)).then(Vec::new);
+            }
+            walk.found(its_parents)
                 .map_err(|why| refusal(&[item.error(Some("needs.tasks"), why)]))?;
             *ranks.entry(item.name.clone()).or_default() += 1;
         }

@@ -33,8 +33,6 @@ pub(super) struct Options<'a> {
     pub(super) prunes: bool,
     pub(super) prunes_all: bool,
     pub(super) takes_over: bool,
-    /// False for a node of release 0.2.0, which refuses even `"period": null`.
-    pub(super) knows_periods: bool,
     pub(super) now: Timestamp,
 }
 
@@ -50,7 +48,7 @@ pub(super) struct Plan {
     pub(super) dropped: BTreeMap<String, TaskSpec>,
     /// Why `apply` must not carry out this plan.
     pub(super) objections: Vec<String>,
-    /// See [`Options::knows_periods`].
+    /// False for a node of release 0.2.0, which refuses even `"period": null`.
     pub(super) knows_periods: bool,
 }
 
@@ -132,11 +130,23 @@ struct Planner<'a> {
     client: &'a Client,
     items: &'a [Item],
     options: Options<'a>,
+    knows_periods: bool,
 }
 
-pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
-    let (planner, mut plan, mut errors) = (Planner { client, items, options }, Plan::default(), Vec::new());
-    plan.knows_periods = options.knows_periods;
+pub(super) async fn plan(
+    client: &Client,
+    items: &[Item],
+    options: Options<'_>,
+    knows_periods: bool,
+) -> anyhow::Result<Plan> {
+    let planner = Planner {
+        client,
+        items,
+        options,
+        knows_periods,
+    };
+    let (mut plan, mut errors) = (Plan::default(), Vec::new());
+    plan.knows_periods = knows_periods;
     let ranks = crate::apply::needs::ranks(client, items).await?;
     let compared = stream::iter(items).map(async |item| {
         let mut body = planner.body_of(item);
@@ -331,17 +341,8 @@ impl Planner<'_> {
             Ok(explanation) => (explanation.diff, explanation.notes),
             Err(error) if is_in_file && error.code() == Some(&Code::UnknownCalendar) => {
                 let diff = self.diff_before_calendar(id, task).await?;
-                let first = task
-                    .period
-                    .as_ref()
-                    .and_then(|period| period.first.as_ref())
-                    .filter(|_| diff.is_none());
-                let note = |first| {
-                    format!(
-                        "every period from {first} on is owed, including past ones; they cannot be listed before its calendar exists"
-                    )
-                };
-                (diff, Vec::from_iter(first.map(note)))
+                let note = unlisted_periods(task).filter(|_| diff.is_none());
+                (diff, Vec::from_iter(note))
             }
             Err(error) if has_ended(&error) && has_begun(task, self.options.now) => return self.skip_past(id).await,
             Err(error) => return Err(error.into()),
@@ -466,14 +467,14 @@ impl Planner<'_> {
 
     /// `paused` counts only if the task is new.
     async fn rehearse(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
-        let first = put(self.client, id, task, false, self.options.knows_periods)?
+        let first = put(self.client, id, task, false, self.knows_periods)?
             .revive()
             .dry_run()
             .await;
         if task.paused.is_keep() || !first.as_ref().is_ok_and(|explanation| explanation.diff.is_none()) {
             return Ok(first);
         }
-        Ok(put(self.client, id, task, true, self.options.knows_periods)?
+        Ok(put(self.client, id, task, true, self.knows_periods)?
             .revive()
             .dry_run()
             .await)
@@ -487,7 +488,7 @@ impl Planner<'_> {
         let mut new = task.clone();
         // Without it, `{{due-1bd}}` is refused, and then only the schedule and the owner can be compared.
         new.schedule.calendar.clone_from(&old.definition.schedule.calendar);
-        let put = put(self.client, id, &new, false, self.options.knows_periods)?;
+        let put = put(self.client, id, &new, false, self.knows_periods)?;
         let [stored, wanted] = [
             (&old.definition.schedule, &old.definition.owner),
             (&task.schedule, &task.owner),
@@ -507,6 +508,14 @@ impl Planner<'_> {
             changes: listed,
         }))
     }
+}
+
+/// The note for a new task whose past periods the node cannot list yet.
+fn unlisted_periods(task: &TaskSpec) -> Option<String> {
+    let first = task.period.as_ref()?.first.as_ref()?;
+    Some(format!(
+        "every period from {first} on is owed, including past ones; they cannot be listed before its calendar exists"
+    ))
 }
 
 /// Whether the node has refused a task because it has no future run.

@@ -41,8 +41,8 @@ pub(super) async fn check(client: &Client, items: &[Item], plan: &mut Plan) -> R
         let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
         match harm(&periods, first.as_deref(), is_needed) {
             Some(harm) => plan.objections.push(format!(
-                "{finding}, and {harm}. Pause {old_id}, retry or resolve its unfinished periods, and set `period.first` of {id} to the \
-                 period after the last closed one. To go on regardless, add --force-rename"
+                "{finding}, and {harm}. Retry or resolve the unfinished periods of {old_id}, pause it, and set `period.first` of {id} to the \
+                 period after the last closed one. To go on regardless, apply with --force-rename"
             )),
             None => plan.notes.extend(first.map(|first| format!("{finding}, and begins with {first}"))),
         }
