@@ -16,6 +16,9 @@ use crate::harness::node::Place;
 use crate::harness::random;
 use crate::test_clock::start;
 
+mod ageing;
+mod periods;
+
 const CLEARING: &str = "
 calendars:
   - {name: cn, holidays: [2027-01-04]}

@@ -1,0 +1,218 @@
+//! Replaces, plans and renames of tasks with `period`. The clock starts on 1 January 2027.
+
+use hyper::Method;
+use serde_json::{Value, json};
+use xcron_types::json::merge::merge;
+use xcron_types::periods::PeriodFields;
+
+use super::Setup;
+use crate::harness::client::Client;
+use crate::harness::sink::Sink;
+
+const APPLY: &str = "apply --owner o --prune --yes";
+const NOBODY: &str = "http://127.0.0.1:9/";
+
+/// A daily task, changed by a merge patch.
+fn daily(id: &str, url: &str, patch: &Value) -> Value {
+    let task = json!({"id": id, "schedule": {"cron": "0 1 * * *"}, "period": {"unit": "day"}, "retry": "none",
+        "callback": {"url": url, "template": true}});
+    serde_json::from_str(&merge(&task.to_string(), &patch.to_string())).expect("JSON")
+}
+
+fn file(tasks: &[Value]) -> String {
+    json!({"tasks": tasks}).to_string()
+}
+
+/// The task `parent`, and a task `child` that needs it.
+fn family(parent: &str, url: &str) -> String {
+    file(&[
+        daily(parent, url, &json!({})),
+        daily("child", url, &json!({"needs": {"tasks": [parent]}})),
+    ])
+}
+
+impl Setup {
+    fn with_family(url: &str) -> Self {
+        let setup = Self::new();
+        setup.ends(APPLY, &family("parent", url), 0, "2 created");
+        setup
+    }
+
+    /// Whether the child has `period`, and whether it has `needs`.
+    async fn child_fields(&self) -> [bool; 2] {
+        let child = self
+            .node
+            .client()
+            .read_task("child")
+            .await
+            .expect("it exists")
+            .definition;
+        [child.period.is_some(), child.needs.is_some()]
+    }
+
+    /// Replaces the child with a plain task that has these further fields. Returns the response.
+    async fn replace_child(&self, headers: &[(&'static str, &'static str)], mut task: Value) -> String {
+        (task["schedule"], task["callback"]) = (json!({"cron": "0 2 * * *"}), json!({"url": NOBODY}));
+        let address = self
+            .node
+            .url()
+            .trim_start_matches("http://")
+            .parse()
+            .expect("an address");
+        let mut client = Client::new(address);
+        for (name, value) in headers {
+            client = client.with_header(name, value);
+        }
+        let response = client
+            .request(Method::PUT, "/v1/tasks/child?namespace=default", task.to_string())
+            .await;
+        response.expect("a response").text()
+    }
+}
+
+#[tokio::test]
+async fn a_replace_removes_only_what_it_means_to() {
+    let setup = Setup::new();
+    for (fields, expected, has_note) in [
+        (json!({}), [true, true], true),
+        (json!({"needs": {"tasks": ["parent"]}}), [true, true], true),
+        (json!({"needs": null}), [true, false], true),
+        (json!({"period": {"unit": "day"}}), [true, false], false),
+        (json!({"period": null}), [false, false], false),
+        (json!({"overlap": "skip"}), [false, false], false),
+    ] {
+        setup.ends(APPLY, &family("parent", NOBODY), 0, "applied");
+        let response = setup.replace_child(&[], fields.clone()).await;
+        assert_eq!(setup.child_fields().await, expected, "{fields}: {response}");
+        assert_eq!(
+            response.contains("keeps its `period`"),
+            has_note,
+            "{fields}: {response}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_apply_of_0_3_0_is_told_from_a_read_and_replace() {
+    for (fields, is_kept) in [(json!({}), false), (json!({"delivery": "at_least_once"}), true)] {
+        let setup = Setup::with_family(NOBODY);
+        let response = setup
+            .replace_child(&[("if-match", "\"1\""), ("idempotency-key", "k")], fields)
+            .await;
+        assert!(response.contains(r#""revision":2"#), "{response}");
+        assert_eq!(setup.child_fields().await, [is_kept; 2]);
+    }
+}
+
+#[tokio::test]
+async fn the_released_rust_calls_read_and_replace_without_a_loss() {
+    let setup = Setup::with_family("http://127.0.0.1:9/{{period}}");
+    let client = setup.node.client();
+    let mut child = client.get_task("child").await.expect("it exists");
+    child.definition.name = Some("edited".to_owned());
+    client
+        .replace_task("child", &child.definition)
+        .if_match(child.revision)
+        .await
+        .expect("valid");
+    assert_eq!(setup.child_fields().await, [true; 2]);
+}
+
+#[tokio::test]
+async fn a_rust_replace_with_empty_period_fields_removes_them() {
+    let setup = Setup::with_family(NOBODY);
+    let client = setup.node.client();
+    let child = client.get_task("child").await.expect("it exists").definition;
+    client
+        .replace_task("child", &child)
+        .with_period(&PeriodFields::default())
+        .await
+        .expect("valid");
+    assert_eq!(setup.child_fields().await, [false; 2]);
+}
+
+#[tokio::test]
+async fn a_file_without_period_removes_it() {
+    let setup = Setup::with_family(NOBODY);
+    setup.ends(
+        APPLY,
+        &file(&[daily("child", NOBODY, &json!({"period": null}))]),
+        0,
+        "1 updated",
+    );
+    assert_eq!(setup.child_fields().await, [false; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rename_stops_until_it_repeats_no_period() {
+    let (setup, sink) = (Setup::new(), Sink::start().await);
+    let named = |id, patch| file(&[daily(id, &sink.url("/ok/?{{period}}"), &patch)]);
+    let from = |first| json!({"period": {"first": first}});
+    setup.ends(APPLY, &named("old", from("2026-12-30")), 0, "will run: 2026-12-30");
+    setup.types("clock advance --by 2h", 0, "");
+    let repeating = named("new", from("2026-12-30"));
+    setup.ends("plan --owner o", &repeating, 0, "apply will stop");
+    setup.ends(APPLY, &repeating, 2, "would repeat 2026-12-30, 2026-12-31.");
+    let later_today = named("new", json!({"schedule": {"cron": "0 9 * * *"}}));
+    setup.ends(APPLY, &later_today, 2, "would repeat 2026-12-31.");
+
+    setup.types("task pause old", 0, "");
+    setup.types("clock advance --by 1d", 0, "");
+    setup.ends(APPLY, &named("new", from("2027-01-01")), 0, "begins with 2027-01-01");
+    setup.types("clock advance --by 1d", 0, "");
+    let days: Vec<_> = sink.arrivals().into_iter().map(|arrival| arrival.query).collect();
+    assert_eq!(days, ["2026-12-30", "2026-12-31", "2027-01-01", "2027-01-02"]);
+}
+
+#[test]
+fn a_rename_that_hides_a_failed_period_from_a_child_must_be_forced() {
+    let setup = Setup::with_family(NOBODY);
+    setup.types("clock advance --by 2h", 0, "");
+    let renamed = family("renamed", NOBODY);
+    setup.ends(APPLY, &renamed, 2, "no longer wait for 2026-12-31");
+    setup.ends(
+        &format!("{APPLY} --force-rename"),
+        &renamed,
+        0,
+        "leaves unfinished periods behind: 2026-12-31",
+    );
+}
+
+#[test]
+fn a_task_with_another_path_is_no_rename() {
+    let setup = Setup::with_family(NOBODY);
+    setup.types("clock advance --by 2h", 0, "");
+    setup.ends(APPLY, &family("other", "http://127.0.0.1:9/elsewhere"), 0, "1 created");
+}
+
+#[test]
+fn previews_of_an_hourly_task_list_one_run_for_each_day() {
+    let setup = Setup::new();
+    let hourly = file(&[daily("t", NOBODY, &json!({"schedule": {"cron": "30 * * * *"}}))]);
+    setup.ends(APPLY, &hourly, 0, "runs that appear: 30\n");
+    setup.types("clock advance --by 2h", 0, "");
+    let explained = setup.types("task update t --name n --dry-run", 0, "2027-01-06");
+    assert!(!explained.contains("02:30"), "{explained}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_is_corrected_after_its_last_due_time_for_the_period_that_it_still_owes() {
+    let (setup, sink) = (Setup::new(), Sink::start().await);
+    let ending = json!({"schedule": {"end_at": "2027-01-02T00:00:00Z"}});
+    for (path, by) in [("/ok/first", "2h"), ("/ok/before-end", "1d"), ("/ok/after-end", "1h")] {
+        setup.ends(APPLY, &file(&[daily("t", &sink.url(path), &ending)]), 0, "applied");
+        setup.types(&format!("clock advance --by {by}"), 0, "");
+    }
+    setup.types("task periods t", 0, "missed");
+    setup.types("task run t --period 2027-01-01 --wait", 0, "delivered");
+    let paths: Vec<_> = sink.arrivals().into_iter().map(|arrival| arrival.path).collect();
+    assert_eq!(paths, ["/ok/first", "/ok/after-end"]);
+}
+
+#[test]
+fn a_file_whose_parent_is_gone_can_be_applied_again() {
+    let setup = Setup::with_family(NOBODY);
+    let orphan = file(&[daily("child", NOBODY, &json!({"needs": {"tasks": ["parent"]}}))]);
+    setup.ends(APPLY, &orphan, 0, "1 deleted");
+    setup.ends(APPLY, &orphan, 0, "no changes");
+}
