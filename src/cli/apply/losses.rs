@@ -62,7 +62,7 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
 async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     if task.definition.period.is_some() {
         let unfinished = labels(&periods_of(client, &task.id).await?, |period| !is_closed(period));
-        let left = unfinished.map(|labels| format!("leaves unfinished periods behind: {labels}. Retry them first, or close each with 'xcron task resolve {} --period LABEL --note TEXT'", task.id));
+        let left = unfinished.map(|labels| format!("leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {} --period LABEL --note TEXT'", task.id));
         return Ok(vec![
             left.unwrap_or("keeps its ledger for 90 days, for this id only".to_owned()),
         ]);

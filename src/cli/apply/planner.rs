@@ -17,7 +17,7 @@ use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, TaskSpec};
-use xcron_types::tasks::{PauseRequest, TaskRevision};
+use xcron_types::tasks::{PauseRequest, TaskInfo, TaskRevision};
 
 /// Requests in flight.
 pub(super) const AT_ONCE: usize = 32;
@@ -45,7 +45,7 @@ pub(super) struct Plan {
     pub(super) names: BTreeSet<(Kind, String)>,
     pub(super) notes: Vec<String>,
     /// The owner's tasks with `period` that the files no longer have, by id.
-    pub(super) dropped: BTreeMap<String, TaskSpec>,
+    pub(super) dropped: BTreeMap<String, TaskInfo>,
     /// Why `apply` must not carry out this plan.
     pub(super) objections: Vec<String>,
     /// False for a node of release 0.2.0, which refuses even `"period": null`.

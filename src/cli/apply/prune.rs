@@ -35,7 +35,7 @@ pub(super) async fn add_deletes(
             if !plan.names.contains(&(Kind::TASK, task.id.clone())) {
                 others.insert((task.id.clone(), task.revision));
                 if task.definition.period.is_some() {
-                    plan.dropped.insert(task.id, task.definition);
+                    plan.dropped.insert(task.id.clone(), task);
                 }
             }
         }

@@ -9,13 +9,13 @@ use xcron_client::{Client, Error};
 use xcron_types::ledgers::LedgerPreview;
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
-use xcron_types::task::TaskSpec;
+use xcron_types::task::{DefinitionPatch, TaskSpec};
 
 /// Periods that a message names.
 const LABELS_SHOWN: usize = 10;
 
 /// Adds an objection for each apparent rename that is unsafe, and a note for the others.
-pub(super) async fn check(client: &Client, items: &[Item], plan: &mut Plan) -> Result<(), Error> {
+pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &mut Plan) -> Result<(), Error> {
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
         let (id, Some(Body::Task(new))) = (&step.name, &step.body) else {
             continue;
@@ -23,14 +23,14 @@ pub(super) async fn check(client: &Client, items: &[Item], plan: &mut Plan) -> R
         let alike = plan
             .dropped
             .iter()
-            .filter(|(old_id, old)| is_alike((old_id, old), (id, new)));
+            .filter(|(old_id, old)| is_alike((old_id, &old.definition), (id, new)));
         let likeness = |old: &TaskSpec| {
             (
                 old.callback.url == new.callback.url,
                 old.callback.body == new.callback.body,
             )
         };
-        let Some((old_id, _)) = alike.max_by_key(|(_, old)| likeness(old)) else {
+        let Some((old_id, old)) = alike.max_by_key(|(_, old)| likeness(&old.definition)) else {
             continue;
         };
         let is_needed = items
@@ -39,15 +39,45 @@ pub(super) async fn check(client: &Client, items: &[Item], plan: &mut Plan) -> R
         let (periods, first) = (periods_of(client, old_id).await?, first_period(client, id, new).await?);
         let newest = periods.last().map_or("none", |newest| &newest.period);
         let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
-        match harm(&periods, first.as_deref(), is_needed) {
-            Some(harm) => plan.objections.push(format!(
-                "{finding}, and {harm}. Retry or resolve the unfinished periods of {old_id}, pause it, and set `period.first` of {id} to the \
-                 period after the last closed one. To go on regardless, apply with --force-rename"
-            )),
-            None => plan.notes.extend(first.map(|first| format!("{finding}, and begins with {first}"))),
+        let mut harm = harm(&periods, first.as_deref(), is_needed);
+        // Tasks that share a path but not a body, such as the jobs of one worker, need not continue each other.
+        if harm.is_none() && old.next_due_at.is_some() && old.definition.callback.body == new.callback.body {
+            harm = if prunes {
+                gap(client, old_id, first.as_deref()).await?
+            } else {
+                Some("both would run every period from now on".to_owned())
+            };
+        }
+        if let Some(harm) = harm {
+            plan.objections.push(format!(
+                "{finding}, and {harm}. Retry or resolve the unfinished periods of {old_id}, pause it, set `period.first` of {id} to the \
+                 period after the last closed one, and apply with --prune. If the id {id} was used before, also resolve the periods that \
+                 it left behind. To go on regardless, apply with --force-rename"
+            ));
+        } else if let Some(first) = first {
+            let taken_over = labels(&periods, |period| period.period >= first).map_or(String::new(), |labels| {
+                format!(
+                    ". It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
+                )
+            });
+            plan.notes.push(format!(
+                "{finding}, and begins with {first} at its next due time{taken_over}"
+            ));
         }
     }
     Ok(())
+}
+
+/// Describes the periods that the old task has not opened, and that lie before the new task's `first`.
+async fn gap(client: &Client, old_id: &str, first: Option<&str>) -> Result<Option<String>, Error> {
+    let unchanged = client.update_task(old_id, &DefinitionPatch::default()).dry_run();
+    let next = unchanged
+        .decode_as::<LedgerPreview>()
+        .await?
+        .periods
+        .map(|effect| effect.next);
+    let gap = next.zip(first).filter(|(next, first)| next.as_str() < *first);
+    Ok(gap.map(|(next, first)| format!("no task would run the periods from {next} until before {first}")))
 }
 
 /// Whether two tasks, each given with its id, have the same period unit and call the same path. The path may contain the id.

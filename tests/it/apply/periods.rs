@@ -216,3 +216,30 @@ fn a_file_whose_parent_is_gone_can_be_applied_again() {
     setup.ends(APPLY, &orphan, 0, "1 deleted");
     setup.ends(APPLY, &orphan, 0, "no changes");
 }
+
+#[test]
+fn a_rename_leaves_neither_two_tasks_nor_a_gap() {
+    let setup = Setup::new();
+    let from = |id, first| file(&[daily(id, NOBODY, &json!({"period": {"first": first}}))]);
+    setup.ends(APPLY, &from("old", "2026-12-31"), 0, "1 created");
+    setup.ends("apply --owner o --yes", &from("new", "2026-12-31"), 2, "both would run");
+    setup.ends(
+        APPLY,
+        &from("new", "2027-01-01"),
+        2,
+        "no task would run the periods from 2026-12-31",
+    );
+}
+
+#[test]
+fn a_plan_refuses_a_new_child_of_a_skipped_parent() {
+    let tasks = [
+        daily(
+            "parent",
+            NOBODY,
+            &json!({"schedule": {"end_at": "2026-06-01T00:00:00Z"}}),
+        ),
+        daily("child", NOBODY, &json!({"needs": {"tasks": ["parent"]}})),
+    ];
+    Setup::new().ends("plan", &file(&tasks), 2, "needs parent, which has ended");
+}
