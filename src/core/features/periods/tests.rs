@@ -9,6 +9,8 @@ use crate::op::period::{Change, Tick};
 use crate::task::testing::task;
 use xcron_schedule::period::Unit;
 
+mod upgraded;
+
 /// 2027-03-03T01:00:00Z.
 const DUE_MS: u64 = 1_804_035_600_000;
 
