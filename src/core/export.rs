@@ -265,8 +265,10 @@ pub fn ledger_text(retired: &RetiredLedger) -> String {
         unfinished,
         ..
     } = retired;
-    let task = serde_json::json!({"id": id, "namespace": namespace, "period": {"unit": content.unit}, "ledger": content.ledger});
-    format!(r#"{{"v":{LINE_V1},"task":{task},"state":{{"life":"finished","open_failures":{unfinished}}}}}"#) + "\n"
+    let period = serde_json::json!({"unit": content.unit});
+    let task = serde_json::json!({"id": id, "namespace": namespace, "period": period, "ledger": content.ledger});
+    let state = serde_json::json!({"life": "finished", "next_due_at": null, "open_failures": unfinished});
+    format!(r#"{{"v":{LINE_V1},"task":{task},"state":{state}}}"#) + "\n"
 }
 
 #[cfg(test)]

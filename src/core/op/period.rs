@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::periods::ledger::{Entry, Parents};
-use crate::features::periods::packed::Ranges;
+use crate::features::periods::ledger::{Entry, Parents, Ranges};
 use crate::op::Stamp;
 use xcron_types::id::TaskKey;
 

@@ -14,7 +14,10 @@ const failures = document.getElementById("failures");
 failures?.addEventListener("change", ({ target }) => {
   if (!(target instanceof HTMLInputElement)) return;
   const group = target.closest(".group");
-  if (target.name !== "fire") for (const box of boxes(group ?? failures)) box.checked = target.checked;
+  if (target.name !== "fire") {
+    // A run in doubt is retried only if its own box is checked, because its work may be done.
+    for (const box of boxes(group ?? failures)) box.checked = target.checked && !("inDoubt" in box.dataset);
+  }
   // The box of a group also stands for its runs that are not listed, so it is never checked by itself.
   if (!target.checked) for (const above of [boxes(group)[0], boxes(failures)[0]]) if (above) above.checked = false;
 });

@@ -8,7 +8,7 @@ use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, Rules, due_attempts, due_results};
-use xcron_core::features::periods::due::open_due;
+use xcron_core::features::periods::due::{is_far_behind, open_due};
 use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
@@ -89,10 +89,19 @@ impl Dispatcher {
             return Some(later);
         };
         let open = move |task: &Task, state: &TaskState| open_due(task, state, restored, now_ms);
-        let op = self
-            .searches()
-            .patiently(task.id.namespace(), (task.template.as_deref()?, &task.state), open)
-            .await?;
+        let (namespace, stored) = (task.id.namespace(), task.template.as_deref()?);
+        let op = if is_far_behind(&task.state, now_ms) {
+            let (stored, state) = (stored.clone(), task.state.clone());
+            self.searches()
+                .turn(namespace)
+                .await
+                .run(move || open(&stored, &state))
+                .await?
+        } else {
+            self.searches()
+                .patiently(namespace, (stored, &task.state), open)
+                .await?
+        };
         Some(group.propose_waiting(&op).await.map_or(later, |_| Step::Again))
     }
 

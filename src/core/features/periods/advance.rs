@@ -19,8 +19,12 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     for place in first..state.outcomes.len() {
         closed.extend(take_in(&mut ledger, state, state.outcomes[place]));
     }
-    let has_resolutions = !state.tracking.resolutions.is_empty();
-    for entry in before.entries.values().take_while(|_| has_resolutions) {
+    let has_late_success = state
+        .tracking
+        .resolutions
+        .iter()
+        .any(|known| known.by == ResolvedBy::LateSuccess);
+    for entry in has_late_success.then(|| before.entries.values()).into_iter().flatten() {
         if state
             .tracking
             .resolution(entry.fire().run(0))
@@ -33,7 +37,10 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     let running = state.jobs.running().iter().map(|job| (job.fire, Stage::Live(job.fire)));
     let doubted = state.failed.iter().filter(|failed| failed.has_reported_doubt);
     for (fire, stage) in running.chain(doubted.map(|failed| (failed.fire, Stage::Failed(*failed)))) {
-        let entry = fire.trigger.period().and_then(|run| ledger.entries.get_mut(&run.index));
+        let entry = fire
+            .trigger
+            .period()
+            .and_then(|run| ledger.entries.around(run.index).get_mut(&run.index));
         if let Some(entry) = entry.filter(|entry| entry.fire() == fire || stage == Stage::Live(fire)) {
             entry.stage = stage;
         }
@@ -43,7 +50,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
             || live.fire.trigger.period().is_none_or(|run| {
                 ledger
                     .entries
-                    .get(&run.index)
+                    .at(run.index)
                     .is_some_and(|entry| entry.fire() == live.fire)
             })
     };
@@ -68,12 +75,8 @@ fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -
     let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
     // A cancel ends the rest of a backfill too.
     let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
-    for entry in ledger
-        .entries
-        .values_mut()
-        .filter(|entry| matches!(entry.stage, Stage::Waiting(_)))
-    {
-        if ends_backfill && entry.run.by == StartedBy::Backfill {
+    for entry in ends_backfill.then(|| ledger.entries.values_mut()).into_iter().flatten() {
+        if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
             entry.stage = Stage::Failed(unsent(entry.run, Reason::Cancelled, at_ms));
         }
     }
@@ -95,6 +98,7 @@ fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -
     }
     let entry = ledger
         .entries
+        .around(run.index)
         .get_mut(&run.index)
         .filter(|entry| entry.stage == Stage::Live(outcome.fire))?;
     entry.stage = Stage::Failed(outcome);
@@ -106,7 +110,7 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
     if ledger.is_closed(run.index)
         || ledger
             .entries
-            .get(&run.index)
+            .at(run.index)
             .is_some_and(|entry| entry.run.round != run.round)
     {
         return None;
@@ -114,6 +118,7 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
     ledger.set(run.index, Mark::Opened);
     let (span_ms, note) = ledger
         .entries
+        .around(run.index)
         .remove(&run.index)
         .map(|entry| (entry.span_ms, entry.note))
         .unwrap_or_default();
@@ -167,10 +172,13 @@ fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     let last = ledger.oldest_unclosed().filter(|_| ledger.in_order).unwrap_or(u32::MAX);
     let ready = ledger
         .entries
-        .range_mut(..=last)
-        .map(|(_, entry)| entry)
+        .front()
+        .take_while(|entry| entry.run.index <= last)
         .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Met | Parents::Ignored)) && !is_held(entry.run));
-    let Some(entry) = ready.min_by_key(|entry| entry.not_before_ms.max(at_ms)) else {
+    let next = ready
+        .min_by_key(|entry| entry.not_before_ms.max(at_ms))
+        .map(|entry| entry.run.index);
+    let Some(entry) = next.and_then(|index| ledger.entries.around(index).get_mut(&index)) else {
         return;
     };
     // Waiting counts neither as lateness nor toward `max_age`.

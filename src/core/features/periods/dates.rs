@@ -227,7 +227,7 @@ impl<'t> Dates<'t> {
 pub(crate) fn entry_of(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
     let (run, ledger) = (fire.trigger.period(), state.ledger.as_deref());
     let stored = run
-        .and_then(|run| ledger?.entries.get(&run.index))
+        .and_then(|run| ledger?.entries.at(run.index))
         .filter(|entry| entry.span_ms.1 != 0);
     stored.cloned().or_else(|| {
         let dates = Dates::of(task)?;

@@ -3,8 +3,7 @@
 use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
-use crate::features::periods::ledger::{PeriodLedger, RestoredLedgers};
-use crate::features::periods::packed::Ranges;
+use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
 use crate::features::periods::review::{of_continuation, whole};
 use crate::op::period::{Change, PeriodOp, Review, Tick};
 use crate::op::{Op, Stamp};
@@ -140,6 +139,15 @@ pub(crate) fn before_retiring(
 /// When the schedule made the period of this fire due. The fire's own time is later if the period has waited for its turn.
 pub fn scheduled_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
     let run = fire.trigger.period().filter(|_| fire.trigger.is_scheduled())?;
-    let entry = state.ledger.as_ref()?.entries.get(&run.index)?;
+    let entry = state.ledger.as_ref()?.entries.at(run.index)?;
     Some(entry.due_ms.max(entry.not_before_ms))
+}
+
+/// Whether [`open_due`] may have to open so many periods that other work must not wait behind it.
+pub fn is_far_behind(state: &TaskState, now_ms: u64) -> bool {
+    const QUICK_PERIODS_MAX: u32 = 64;
+    state
+        .ledger
+        .as_ref()
+        .is_some_and(|ledger| ledger.next + QUICK_PERIODS_MAX < ledger.unit.index(xcron_schedule::Day::at(now_ms)))
 }

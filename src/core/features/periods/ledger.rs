@@ -1,6 +1,6 @@
 //! Which periods of a task are done. All types in here are stored: frozen. Instants are in milliseconds since the Unix epoch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,10 @@ use xcron_schedule::Day;
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_KEPT;
+
+mod ranges;
+
+pub(crate) use ranges::{Entries, Ranges};
 
 /// Closed periods keep their details in a ring of so many rows: 400 business days, with their days off.
 pub(crate) const DETAIL_ROWS: u32 = 640;
@@ -29,7 +33,7 @@ pub struct PeriodLedger {
     /// A [`Mark`] of two bits for each period from `first` on.
     marks: Vec<u8>,
     /// The periods that are waiting, running or failed, by their numbers.
-    pub(crate) entries: BTreeMap<u32, Entry>,
+    pub(crate) entries: Entries,
     /// When periods were last marked as missed.
     pub(crate) missed_ms: u64,
     /// A period whose job is in doubt, and until when it holds the others.
@@ -177,7 +181,7 @@ impl PeriodLedger {
             next: first,
             end_ms: 0,
             marks: Vec::new(),
-            entries: BTreeMap::new(),
+            entries: Entries::default(),
             missed_ms: 0,
             doubt: None,
             in_order: false,
@@ -204,7 +208,7 @@ impl PeriodLedger {
     pub(super) fn head(&self) -> Self {
         Self {
             marks: self.marks.clone(),
-            entries: BTreeMap::new(),
+            entries: Entries::default(),
             upkeep: None,
             ..*self
         }
@@ -219,7 +223,7 @@ impl PeriodLedger {
     /// the oldest missed period: there may be thousands of those, and they all have the same place in the index of failures.
     pub(crate) fn failures(&self) -> Vec<Outcome> {
         let mut failed: Vec<_> = if self.is_upgraded() {
-            let entries = self.entries.values().filter_map(Entry::failure);
+            let entries = self.entries.front().filter_map(Entry::failure);
             entries
                 .chain(self.missed_failures().take(1))
                 .chain(self.overdue())
@@ -285,7 +289,7 @@ impl PeriodLedger {
     }
 
     pub(crate) fn is_closed(&self, index: u32) -> bool {
-        matches!(self.mark(index), Mark::Opened | Mark::Resolved) && !self.entries.contains_key(&index)
+        matches!(self.mark(index), Mark::Opened | Mark::Resolved) && self.entries.at(index).is_none()
     }
 
     pub(crate) fn missed(&self) -> impl DoubleEndedIterator<Item = u32> {
@@ -296,7 +300,7 @@ impl PeriodLedger {
     /// The failures of the open periods: the failed ones, then the missed ones.
     pub fn open(&self) -> impl Iterator<Item = Outcome> {
         self.entries
-            .values()
+            .front()
             .filter_map(Entry::failure)
             .chain(self.missed_failures())
     }
@@ -305,7 +309,7 @@ impl PeriodLedger {
     pub(crate) fn overdue(&self) -> impl Iterator<Item = Outcome> {
         let overdue = self
             .entries
-            .values()
+            .front()
             .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. })));
         overdue.map(|entry| Outcome {
             verdict: Verdict::Skipped,
@@ -315,7 +319,10 @@ impl PeriodLedger {
 
     /// The oldest period that was opened and is not closed.
     pub(crate) fn oldest_unclosed(&self) -> Option<u32> {
-        self.missed().take(1).chain(self.entries.keys().next().copied()).min()
+        self.missed()
+            .take(1)
+            .chain(self.entries.front().next().map(|entry| entry.run.index))
+            .min()
     }
 
     /// The end of the oldest open period, in UTC.
@@ -331,7 +338,7 @@ impl PeriodLedger {
     /// The periods that wait for a parent.
     pub(crate) fn unmet(&self) -> impl Iterator<Item = &Entry> {
         self.entries
-            .values()
+            .front()
             .filter(|entry| matches!(entry.stage, Stage::Waiting(Parents::Unasked | Parents::Unmet { .. })))
     }
 

@@ -7,7 +7,7 @@ use super::{DUE_MS, hex};
 use crate::apply::View;
 use crate::apply::testing::MemoryGroup;
 use crate::features::periods::due::open_due;
-use crate::features::periods::ledger::{Parents, PeriodLedger, RestoredLedgers, Stage, Unmet};
+use crate::features::periods::ledger::{Parents, PeriodLedger, Ranges, RestoredLedgers, Stage, Unmet};
 use crate::features::periods::packed::PackedLedger;
 use crate::form::read;
 use crate::intent::{Condition, Decision, Intent, Moment, Request, decide};
@@ -128,6 +128,21 @@ fn a_run_in_flight_at_a_delete_is_in_doubt_until_its_result() {
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(69), failure_persistence: None, ..ProptestConfig::with_cases(100) })]
+
+    #[test]
+    fn a_packed_backlog_changes_like_an_unpacked_one(removed in prop::collection::vec((0..8_u32, any::<bool>()), 6)) {
+        let mut packed = ledger(&upgraded("2026-10-22"));
+        let mut whole = (*packed.entries).clone();
+        for (place, is_stored) in removed {
+            let index = packed.first + place;
+            prop_assert_eq!(packed.entries.around(index).remove(&index), whole.remove(&index));
+            prop_assert_eq!(packed.entries.pack(), Ranges::of(whole.values()));
+            prop_assert_eq!(&*packed.entries, &whole);
+            if is_stored {
+                packed = *PackedLedger::of(&packed).unpack();
+            }
+        }
+    }
 
     #[test]
     fn packing_loses_nothing(changes in prop::collection::vec(0..12_u8, 30)) {

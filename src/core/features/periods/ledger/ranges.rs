@@ -1,0 +1,227 @@
+//! The entries of a ledger as ranges. [`Ranges`] is stored: frozen.
+//!
+//! Each run rewrites its task's state, so the waiting periods of a long catch-up must take few bytes. They differ only in their dates.
+//! A range therefore has one whole entry, and the steps from which the following ones are computed: 730 days in UTC are a single step
+//! that is repeated 729 times. An entry that no step reproduces exactly begins a new range, so packing never loses anything.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+
+use serde::{Deserialize, Serialize};
+
+use crate::features::periods::ledger::{Entry, Parents, Stage};
+
+/// The first entry of each range, and its steps with their numbers of repetitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ranges(Vec<(Entry, Vec<(Step, u16)>)>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Step {
+    /// More than 1 after days off.
+    periods: u32,
+    /// How much longer the period is than 24 hours for each of those, as when the clocks change.
+    extra_ms: i64,
+}
+
+impl Ranges {
+    pub(crate) fn of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Self {
+        let (mut ranges, mut previous) = (Self(Vec::new()), None);
+        for entry in entries {
+            let step = previous
+                .replace(entry)
+                .and_then(|previous| Step::between(previous, entry));
+            match step {
+                None => ranges.0.push((entry.clone(), Vec::new())),
+                Some(step) => ranges.append(step, 1),
+            }
+        }
+        ranges
+    }
+
+    /// Continues the last range.
+    fn append(&mut self, step: Step, count: u16) {
+        let Some((_, steps)) = self.0.last_mut() else { return };
+        match steps.last_mut() {
+            Some((last, known)) if *last == step => *known += count,
+            _ => steps.push((step, count)),
+        }
+    }
+
+    fn into_map(self) -> EntryMap {
+        self.unpack()
+            .into_iter()
+            .map(|entry| (entry.run.index, entry))
+            .collect()
+    }
+
+    pub(crate) fn unpack(&self) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for (first, steps) in &self.0 {
+            entries.push(first.clone());
+            for (step, count) in steps {
+                entries.reserve((*count).into());
+                for _ in 0..*count {
+                    entries.push(step.after(&entries[entries.len() - 1]));
+                }
+            }
+        }
+        entries
+    }
+}
+
+const DAY_MS: i64 = 86_400_000;
+
+impl Step {
+    fn between(previous: &Entry, entry: &Entry) -> Option<Self> {
+        let periods = entry.run.index.checked_sub(previous.run.index)?;
+        let length_ms = entry.span_ms.1.wrapping_sub(previous.span_ms.1).cast_signed();
+        let step = Self {
+            periods,
+            extra_ms: length_ms - i64::from(periods) * DAY_MS,
+        };
+        (step.after(previous) == *entry).then_some(step)
+    }
+
+    fn after(self, previous: &Entry) -> Entry {
+        let mut entry = previous.clone();
+        let end_ms = previous
+            .span_ms
+            .1
+            .wrapping_add_signed(i64::from(self.periods) * DAY_MS + self.extra_ms);
+        entry.run.index += self.periods;
+        entry.from = previous.run.unit.first_day(previous.run.index + 1);
+        entry.span_ms = (previous.span_ms.1, end_ms);
+        if previous.not_before_ms != 0 {
+            entry.not_before_ms = end_ms;
+        }
+        // A child that catches up beside its parent waits for the parent's period with the same label.
+        if let Stage::Waiting(Parents::Unmet { unmet, .. }) = &mut entry.stage
+            && unmet.period == Some(previous.run.label())
+        {
+            unmet.period = Some(entry.run.label());
+        }
+        entry
+    }
+}
+
+type EntryMap = BTreeMap<u32, Entry>;
+
+/// A ledger's entries by their numbers. It behaves like a map of all of them, but unpacks a backlog only when that is needed.
+///
+/// A run touches only the oldest waiting periods. So the methods here work on `front` where they can, and the cost of a run does
+/// not depend on the length of the backlog.
+#[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
+#[serde(from = "EntryMap", into = "EntryMap")]
+pub(crate) struct Entries {
+    front: EntryMap,
+    /// The steps from the last entry of `front` to the rest. That entry and the rest wait only for their turn, in this order.
+    backlog: Vec<(Step, u16)>,
+    /// All entries, once a reader has needed the backlog.
+    all: OnceLock<EntryMap>,
+}
+
+impl Entries {
+    pub(crate) fn unpack(mut ranges: Ranges) -> Self {
+        let mut backlog = Vec::new();
+        if let Some((first, steps)) = ranges.0.last_mut()
+            && first.stage == Stage::Waiting(Parents::Met)
+            && steps.iter().all(|(step, _)| step.extra_ms >= -DAY_MS)
+            && let Some((step, count)) = steps.first_mut()
+        {
+            // One step is unpacked, so that the range's first period can start while the backlog stays packed.
+            *count -= 1;
+            let unpacked = vec![(*step, 1)];
+            backlog = std::mem::replace(steps, unpacked);
+            backlog.retain(|(_, count)| *count > 0);
+        }
+        Self {
+            front: ranges.into_map(),
+            backlog,
+            all: OnceLock::new(),
+        }
+    }
+
+    /// The result does not depend on how much is unpacked, so all replicas write the same bytes.
+    pub(crate) fn pack(&self) -> Ranges {
+        let mut ranges = Ranges::of(self.front.values());
+        for (step, count) in &self.backlog {
+            ranges.append(*step, *count);
+        }
+        ranges
+    }
+
+    /// The entries in order, perhaps without later ones that wait only for their turn behind the last of these.
+    pub(crate) fn front(&self) -> impl Iterator<Item = &Entry> {
+        self.front.values()
+    }
+
+    /// Whether an entry can be read or changed without the backlog.
+    fn is_in_front(&self, index: u32) -> bool {
+        self.front.last_key_value().is_some_and(|(last, _)| index < *last)
+    }
+
+    pub(crate) fn at(&self, index: u32) -> Option<&Entry> {
+        if self.is_in_front(index) {
+            self.front.get(&index)
+        } else {
+            self.get(&index)
+        }
+    }
+
+    /// A map in which to change or remove the entry with this number, and no other.
+    pub(crate) fn around(&mut self, index: u32) -> &mut EntryMap {
+        if self.is_in_front(index) {
+            self.all.take();
+            &mut self.front
+        } else {
+            self
+        }
+    }
+}
+
+impl Deref for Entries {
+    type Target = EntryMap;
+
+    fn deref(&self) -> &EntryMap {
+        if self.backlog.is_empty() {
+            &self.front
+        } else {
+            self.all.get_or_init(|| self.pack().into_map())
+        }
+    }
+}
+
+impl DerefMut for Entries {
+    fn deref_mut(&mut self) -> &mut EntryMap {
+        if !self.backlog.is_empty() {
+            *self = self.pack().into_map().into();
+        }
+        &mut self.front
+    }
+}
+
+impl PartialEq for Entries {
+    fn eq(&self, other: &Self) -> bool {
+        if self.backlog == other.backlog {
+            self.front == other.front
+        } else {
+            **self == **other
+        }
+    }
+}
+
+impl From<EntryMap> for Entries {
+    fn from(front: EntryMap) -> Self {
+        Self {
+            front,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Entries> for EntryMap {
+    fn from(mut entries: Entries) -> Self {
+        std::mem::take(&mut *entries)
+    }
+}
