@@ -102,6 +102,13 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         None => Box::new(io::stdin()),
     };
     let progress = progress();
+    // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.
+    let reading = runtime
+        .block_on(api.lookup().clock().into_future())
+        .ok()
+        .filter(|reading| reading.frozen);
+    let frozen = reading.map(|reading| xcron_runtime::clock::FrozenClock::at(reading.now.as_millis()));
+    let clock = frozen.as_ref().map_or(clock, |frozen| frozen as &dyn Clock);
     let overdue = match args.overdue.as_deref() {
         Some("fire") => Overdue::Fire,
         _ => Overdue::Skip,

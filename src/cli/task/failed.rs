@@ -296,14 +296,8 @@ impl Redrive {
         }
         show.table(&redriven, &REDRIVEN)?;
         if refused > 0 {
-            return Err(CliError::new(
-                Exit::Conflict,
-                format!(
-                    "{refused} runs could not be {}",
-                    note.map_or("redriven", |_| "resolved")
-                ),
-            )
-            .into());
+            let done = note.map_or("redriven", |_| "resolved");
+            return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be {done}")).into());
         }
         require_all_groups(missing_groups)
     }

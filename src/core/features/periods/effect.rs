@@ -67,6 +67,15 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
             notes.push("The ledger is kept. If `period` returns, closed periods stay closed, and those that the task runs until then are in doubt.".to_owned());
         }
     }
+    if is_changed {
+        notes.extend(list_notes(&effect, id, has_backlog));
+    }
+    preview.periods = Some(effect);
+    preview
+}
+
+/// A sentence for each list of `effect`. Without a backlog, only the next due time's own period runs, which needs no note.
+fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String> {
     let resolve =
         format!("Unfinished periods that are left behind, until 'xcron task resolve {id} --period LABEL' closes them");
     let lists = [
@@ -79,11 +88,10 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
         (&effect.skipped, "Periods that `period.first` skips"),
         (&effect.left_behind, &resolve),
     ];
-    for (labels, what) in lists.into_iter().filter(|(labels, _)| is_changed && !labels.is_empty()) {
-        notes.push(format!("{what}: {}.", named(labels)));
-    }
-    preview.periods = Some(effect);
-    preview
+    let filled = lists.into_iter().filter(|(labels, _)| !labels.is_empty());
+    filled
+        .map(|(labels, what)| format!("{what}: {}.", named(labels)))
+        .collect()
 }
 
 /// The note for a `first` that the ledger contradicts.
