@@ -7,6 +7,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::DefinitionFlags;
 use crate::task::ids::{checked, for_each};
+use crate::task::periods::note_unfinished;
 use crate::task::written;
 use xcron_types::json::Duration;
 use xcron_types::tasks::Fired;
@@ -75,6 +76,7 @@ pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: boo
             api.sdk().delete_task(id)
         };
         let response = request.send().await?;
+        note_unfinished(api, id).await;
         let verdict = match response.value.fired {
             Some(Fired::No) => "its callback was not sent, and never will be",
             Some(Fired::Yes) => "its callback had already been sent",

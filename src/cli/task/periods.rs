@@ -163,3 +163,27 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
         .await?
         .print(show, &LEDGERS)
 }
+
+/// Names the periods that a deleted task has left unfinished. The request fails for a task without a ledger, which needs no note.
+pub(super) async fn note_unfinished(api: &Api, id: &str) {
+    let mut query = PeriodQuery::default();
+    query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];
+    let page = api
+        .lookup()
+        .list_periods(id, &query)
+        .page_size(8)
+        .await
+        .unwrap_or_default();
+    let labels: Vec<_> = page
+        .periods
+        .into_iter()
+        .map(|period| period.period)
+        .chain(page.next_page_token.map(|_| "...".to_owned()))
+        .collect();
+    if !labels.is_empty() {
+        crate::complain(&format!(
+            "note: these periods stay unfinished until 'xcron task resolve {id} --period LABEL' closes them: {}",
+            labels.join(", ")
+        ));
+    }
+}

@@ -234,10 +234,11 @@ impl TaskState {
             .or(self.ledger_end_ms())
     }
 
-    /// The `end_at` that has ended the schedule, until the periods that it cuts off are marked.
+    /// When to mark the periods that the end of the schedule cuts off: at `end_at`, or else once the last opened period is over.
     pub(crate) fn ledger_end_ms(&self) -> Option<u64> {
         let ledger = self.ledger.as_ref()?;
         let (end_ms, runs_max) = ledger.upkeep.as_ref()?.end?;
+        let end_ms = if end_ms == 0 { ledger.end_ms } else { end_ms };
         (self.is_schedule_over() && (runs_max == 0 || self.begun < runs_max.into())).then_some(end_ms)
     }
 

@@ -86,11 +86,11 @@ async fn create(
     }
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
-    let noted_from = ledger_noted_from(&intent);
+    let has_period = intent.period().is_some();
     let (mut notes, burst) = (write_notes(&api, &id, &intent), Note::of(&api, &id, &intent));
     let written = write(&api, limit, key, id.clone(), intent, &words).await;
     let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
-    if written.is_new && noted_from.is_some_and(|revision| written.revision >= revision) {
+    if written.is_new && has_period {
         notes.extend(Box::pin(new_ledger_notes(&api, limit, &id)).await);
     }
     Ok(response(&id, written, [notes, burst.texts(&api, &id).await].concat()))
@@ -289,12 +289,12 @@ async fn change(
         .await;
     }
     let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
-    let noted_from = ledger_noted_from(&intent);
+    let has_period = intent.period().is_some();
     // Restarts come in floods, and are for one-shots.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
-    if written.is_new && noted_from.is_some_and(|revision| written.revision >= revision) {
+    if written.is_new && has_period {
         notes.extend(Box::pin(new_ledger_notes(api, limit, &id)).await);
     }
     if may_have_notes && !written.is_new && written.revision > 1 {
@@ -303,19 +303,6 @@ async fn change(
         notes.append(&mut more);
     }
     Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
-}
-
-/// The revision from which a new task with this definition may have notes about its ledger. Reading them costs a request, and a
-/// task with an unused id has none unless it sets `first` or `end_at`.
-fn ledger_noted_from(intent: &Intent) -> Option<u32> {
-    let (Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..)) = intent.bare() else {
-        return None;
-    };
-    Some(if new.period.as_ref()?.has_first() || new.bounds.end_ms.is_some() {
-        1
-    } else {
-        2
-    })
 }
 
 const LEDGER_UNREAD: &str = "The write is done, but its effect on periods could not be read: check the task's periods.";

@@ -274,3 +274,22 @@ async fn a_task_that_has_ended_is_imported_with_its_last_day() {
     new.types("task run t --period 2027-01-02 --wait", 0, "delivered");
     assert_eq!(new.states("t").await, ["succeeded"; 3]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cron_line_that_runs_out_reports_its_last_day() {
+    let setup = Setup::new().await;
+    setup.alert(Value::Null).await;
+    says(
+        &setup
+            .define(
+                "t",
+                "/ok/",
+                json!({"schedule": {"cron": "0 0 1 1,2 1 ? 2027", "dialect": "quartz"}}),
+            )
+            .await,
+        "will run is 2027-01-01",
+    );
+    setup.advance("9d");
+    setup.is_told("Period 2027-01-02").await;
+    assert_eq!(setup.states("t").await, ["missed", "succeeded", "succeeded"]);
+}

@@ -67,23 +67,25 @@ impl<'t> Dates<'t> {
             end_ms: u64::MAX,
             ..table.clone()
         };
-        // If `max_runs` or the last year of a cron line has ended the schedule, `end_at` cuts nothing off.
-        let end_ms = self
+        if table.runs_max != 0 && state.begun >= table.runs_max.into() {
+            return Some(ledger.next);
+        }
+        let mut end = self
             .end_at_ms
-            .filter(|_| steps::quickly(|| endless.following(table.end_ms - 1, state.begun)) != Some(None));
-        Some(
-            end_ms
-                .map_or(0, |end_ms| ledger.unit.index(self.clock.day(end_ms)))
-                .max(ledger.next),
-        )
+            .map_or(u32::MAX, |end_ms| ledger.unit.index(self.clock.day(end_ms)));
+        // A schedule that runs out by itself, like a cron line for one year, owes the periods up to that of its last date.
+        if self.end_at_ms.is_none() || steps::quickly(|| endless.next_after(table.end_ms - 1)) == Some(None) {
+            let behind = (ledger.next..ledger.next + 366).filter(|index| self.exists(*index));
+            end = end.min(behind.take(self.rule.lag.into()).last().map_or(0, |last| last + 1));
+        }
+        Some(end.max(ledger.next))
     }
 
-    /// Once `end_at` has come: the unopened periods that lie wholly before it, but would have been due after it.
+    /// Once the schedule has ended: the unopened periods that lie before its end, but would have been due after it.
     pub(super) fn cut_off(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> impl Iterator<Item = u32> {
         let end = self
-            .end_at_ms
-            .filter(|end_ms| *end_ms <= now_ms)
-            .and_then(|_| self.owed_before(ledger, state));
+            .owed_before(ledger, state)
+            .filter(|_| self.end_at_ms <= Some(now_ms));
         (ledger.next..end.unwrap_or(0))
             .filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
     }

@@ -18,7 +18,7 @@ impl<V: View> Batch<'_, V> {
         if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.keeps_ledgers()? {
             return Ok(());
         }
-        let end = self.definition(key)?.and_then(|task| end_of(&task.definition.bounds));
+        let end = self.definition(key)?.map(|task| end_of(&task.definition.bounds));
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -81,7 +81,7 @@ impl<V: View> Batch<'_, V> {
             if upgrades || ledger.is_upgraded() {
                 let upkeep = ledger.upkeep.get_or_insert_default();
                 let has_ended = was_in_use && state.is_schedule_over() && upkeep.end.is_none();
-                upkeep.end = end_of(&task.definition.bounds).filter(|_| !has_ended);
+                upkeep.end = (!has_ended).then(|| end_of(&task.definition.bounds));
                 if !was_in_use {
                     upkeep.revision = state.revision;
                     upkeep.skipped = ledger.next..rule.first.filter(|_| is_continued).unwrap_or(0);
@@ -130,8 +130,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-fn end_of(bounds: &Bounds) -> Option<(u64, u32)> {
-    Some((bounds.end_ms?, bounds.runs_max))
+fn end_of(bounds: &Bounds) -> (u64, u32) {
+    (bounds.end_ms.unwrap_or(0), bounds.runs_max)
 }
 
 /// Gives an unused ledger the periods of another. It keeps what it knows about its task, and any doubt after a restore or an import.

@@ -5,8 +5,10 @@ use crate::features::periods::ledger::{Mark, PeriodLedger, Stage};
 use crate::features::periods::notes::named;
 use crate::features::periods::review::of_continuation;
 use crate::task::{Life, Task, TaskView};
+use xcron_schedule::steps;
 use xcron_types::json::Timestamp;
 use xcron_types::ledgers::{LedgerEffect, LedgerPreview};
+use xcron_types::limits::SCHEDULE_STEPS_MAX;
 
 /// The task must have its calendar attached. `is_changed` is false if the write has left the task as it was.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
@@ -81,7 +83,7 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
     let lists = [
         (
             if has_backlog { &effect.would_run[..] } else { &[] },
-            "Past periods that will run",
+            "Past periods that will run (not before the next due time, unless you resume the task or change its schedule)",
         ),
         (&effect.missed, "Periods beyond `catch_up`, which will be missed"),
         (&effect.in_doubt, "Periods in doubt, which run only if you name them"),
@@ -114,18 +116,31 @@ fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<
     ))
 }
 
-/// Adds the last period before `end_at` to `effect`, and returns the note about it.
+/// Adds the last period of a schedule that ends to `effect`, and returns the note about it.
 fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect: &mut LedgerEffect) -> Option<String> {
     let bounds = &task.definition.bounds;
-    let end_ms = bounds.end_ms?;
-    let last = dates.own(dates.last_due(end_ms)?);
+    // Without `end_at`, a cron line with a year can still run out.
+    let end_ms = bounds.end_ms.unwrap_or(task.created_ms + 10 * 366 * 86_400_000);
+    let search = || {
+        dates
+            .timetable
+            .as_ref()
+            .filter(|table| table.next_after(end_ms).is_none())?
+            .previous(end_ms)
+    };
+    let last = dates.own(steps::within(SCHEDULE_STEPS_MAX, search)??);
     let next = (last + 1..last + 366).find(|index| dates.exists(*index))?;
     let [last_label, next_label] = [last, next].map(|index| ledger.unit.label(index));
     effect.last = Some(last_label.clone());
     dates.timetable.as_mut()?.end_ms = u64::MAX;
+    let Some(due_ms) = dates.due_of(next) else {
+        return Some(format!(
+            "The last period that will run is {last_label}. To include {next_label}, extend the schedule."
+        ));
+    };
     let later = *effect
         .end_at_for_next
-        .insert(Timestamp::from_millis(dates.due_of(next)? + bounds.jitter_ms + 1_000));
+        .insert(Timestamp::from_millis(due_ms + bounds.jitter_ms + 1_000));
     let limit = if bounds.runs_max == 0 {
         ""
     } else {

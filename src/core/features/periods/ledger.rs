@@ -61,7 +61,7 @@ pub(crate) struct Upkeep {
     pub(crate) review_ms: Option<u64>,
     /// The review opens the periods whose due times have passed.
     pub(crate) starts_passed: bool,
-    /// The schedule's `end_at` and `max_runs`, until a review has marked the periods that `end_at` cuts off.
+    /// The schedule's `end_at` and `max_runs`, each 0 if it has none, until a review has marked the periods that its end cuts off.
     pub(crate) end: Option<(u64, u32)>,
     /// The first and the last due time of each series of runs that the task has made without `period`, in order.
     pub(crate) plain_runs_ms: Vec<(u64, u64)>,

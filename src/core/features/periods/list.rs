@@ -185,7 +185,11 @@ fn status(
     shown.in_doubt |= retrying.is_some_and(LiveFire::is_in_doubt);
     shown.waits_for = entry.and_then(|entry| wait(ledger, state, entry, now_ms));
     if own == PeriodState::Waiting && entry.is_none() {
-        "due_time".clone_into(&mut shown.waits_for.get_or_insert_default().cause);
+        state
+            .pause
+            .as_ref()
+            .map_or("due_time", |_| "pause")
+            .clone_into(&mut shown.waits_for.get_or_insert_default().cause);
     }
     shown
 }

@@ -31,10 +31,6 @@ impl PartialEq for InitialLedger {
 }
 
 impl PeriodRule {
-    pub fn has_first(&self) -> bool {
-        self.first.is_some()
-    }
-
     pub fn is_imported(&self) -> bool {
         self.initial.0.as_ref().is_some_and(|ledger| ledger.is_imported)
     }
