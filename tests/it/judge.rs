@@ -2,16 +2,22 @@
 //!
 //! A seed draws one script for each of three stories (`script.rs`). Many scripts share a node on the test clock, each in a namespace of
 //! its own (`stage.rs`). The law (`law.rs`) knows only what the operator, the receiver and the chat have seen, never the product's code.
+//!
+//! Three further laws have scripts of their own: `periods.rs`, `overdue.rs` and `deploys.rs`.
 
 mod api;
+mod deploys;
 mod expected;
+mod guides;
 mod law;
 mod operator;
+mod overdue;
 mod periods;
 mod play;
 mod receiver;
 mod script;
 mod stage;
+mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,15 +1,16 @@
 //! One namespace of the node under test, and the times of its clock.
 
 use std::net::SocketAddr;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use hyper::Method;
+use hyper::{HeaderMap, Method};
 use jiff::tz::{Offset, offset};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
+use serde_json::{Value, json};
+use xcron_client::TestNode;
 
 use crate::harness::client::Client;
-use crate::harness::{PATIENCE, POLL};
+use crate::harness::{PATIENCE, POLL, eventually};
 use crate::judge::script::TICK_HOURS;
 
 pub const TASK: &str = "/v1/tasks/story";
@@ -48,6 +49,20 @@ pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// The value of a header, or the empty text.
+pub fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
+    headers
+        .get(name)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+}
+
+/// The path to which a long job reports. `None` for the request of a plain run.
+pub fn report_path(headers: &HeaderMap) -> Option<String> {
+    let url = header(headers, "xcron-report-url");
+    Some(url[url.find("/v1/")?..].to_owned())
+}
+
 /// The program under test, without the settings of whoever runs the tests.
 pub fn program() -> Command {
     let other = std::env::var_os("XCRON_TEST_JUDGE_BIN");
@@ -56,6 +71,32 @@ pub fn program() -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// Starts a node whose test clock shows `now`.
+pub async fn start_node(now: Timestamp) -> (TestNode, SocketAddr) {
+    let mut command = program();
+    command.stderr(Stdio::null());
+    let start = now.to_string().parse().expect("an instant");
+    let node = tokio::task::spawn_blocking(move || TestNode::start_with(command, start).expect("it starts"));
+    let node = node.await.expect("no panic");
+    let address = node.url().trim_start_matches("http://").parse().expect("an address");
+    (node, address)
+}
+
+/// The health report, once all of it could be read. Null if the program is too old to have one.
+///
+/// A report costs about the same for one namespace as for all, so the scripts of a node share one at each tick.
+pub async fn health(address: SocketAddr, query: &str) -> Value {
+    let (mut api, path) = (Api::new(address, String::new()), format!("/v1/health{query}"));
+    eventually("a complete health report", async || {
+        let report = api.send(Method::GET, &path, &Value::Null).await.unwrap_or_default();
+        let is_complete = items(&report["findings"])
+            .iter()
+            .all(|finding| finding["kind"] != "unknown");
+        is_complete.then_some(report)
+    })
+    .await
 }
 
 pub struct Api {
@@ -74,6 +115,10 @@ impl Api {
             is_unsure: false,
             client: Client::new(address),
         }
+    }
+
+    pub fn move_to(&mut self, address: SocketAddr) {
+        (self.address, self.client) = (address, Client::new(address));
     }
 
     pub async fn get(&mut self, path: &str) -> Result<Value, Value> {
@@ -119,6 +164,42 @@ impl Api {
             }
         };
         tokio::time::timeout(PATIENCE, answered).await.expect(path)
+    }
+
+    /// Runs a command in this namespace. Returns all that it has printed, as the error if it has failed.
+    pub async fn command(&mut self, words: &[impl AsRef<str>]) -> Result<String, String> {
+        /// The exit codes for "unavailable" and "throttled".
+        const UNCLEAR: [i32; 2] = [5, 7];
+        let mut command = tokio::process::Command::from(program());
+        command.args(words.iter().map(AsRef::as_ref)).stdin(Stdio::null());
+        command.env("XCRON_API", self.address.to_string());
+        // An import takes its namespaces from the file.
+        if words.first().is_some_and(|word| word.as_ref() != "import") {
+            command.env("XCRON_NAMESPACE", &self.namespace);
+        }
+        let output = tokio::time::timeout(PATIENCE, command.kill_on_drop(true).output()).await;
+        let output = output.expect("the command ends").expect("it starts");
+        self.is_unsure |= UNCLEAR.contains(&output.status.code().expect("it ended by itself"));
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() {
+            Ok(printed)
+        } else {
+            Err(printed)
+        }
+    }
+
+    /// The health report of this namespace.
+    pub async fn health(&self) -> Value {
+        health(self.address, &format!("?namespace={}", self.namespace)).await
+    }
+
+    /// The status of a report on all namespaces, with the findings for this one.
+    pub fn own_part(&self, report: &Value) -> Value {
+        let findings = items(&report["findings"]).iter();
+        let own: Vec<_> = findings
+            .filter(|finding| finding["namespace"] == self.namespace)
+            .collect();
+        json!({"status": report["status"], "findings": own})
     }
 
     pub async fn open_failures(&mut self) -> Vec<Value> {

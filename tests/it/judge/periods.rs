@@ -7,8 +7,6 @@ mod books;
 mod operator;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::process::Stdio;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,7 +25,7 @@ use xcron_client::TestNode;
 use crate::harness::client::Client;
 use crate::harness::node::Place;
 use crate::harness::setting;
-use crate::judge::api::{Api, program};
+use crate::judge::api::{Api, program, start_node};
 use crate::judge::stage::advance;
 use books::Books;
 use operator::Operator;
@@ -58,15 +56,6 @@ impl Receive for Receivers {
     }
 }
 
-fn start(now: Timestamp) -> (TestNode, SocketAddr) {
-    let mut command = program();
-    command.stderr(Stdio::null());
-    let node = block_in_place(|| TestNode::start_with(command, now.to_string().parse().expect("an instant")))
-        .expect("it starts");
-    let address = node.url().trim_start_matches("http://").parse().expect("an address");
-    (node, address)
-}
-
 fn types(node: &TestNode, arguments: &[&str]) -> Vec<u8> {
     let output = block_in_place(|| program().args(arguments).args(["--api", node.url()]).output()).expect("it starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -76,7 +65,7 @@ fn types(node: &TestNode, arguments: &[&str]) -> Vec<u8> {
 async fn play(seeds: Vec<u64>) -> Vec<Operator> {
     let (listener, (mut node, mut address)) = (
         TcpListener::bind("127.0.0.1:0").await.expect("a free port"),
-        start(START),
+        start_node(START).await,
     );
     let (own, mut all) = (listener.local_addr().expect("it listens"), Vec::new());
     for (seat, seed) in seeds.into_iter().enumerate() {
@@ -101,7 +90,7 @@ async fn play(seeds: Vec<u64>) -> Vec<Operator> {
             std::fs::write(place.path("export"), types(&node, &["export", "--all"])).expect("writable");
             // The old node goes on for a while.
             advance(&mut Client::new(address), now).await;
-            (node, address) = start(now);
+            (node, address) = start_node(now).await;
             for one in &mut all {
                 one.api = Api::new(address, one.api.namespace.clone());
                 one.books.lock().note_import();

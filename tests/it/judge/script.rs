@@ -173,7 +173,7 @@ impl Script {
     }
 }
 
-fn pick<T: Copy>(random: &mut StdRng, from: &[T]) -> T {
+pub fn pick<T: Copy>(random: &mut StdRng, from: &[T]) -> T {
     from[random.random_range(0..from.len())]
 }
 

@@ -1,8 +1,6 @@
 //! Plays scripts in lockstep on one node, and serves their receivers and chats. Nothing here depends on real time.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::process::Stdio;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,11 +12,10 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use xcron::cli::receiver::{Receive, serve};
-use xcron_client::TestNode;
 
 use crate::harness::client::Client;
 use crate::harness::eventually;
-use crate::judge::api::{Api, items, program, text, time_of};
+use crate::judge::api::{Api, items, start_node, text, time_of};
 use crate::judge::operator::UNMARKED;
 use crate::judge::play::{Play, Report};
 use crate::judge::receiver::Callback;
@@ -46,12 +43,7 @@ struct Stage(Vec<Seat>);
 
 /// Returns the reports of the scripts whose writes all had a clear response.
 pub async fn play(scripts: &[Script]) -> Vec<Report> {
-    let mut command = program();
-    command.stderr(Stdio::null());
-    let start = time_of(0).to_string().parse().expect("an instant");
-    let node = tokio::task::spawn_blocking(move || TestNode::start_with(command, start).expect("it starts"));
-    let node = node.await.expect("no panic");
-    let address: SocketAddr = node.url().trim_start_matches("http://").parse().expect("an address");
+    let (_node, address) = start_node(time_of(0)).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let own = listener.local_addr().expect("it listens");
     let seats = scripts.iter().enumerate().map(|(number, script)| Seat {

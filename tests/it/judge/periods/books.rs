@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::HeaderMap;
-use jiff::ToSpan;
 use jiff::civil::{Date, date};
+use jiff::tz::offset;
+use jiff::{Timestamp, ToSpan};
 use rand::RngExt;
 use rand::rngs::StdRng;
+
+use crate::judge::api::{header, report_path};
 
 /// Each needs the one before it.
 pub const TASKS: [&str; 3] = ["file", "clearing", "statement"];
@@ -40,6 +43,8 @@ pub struct Books {
     /// The dates that the calendar turns from business days into days off or back, and all that it ever has.
     pub exceptions: BTreeSet<Date>,
     pub ever_changed: BTreeSet<Date>,
+    /// The dates that lost their holiday when they may already have ended, depending on the zone. They are owed only if listed.
+    pub freed_late: BTreeSet<String>,
     pub periods: BTreeMap<(usize, String), Record>,
     pub jobs: Vec<Job>,
     /// One for each task, whose requests come in a fixed order. None once the receivers work.
@@ -76,6 +81,14 @@ impl Books {
             .collect()
     }
 
+    /// The operator is about to toggle this date in the calendar.
+    pub fn note_calendar_change(&mut self, date: Date, now: Timestamp) {
+        let has_ended_somewhere = date < offset(11).to_datetime(now).date();
+        if has_ended_somewhere && !is_weekend(date) && self.exceptions.contains(&date) {
+            self.freed_late.insert(date.to_string());
+        }
+    }
+
     pub fn record(&mut self, task: usize, label: &str) -> &mut Record {
         self.periods.entry((task, label.to_owned())).or_default()
     }
@@ -102,12 +115,7 @@ impl Books {
 
     /// Returns the status of the response.
     pub fn receive(&mut self, headers: &HeaderMap) -> u16 {
-        let header = |name: &str| {
-            headers
-                .get(name)
-                .and_then(|value| value.to_str().ok())
-                .unwrap_or_default()
-        };
+        let header = |name| header(headers, name);
         let task = TASKS
             .iter()
             .position(|task| *task == header("xcron-task-id"))
@@ -121,10 +129,7 @@ impl Books {
             header("xcron-trigger")
         ));
         self.check_start(task, label);
-        let report_path = header("xcron-report-url")
-            .split_once("/v1/")
-            .map(|(_, rest)| format!("/v1/{rest}"));
-        match (mood, report_path) {
+        match (mood, report_path(headers)) {
             (Some(0), _) => 500,
             (Some(1), _) => 410,
             (Some(3..7), Some(report_path)) => {

@@ -139,6 +139,9 @@ impl Operator {
                 .map_or((action, task), |task| ("cancel-run", task));
             let action = if self.deleted.contains(&task) { "edit" } else { action };
             let date = FIRST.max(now.to_zoned(TimeZone::UTC).date() + self.random.random_range(-4_i32..3).days());
+            if action == "holiday" {
+                self.books.lock().note_calendar_change(date.min(LAST), now);
+            }
             if self.perform(action, task, date).await {
                 self.reached.insert(action.to_owned());
             }
@@ -289,7 +292,8 @@ impl Operator {
                 );
                 let is_right = match text(&period["state"]) {
                     "succeeded" | "resolved" => books.is_done(task, label.clone()),
-                    state => !is_last && !state.is_empty(),
+                    "" => books.units[task] == "business_day" && books.freed_late.contains(&label),
+                    _ => !is_last,
                 };
                 if !is_right {
                     books.fail(task, &label, &format!("is owed, and listed as {period}"));

@@ -1,0 +1,71 @@
+//! The commands that the manual gives an operator. They are read from its pages, so the judge fails if the advice stops working.
+
+const PAGES: [&str; 4] = [
+    include_str!("../../../doc/guides/clearing.md"),
+    include_str!("../../../doc/guides/orders.md"),
+    include_str!("../../../doc/guides/prices.md"),
+    include_str!("../../../doc/api/failures.md"),
+];
+
+/// The arguments of a command line that starts with `xcron`. `--wait` is left out, because the test clock stands still meanwhile.
+pub fn arguments(line: &str) -> Vec<String> {
+    let words = line.split('\'').enumerate().flat_map(|(index, part)| {
+        let is_quoted = index % 2 == 1;
+        if is_quoted {
+            vec![part]
+        } else {
+            part.split_whitespace().collect()
+        }
+    });
+    words
+        .skip(1)
+        .filter(|word| *word != "--wait")
+        .map(str::to_owned)
+        .collect()
+}
+
+/// The first command in the manual that starts with `start`.
+fn find(start: &str) -> Vec<String> {
+    let rest = PAGES.iter().find_map(|page| Some(&page[page.find(start)?..]));
+    let rest = rest.unwrap_or_else(|| panic!("the guides no longer have `{start}`"));
+    arguments(rest.split(['`', '#', '\n']).next().unwrap_or(rest))
+}
+
+/// The same command for another task and period. It has the form `task VERB ID`, then `--period LABEL` if there is a period.
+fn adapt(start: &str, task: &str, period: Option<&str>) -> Vec<String> {
+    let mut words = find(start);
+    task.clone_into(&mut words[2]);
+    if let Some(period) = period {
+        period.clone_into(&mut words[4]);
+    }
+    words
+}
+
+/// The two commands that set up alerts, for a chat at this URL. The digest is short, so that a tick need not wait for it.
+pub fn set_up_alerts(url: &str) -> [Vec<String>; 2] {
+    let (mut channel, mut rule) = (find("xcron channel set "), find("xcron alert set "));
+    url.clone_into(channel.iter_mut().find(|word| word.starts_with("http")).expect("a URL"));
+    rule.push("--digest=1s".to_owned());
+    [channel, rule]
+}
+
+pub fn retry(task: &str, period: Option<&str>) -> Vec<String> {
+    let start = period.map_or("xcron task retry ", |_| "xcron task run clearing --period ");
+    adapt(start, task, period)
+}
+
+pub fn resolve(task: &str, period: Option<&str>) -> Vec<String> {
+    let start = period.map_or(
+        "xcron task resolve clearing --note ",
+        |_| "xcron task resolve clearing --period ",
+    );
+    adapt(start, task, period)
+}
+
+pub fn redrive() -> Vec<String> {
+    find("xcron task redrive --since ")
+}
+
+pub fn delete(task: &str) -> Vec<String> {
+    adapt("xcron task delete order-1", task, None)
+}

@@ -1,0 +1,154 @@
+//! The judge of overdue work: at every tick, if the receiver's records show overdue work, then the chat has been told and the health
+//! report is not green. No overdue alert comes otherwise.
+//!
+//! A seed draws a few mishaps for the tasks of the three guides (`overdue/script.rs`), and the operator (`overdue/operator.rs`) repairs
+//! them with the guides' commands. `overdue/work.rs` decides what is overdue, and `overdue/law.rs` compares that with what xcron says.
+
+mod law;
+mod operator;
+mod script;
+mod work;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use xcron::cli::receiver::{Receive, serve};
+
+use crate::harness::client::Client;
+use crate::harness::{PATIENCE, POLL};
+use crate::judge::api::{Api, health, start_node, time};
+use crate::judge::stage::advance;
+use crate::judge::trial::{Transcript, each, judge};
+use law::{FAULTS, Records};
+use operator::Operator;
+use script::{START, Script, draw, ticks};
+
+/// How long after a tick the operator acts. Until then the clock creeps on, so that digests end.
+const TURN: SignedDuration = SignedDuration::from_mins(2);
+const WORTH_REACHING: &str = "Pause, PauseFor, Resume, PauseFlow, SkipNext, Move, Relabel, Cancel, Retry, Resolve, Redrive, Delete, \
+    FollowAdvice, alert overdue, alert still_overdue, alert failed, exempt job, exempt pause, exempt parent, retry between attempts";
+
+/// An alert has failed to arrive. The test fails in any case, so later ticks need not wait as long.
+static HAS_WAITED_IN_VAIN: AtomicBool = AtomicBool::new(false);
+
+struct Receivers {
+    node: SocketAddr,
+    records: Vec<Arc<Mutex<Records>>>,
+}
+
+impl Receive for Receivers {
+    async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await.map_err(|_| "the body is cut")?.to_bytes();
+        let (seat, what) = head.uri.path()[1..].split_once('/').ok_or("no such path")?;
+        let records = &self.records[seat.parse::<usize>().map_err(|_| "no such script")?];
+        let status = match what {
+            "chat" => {
+                records
+                    .lock()
+                    .hear(&serde_json::from_slice(&body).map_err(|_| "the body is no JSON")?);
+                200
+            }
+            "last" => 500,
+            _ => {
+                // The clock stands still until the response.
+                let clock = Api::new(self.node, "default".to_owned()).get("/v1/clock").await;
+                let now = time(&clock.expect("a test clock")["now"]).expect("a time");
+                records.lock().receive(now, &head.headers)
+            }
+        };
+        Ok(Response::builder()
+            .status(status)
+            .body(Full::default())
+            .expect("a valid response"))
+    }
+}
+
+/// Messages travel in real time. Returns whether `has_heard` came to hold for every script.
+async fn wait_for_chats(
+    clock: &mut Client,
+    tick: Timestamp,
+    operators: &[Operator],
+    has_heard: impl Fn(&Records) -> bool,
+) -> bool {
+    let patience = if HAS_WAITED_IN_VAIN.load(Ordering::Relaxed) {
+        Duration::from_secs(8)
+    } else {
+        PATIENCE
+    };
+    let (began, mut crept) = (Instant::now(), Duration::ZERO);
+    while !operators
+        .iter()
+        .all(|one| one.api.is_unsure || has_heard(&one.records.lock()))
+    {
+        if began.elapsed() >= patience {
+            HAS_WAITED_IN_VAIN.store(true, Ordering::Relaxed);
+            return false;
+        }
+        tokio::time::sleep(POLL).await;
+        if began.elapsed() > crept {
+            crept += Duration::from_secs(1);
+            advance(clock, (tick + crept).min(tick + TURN)).await;
+        }
+    }
+    true
+}
+
+async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
+    let (_node, node) = start_node(START).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let (own, mut operators) = (listener.local_addr().expect("it listens"), Vec::new());
+    let is_old_release = health(node, "").await.is_null();
+    for (seat, mut script) in scripts.iter().cloned().enumerate() {
+        // So that an earlier release can be judged by what it has.
+        if is_old_release {
+            (script.settings.overdue_mins, script.settings.is_muted) = (None, false);
+        }
+        let api = Api::new(node, format!("n{seat}"));
+        operators.push(Operator::set_up(script, api, format!("http://{own}/{seat}")).await);
+    }
+    let records = operators.iter().map(|one| one.records.clone()).collect();
+    let server = tokio::spawn(serve(listener, Arc::new(Receivers { node, records })));
+    let (clock, mut now) = (&mut Client::new(node), START);
+    for (number, tick) in ticks().into_iter().enumerate() {
+        advance(clock, tick).await;
+        let report = health(node, "").await;
+        for one in &operators {
+            one.records.lock().check_health(tick, &one.api.own_part(&report));
+        }
+        wait_for_chats(clock, tick, &operators, |records| records.untold(tick).is_empty()).await;
+        each(&mut operators, async |one| one.records.lock().check_chat(tick)).await;
+        now = tick + TURN;
+        advance(clock, now).await;
+        // The runs that one step starts have ended before the next step, so that a seed always plays the same.
+        let steps = scripts.iter().map(|script| script.steps_at(number).len()).max();
+        for index in 0..steps.unwrap_or(0) {
+            each(&mut operators, async |one| one.act(number, index, now).await).await;
+            advance(clock, now).await;
+            each(&mut operators, async |one| one.records.lock().check_started(now)).await;
+        }
+        each(&mut operators, async |one| one.finish_jobs(now).await).await;
+    }
+    // The node has one group, so its events keep their order: a chat that has heard of a last failure will hear of nothing earlier.
+    each(&mut operators, Operator::cause_last_failure).await;
+    let is_failing = HAS_WAITED_IN_VAIN.load(Ordering::Relaxed);
+    let has_ended = wait_for_chats(clock, now, &operators, |records| records.has_heard_last_failure).await;
+    assert!(has_ended || is_failing, "the last alerts have not arrived");
+    server.abort();
+    let transcript = |one: &Operator| one.records.lock().transcript().filter(|_| !one.api.is_unsure);
+    operators.iter().map(transcript).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overdue_work_is_reported_and_nothing_else_is() {
+    judge(draw, play, &FAULTS, WORTH_REACHING).await;
+}

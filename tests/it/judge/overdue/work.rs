@@ -1,0 +1,222 @@
+//! The work that one team is owed, as its receiver and its operator know it, and the definition of "overdue".
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::script::{JOB_TIMEOUT, NIGHTS, Settings, Task, time_of};
+
+const DEFAULT_OVERDUE_MINS: i64 = 15;
+/// The default of `needs.alert_after`.
+const PARENT_WAIT: SignedDuration = SignedDuration::from_hours(1);
+/// Allowance for the interval between two checks.
+pub const SLACK: SignedDuration = SignedDuration::from_mins(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Unsent,
+    /// An attempt has failed, and another will follow.
+    Retrying,
+    /// A long job that began at this time.
+    Running(Timestamp),
+    /// The attempts are used up, or the job has timed out.
+    Failed,
+    /// A period whose run the operator has ended. It is still owed.
+    Cancelled,
+    /// The operator has asked for another try after a failure, and no request has arrived yet.
+    Redriven,
+    /// Done, resolved or called off, at this time.
+    Closed(Timestamp),
+}
+
+/// One run or period.
+#[derive(Clone, Debug)]
+pub struct Item {
+    pub task: Task,
+    pub night: i64,
+    pub period: Option<&'static str>,
+    /// The `webhook-id`, once a request has arrived.
+    pub id: Option<String>,
+    /// After an edit or a redrive, more than one time can fairly be called its due time. These are the earliest and the latest.
+    pub due: [Timestamp; 2],
+    pub state: State,
+    /// How often the operator has started it again after a failure.
+    pub redrives: usize,
+}
+
+impl Item {
+    pub fn new(task: Task, night: i64, period: Option<&'static str>) -> Self {
+        Self {
+            task,
+            night,
+            period,
+            id: None,
+            due: [time_of(night, 1); 2],
+            state: State::Unsent,
+            redrives: 0,
+        }
+    }
+
+    pub fn state_at(&self, now: Timestamp) -> State {
+        match self.state {
+            State::Running(since) if since + JOB_TIMEOUT <= now => State::Failed,
+            state => state,
+        }
+    }
+
+    pub fn closed_at(&self) -> Option<Timestamp> {
+        if let State::Closed(at) = self.state {
+            Some(at)
+        } else {
+            None
+        }
+    }
+
+    pub fn is_owed(&self, now: Timestamp) -> bool {
+        self.due[0] <= now && self.closed_at().is_none()
+    }
+}
+
+/// What has been done to one task.
+#[derive(Clone, Copy, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent switches")]
+pub struct Controls {
+    /// The end of the latest pause, which may lie in the past. `Timestamp::MAX` during a pause without an end.
+    pub paused_until: Timestamp,
+    /// The end of the latest pause that was given one.
+    pub timed_pause_end: Timestamp,
+    pub is_flow_paused: bool,
+    pub is_deleted: bool,
+    pub is_broken: bool,
+    pub has_skipped: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    OnTime,
+    /// Late, but excused under the default `overdue_after`, for this reason.
+    Exempt(&'static str),
+    /// The definition allows both answers, for example within the check interval.
+    Either,
+    Overdue,
+    /// Reported as a failure rather than as overdue.
+    Failed,
+}
+
+#[derive(Clone)]
+pub struct Work {
+    pub settings: Settings,
+    /// A run of the nightly report is added when it first arrives, because a pause skips it on purpose.
+    pub items: Vec<Item>,
+    pub controls: [Controls; Task::ALL.len()],
+}
+
+impl Work {
+    pub fn new(settings: Settings) -> Self {
+        let days = (0..NIGHTS).zip(["2100-03-30", "2100-03-31", "2100-04-01"]);
+        let mut items: Vec<_> = days
+            .map(|(night, day)| Item::new(Task::Clearing, night, Some(day)))
+            .collect();
+        items.push(Item::new(Task::Statement, 1, Some("2100-03")));
+        items.extend([Item::new(Task::Order, 0, None), Item::new(Task::Price, 1, None)]);
+        Self {
+            settings,
+            items,
+            controls: Default::default(),
+        }
+    }
+
+    /// The task's items with their indexes, oldest first.
+    pub fn of(&self, task: Task) -> impl Iterator<Item = (usize, &Item)> {
+        self.items.iter().enumerate().filter(move |(_, item)| item.task == task)
+    }
+
+    fn parents(&self, item: &Item) -> impl Iterator<Item = &Item> {
+        let days = self.of(Task::Clearing).map(|(_, day)| day);
+        days.filter(|day| item.task == Task::Statement && day.night <= item.night)
+    }
+
+    /// A parent that is deleted is never met.
+    fn waits_for_parent(&self, item: &Item) -> bool {
+        let is_deleted = self.controls[Task::Clearing as usize].is_deleted;
+        item.state == State::Unsent && self.parents(item).any(|day| is_deleted || day.closed_at().is_none())
+    }
+
+    /// Whether a job of the task is running, or has timed out and not yet reported.
+    fn has_job(&self, task: Task) -> bool {
+        self.of(task).any(|(_, item)| matches!(item.state, State::Running(_)))
+    }
+
+    /// Whether nothing that the manual names keeps the item from being sent now.
+    pub fn is_free(&self, item: &Item, now: Timestamp) -> bool {
+        let controls = self.controls[item.task as usize];
+        let mut earlier = self.of(item.task).filter(|(_, other)| other.night < item.night);
+        let is_out_of_order =
+            self.settings.is_in_order && item.period.is_some() && earlier.any(|(_, other)| other.is_owed(now));
+        let is_held = now < controls.paused_until || controls.is_flow_paused || controls.is_deleted;
+        !(is_held || is_out_of_order || self.waits_for_parent(item) || self.has_job(item.task))
+    }
+
+    pub fn overdue_after(&self) -> SignedDuration {
+        SignedDuration::from_mins(self.settings.overdue_mins.unwrap_or(DEFAULT_OVERDUE_MINS))
+    }
+
+    pub fn verdict(&self, item: &Item, now: Timestamp) -> Verdict {
+        let (mut shortest, mut longest) = (self.overdue_after(), self.overdue_after());
+        // A delete removes `overdue_after` with the rest of the definition, so the default may apply to the periods that are left.
+        if self.controls[item.task as usize].is_deleted {
+            let default = SignedDuration::from_mins(DEFAULT_OVERDUE_MINS);
+            (shortest, longest) = (shortest.min(default), longest.max(default));
+        }
+        match item.state_at(now) {
+            State::Closed(_) => Verdict::OnTime,
+            State::Failed => Verdict::Failed,
+            State::Redriven => Verdict::Either,
+            _ if now < item.due[0] + shortest => Verdict::OnTime,
+            state => match self
+                .exemption(item, state, now)
+                .filter(|_| self.settings.overdue_mins.is_none())
+            {
+                Some(verdict) => verdict,
+                None if item.due[1] + longest + SLACK <= now => Verdict::Overdue,
+                None => Verdict::Either,
+            },
+        }
+    }
+
+    /// The verdict for late work that the default `overdue_after` excuses, or may excuse.
+    fn exemption(&self, item: &Item, state: State, now: Timestamp) -> Option<Verdict> {
+        let is_recent = |at: Timestamp| now < at + self.overdue_after() + SLACK;
+        let controls = self.controls[item.task as usize];
+        if matches!(state, State::Running(_)) {
+            return Some(Verdict::Exempt("job"));
+        }
+        if is_recent(controls.timed_pause_end) {
+            // The end of a pause does not start a cancelled period, and does not end a wait for a parent.
+            let will_start = state != State::Cancelled && !self.waits_for_parent(item);
+            let is_paused = now < controls.timed_pause_end;
+            return Some(if will_start && is_paused {
+                Verdict::Exempt("pause")
+            } else {
+                Verdict::Either
+            });
+        }
+        if self.waits_for_parent(item) {
+            let latest_due = self
+                .parents(item)
+                .map(|day| day.due[1])
+                .fold(item.due[1], Timestamp::max);
+            // A child that was paused or skipped is late for a reason of its own.
+            let only_waits = controls.paused_until < item.due[0] && !controls.has_skipped;
+            if only_waits && now < item.due[0] + PARENT_WAIT {
+                return Some(Verdict::Exempt("parent"));
+            }
+            return (now < latest_due + PARENT_WAIT + SLACK).then_some(Verdict::Either);
+        }
+        let has_just_become_ready = self.parents(item).filter_map(Item::closed_at).any(is_recent);
+        let is_catching_up = self.of(item.task).any(|(_, other)| match other.state_at(now) {
+            State::Running(_) => state != State::Cancelled,
+            State::Closed(at) => state == State::Unsent && is_recent(at),
+            _ => false,
+        });
+        (has_just_become_ready || is_catching_up).then_some(Verdict::Either)
+    }
+}

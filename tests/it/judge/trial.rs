@@ -1,0 +1,157 @@
+//! Plays the seeds of a law whose scripts are lists of steps, shrinks each kind of fault, and prints what was counted.
+
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
+
+use futures_util::{StreamExt, stream};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::harness::setting;
+use crate::judge::{NODES_AT_ONCE, SEEDS};
+
+const SCRIPTS_PER_NODE: usize = 128;
+/// Operators start processes, so only a few of one node act at the same time.
+const OPERATORS_AT_ONCE: usize = 8;
+
+/// Any subset of a script's steps is a script too.
+#[derive(Clone, Debug)]
+pub struct Script<Settings, Step> {
+    pub seed: u64,
+    pub settings: Settings,
+    /// Each step with the number of its tick.
+    pub steps: Vec<(usize, Step)>,
+}
+
+impl<Settings: Clone, Step: Copy> Script<Settings, Step> {
+    pub fn steps_at(&self, tick: usize) -> Vec<Step> {
+        let steps = self.steps.iter().filter(|(at, _)| *at == tick);
+        steps.map(|(_, step)| *step).collect()
+    }
+
+    /// The script without each one of its steps, and without random sets of them.
+    fn shorter(&self) -> Vec<Self> {
+        let (mut all, mut random) = (Vec::new(), StdRng::seed_from_u64(self.seed));
+        for index in 0..self.steps.len() {
+            for kept in [1.0, 0.5] {
+                let mut script = self.clone();
+                script.steps.remove(index);
+                script.steps.retain(|_| random.random_bool(kept));
+                all.push(script);
+            }
+        }
+        all
+    }
+}
+
+/// What happened while one script was played.
+#[derive(Clone, Default)]
+pub struct Transcript {
+    lines: Vec<String>,
+    /// How often each situation was reached.
+    reached: BTreeMap<String, usize>,
+    /// How often the law was broken, by kind of fault.
+    faults: BTreeMap<&'static str, usize>,
+}
+
+impl Transcript {
+    pub fn log(&mut self, now: impl Display, what: impl Display) {
+        let what = what.to_string().trim_end().replace('\n', "\n      ");
+        self.lines.push(format!("  {now} {what}"));
+    }
+
+    /// Counts `what`, without the arguments that the `Debug` form of a step has.
+    pub fn reach(&mut self, what: &str) {
+        let name = what.split(['(', '{']).next().unwrap_or(what).trim_end();
+        *self.reached.entry(name.to_owned()).or_default() += 1;
+    }
+
+    /// Counts a fault, and logs the first of its kind.
+    pub fn fail(&mut self, now: impl Display, kind: &'static str, what: impl Display) {
+        if !self.faults.contains_key(kind) {
+            self.log(now, format_args!("FAULT, {kind}: {what}"));
+        }
+        *self.faults.entry(kind).or_default() += 1;
+    }
+}
+
+/// Lets every operator of a node take one step.
+pub async fn each<T>(operators: &mut [T], step: impl AsyncFn(&mut T)) {
+    let operators = stream::iter(operators);
+    operators
+        .for_each_concurrent(OPERATORS_AT_ONCE, |operator| step(operator))
+        .await;
+}
+
+/// Panics if a seed breaks the law, or if the default seeds miss one of the comma-separated situations in `worth_reaching`.
+///
+/// `play` plays scripts on one node. It returns `None` for a script that cannot be judged, because a write got no clear response.
+pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
+    draw: fn(u64) -> Script<Settings, Step>,
+    play: impl AsyncFn(&[Script<Settings, Step>]) -> Vec<Option<Transcript>>,
+    kinds_of_fault: &[&str],
+    worth_reaching: &str,
+) {
+    let play_all = async |scripts: Vec<Script<Settings, Step>>| -> Vec<_> {
+        let nodes = stream::iter(scripts.chunks(SCRIPTS_PER_NODE)).map(|scripts| play(scripts));
+        let transcripts = nodes.buffered(NODES_AT_ONCE).concat().await;
+        let played = scripts.into_iter().zip(transcripts);
+        played
+            .filter_map(|(script, transcript)| Some((script, transcript?)))
+            .collect()
+    };
+    let (first, count) = (setting("XCRON_TEST_SEED", 1), setting("XCRON_TEST_JUDGE_SEEDS", SEEDS));
+    let mut played = play_all((first..first + count).map(draw).collect()).await;
+    assert!(!played.is_empty(), "no script got all its responses");
+    // Only then is the same reached in every run.
+    let is_complete = first == 1 && (1..=SEEDS).all(|seed| played.iter().any(|(script, _)| script.seed == seed));
+    let mut reached = BTreeMap::<String, usize>::new();
+    for (what, times) in played.iter().flat_map(|(_, transcript)| &transcript.reached) {
+        *reached.entry(what.clone()).or_default() += times;
+    }
+    println!(
+        "{} of {count} scripts were judged, and reached {reached:?}",
+        played.len()
+    );
+    for kind in kinds_of_fault {
+        let failing = played
+            .iter()
+            .filter_map(|(script, its)| Some((script.seed, *its.faults.get(kind)?)));
+        let (seeds, times): (Vec<u64>, Vec<usize>) = failing.unzip();
+        let (total, examples) = (times.iter().sum::<usize>(), &seeds[..seeds.len().min(10)]);
+        println!("{kind}: {total} in {} seeds {examples:?}", seeds.len());
+    }
+
+    let mut shortest = BTreeMap::new();
+    for rounds_left in (0..=setting("XCRON_TEST_JUDGE_SHRINKS", 4)).rev() {
+        played.sort_by_key(|(script, _)| script.steps.len());
+        let mut candidates = Vec::new();
+        for (script, transcript) in &played {
+            let mut is_shorter = false;
+            for kind in transcript.faults.keys() {
+                if shortest.get(kind).is_none_or(|(steps, _)| script.steps.len() < *steps) {
+                    let story = format!("{script:?}\n{}", transcript.lines.join("\n"));
+                    shortest.insert(*kind, (script.steps.len(), story));
+                    is_shorter = true;
+                }
+            }
+            if is_shorter && rounds_left > 0 {
+                candidates.extend(script.shorter());
+            }
+        }
+        played = play_all(candidates).await;
+    }
+    for (kind, (_, story)) in &shortest {
+        println!("\n== {kind}: {story}");
+    }
+    assert!(
+        shortest.is_empty(),
+        "{:?}; repeat one seed with XCRON_TEST_SEED=N XCRON_TEST_JUDGE_SEEDS=1",
+        shortest.keys()
+    );
+    let missed: Vec<_> = worth_reaching
+        .split(", ")
+        .filter(|what| !reached.contains_key(*what))
+        .collect();
+    assert!(!is_complete || missed.is_empty(), "no seed has reached {missed:?}");
+}
