@@ -12,7 +12,7 @@ mod work;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -32,12 +32,12 @@ use law::{FAULTS, Records};
 use operator::Operator;
 use script::{START, Script, draw, ticks};
 
-/// How long after a tick the operator acts. Until then the clock creeps on, so that digests end.
+/// How long after a tick the operator acts.
 const TURN: SignedDuration = SignedDuration::from_mins(2);
 const WORTH_REACHING: &str = "Pause, PauseFor, Resume, PauseFlow, SkipNext, Move, Relabel, Cancel, Retry, Resolve, Redrive, Delete, \
     FollowAdvice, alert overdue, alert still_overdue, alert failed, exempt job, exempt pause, exempt parent, retry between attempts";
 
-/// An alert has failed to arrive. The test fails in any case, so later ticks need not wait as long.
+/// An alert or a request has failed to arrive. The test fails in any case, so later ticks need not wait as long.
 static HAS_WAITED_IN_VAIN: AtomicBool = AtomicBool::new(false);
 
 struct Receivers {
@@ -73,34 +73,35 @@ impl Receive for Receivers {
     }
 }
 
-/// Messages travel in real time. Returns whether `has_heard` came to hold for every script.
-async fn wait_for_chats(
+/// Waits in real time until `has_arrived` holds for every script, and returns whether it does.
+/// Meanwhile the clock creeps from `from` towards `to`, so that digests end.
+async fn wait_for(
     clock: &mut Client,
-    tick: Timestamp,
+    [from, to]: [Timestamp; 2],
     operators: &[Operator],
-    has_heard: impl Fn(&Records) -> bool,
+    has_arrived: impl Fn(&Records) -> bool,
 ) -> bool {
     let patience = if HAS_WAITED_IN_VAIN.load(Ordering::Relaxed) {
         Duration::from_secs(8)
     } else {
         PATIENCE
     };
-    let (began, mut crept) = (Instant::now(), Duration::ZERO);
-    while !operators
-        .iter()
-        .all(|one| one.api.is_unsure || has_heard(&one.records.lock()))
-    {
-        if began.elapsed() >= patience {
-            HAS_WAITED_IN_VAIN.store(true, Ordering::Relaxed);
-            return false;
+    let listen = async || {
+        while !operators
+            .iter()
+            .all(|one| one.api.is_unsure || has_arrived(&one.records.lock()))
+        {
+            tokio::time::sleep(POLL).await;
         }
-        tokio::time::sleep(POLL).await;
-        if began.elapsed() > crept {
-            crept += Duration::from_secs(1);
-            advance(clock, (tick + crept).min(tick + TURN)).await;
+    };
+    for seconds in 1..=patience.as_secs() {
+        if tokio::time::timeout(Duration::from_secs(1), listen()).await.is_ok() {
+            return true;
         }
+        advance(clock, (from + Duration::from_secs(seconds)).min(to)).await;
     }
-    true
+    HAS_WAITED_IN_VAIN.store(true, Ordering::Relaxed);
+    false
 }
 
 async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
@@ -125,7 +126,10 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
         for one in &operators {
             one.records.lock().check_health(tick, &one.api.own_part(&report));
         }
-        wait_for_chats(clock, tick, &operators, |records| records.untold(tick).is_empty()).await;
+        wait_for(clock, [tick, tick + TURN], &operators, |records| {
+            records.untold(tick).is_empty()
+        })
+        .await;
         each(&mut operators, async |one| one.records.lock().check_chat(tick)).await;
         now = tick + TURN;
         advance(clock, now).await;
@@ -133,6 +137,8 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
         let steps = scripts.iter().map(|script| script.steps_at(number).len()).max();
         for index in 0..steps.unwrap_or(0) {
             each(&mut operators, async |one| one.act(number, index, now).await).await;
+            // An advance alone would not wait for the runs that a paused flow has held.
+            wait_for(clock, [now; 2], &operators, |records| records.unstarted(now).is_none()).await;
             advance(clock, now).await;
             each(&mut operators, async |one| one.records.lock().check_started(now)).await;
         }
@@ -141,7 +147,10 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
     // The node has one group, so its events keep their order: a chat that has heard of a last failure will hear of nothing earlier.
     each(&mut operators, Operator::cause_last_failure).await;
     let is_failing = HAS_WAITED_IN_VAIN.load(Ordering::Relaxed);
-    let has_ended = wait_for_chats(clock, now, &operators, |records| records.has_heard_last_failure).await;
+    let has_ended = wait_for(clock, [now, now + TURN], &operators, |records| {
+        records.has_heard_last_failure
+    })
+    .await;
     assert!(has_ended || is_failing, "the last alerts have not arrived");
     server.abort();
     let transcript = |one: &Operator| one.records.lock().transcript().filter(|_| !one.api.is_unsure);

@@ -118,7 +118,7 @@ impl Records {
         if matches!(item.state, State::Closed(_)) || item.id.get_or_insert(id.to_owned()) != id {
             self.log.fail(now, WRONG_REQUEST, format_args!("{item:?}"));
         }
-        item.state = state;
+        (item.state, item.retry_at) = (state, now + SignedDuration::from_mins(self.work.settings.retry_mins));
         self.must_start.remove(&index);
         status
     }
@@ -283,12 +283,16 @@ impl Records {
         }
     }
 
+    /// An item that the operator's latest step should have started.
+    pub fn unstarted(&self, now: Timestamp) -> Option<&Item> {
+        let mut items = self.must_start.iter().map(|index| &self.work.items[*index]);
+        items.find(|item| self.work.is_free(item, now))
+    }
+
     pub fn check_started(&mut self, now: Timestamp) {
-        for index in std::mem::take(&mut self.must_start) {
-            let item = &self.work.items[index];
-            if self.work.is_free(item, now) {
-                self.log.fail(now, NOT_STARTED, format_args!("{item:?}"));
-            }
+        if let Some(item) = self.unstarted(now).cloned() {
+            self.log.fail(now, NOT_STARTED, format_args!("{item:?}"));
         }
+        self.must_start.clear();
     }
 }

@@ -34,13 +34,6 @@ fn schedule(task: Task, hour: i64) -> Value {
     }
 }
 
-fn note_redrive(item: &mut Item, now: Timestamp) {
-    if matches!(item.state, State::Failed | State::Cancelled) {
-        (item.state, item.due[1]) = (State::Redriven, item.due[1].max(now));
-        item.redrives += 1;
-    }
-}
-
 impl Operator {
     pub async fn set_up(script: Script, mut api: Api, url: String) -> Self {
         let settings = script.settings;
@@ -191,9 +184,7 @@ impl Operator {
         let records = &mut *records.lock();
         let work = records.change(now);
         let has_periods = matches!(task, Task::Clearing | Task::Statement);
-        let has_ended = |item: &Item| matches!(item.state_at(now), State::Closed(_) | State::Failed);
-        let is_finished = matches!(task, Task::Order | Task::Price)
-            && work.of(task).all(|(_, item)| has_ended(item) || item.redrives > 0);
+        let is_finished = work.is_finished(task, now);
         let is_idle = work.of(task).all(|(_, item)| !item.is_owed(now));
         let controls = &mut work.controls[task as usize];
         let path = format!("/v1/tasks/{}", task.id());
@@ -205,10 +196,7 @@ impl Operator {
             }
             Action::Retry | Action::Resolve | Action::Cancel => return settle(records, task, action, advice, now),
             Action::Redrive => {
-                let items = work.items.iter_mut();
-                for item in items.filter(|item| !work.controls[item.task as usize].is_deleted) {
-                    note_redrive(item, now);
-                }
+                work.redrive_all(now);
                 Request::Command(guides::redrive())
             }
             _ if controls.is_deleted => return None,
@@ -224,7 +212,6 @@ impl Operator {
             }
             Action::Resume if now < controls.paused_until && !is_finished => {
                 (controls.paused_until, controls.timed_pause_end) = (now, controls.timed_pause_end.min(now));
-                expect_catch_up(records, task, now);
                 post("resume", Value::Null)
             }
             // The receiver cannot tell which runs of the nightly report a paused flow holds.
@@ -242,15 +229,7 @@ impl Operator {
             }
             Action::Move(hour) if has_periods && self.hours[task as usize] != hour => {
                 self.hours[task as usize] = hour;
-                for item in work.items.iter_mut().filter(|item| item.task == task) {
-                    let ([earliest, latest], due) = (item.due, time_of(item.night, hour));
-                    item.due = if now < earliest {
-                        [due, due.max(now)]
-                    } else {
-                        [earliest.min(due), latest.max(due)]
-                    };
-                }
-                expect_catch_up(records, task, now);
+                work.reschedule(task, hour, now);
                 Request::Call(Method::PATCH, path, json!({"schedule": schedule(task, hour)}))
             }
             Action::Relabel if !is_finished => Request::Call(
@@ -259,22 +238,14 @@ impl Operator {
                 json!({"labels": {"edit": now.as_second().to_string()}}),
             ),
             Action::Delete if !is_finished => {
-                (controls.is_deleted, controls.timed_pause_end) = (true, controls.timed_pause_end.min(now));
-                for item in work
-                    .items
-                    .iter_mut()
-                    .filter(|item| item.task == task && item.closed_at().is_none())
-                {
-                    item.state = match item.state_at(now) {
-                        _ if !has_periods || now < item.due[0] => State::Closed(now),
-                        State::Failed => State::Failed,
-                        _ => State::Cancelled,
-                    };
-                }
+                work.delete(task, now);
                 Request::Command(guides::delete(task.id()))
             }
             _ => return None,
         };
+        if matches!(action, Action::Resume | Action::ResumeFlow | Action::Move(_)) {
+            expect_catch_up(records, task, action, now);
+        }
         Some(request)
     }
 }
@@ -286,12 +257,15 @@ enum Request {
     Command(Vec<String>),
 }
 
-/// After a resume or a change of the schedule, work that is due and was never attempted starts at once.
-fn expect_catch_up(records: &mut Records, task: Task, now: Timestamp) {
-    let passed = records
-        .work
-        .of(task)
-        .filter(|(_, item)| item.state == State::Unsent && item.due[1] <= now);
+/// After a resume or a change of the schedule, work whose time has passed starts at once.
+fn expect_catch_up(records: &mut Records, task: Task, action: Action, now: Timestamp) {
+    // Resuming a flow does not bring back a period that was skipped.
+    let stays_skipped = matches!(action, Action::ResumeFlow) && records.work.controls[task as usize].has_skipped;
+    let passed = records.work.of(task).filter(|(_, item)| match item.state {
+        State::Unsent => item.due[1] <= now && !stays_skipped,
+        State::Retrying => item.retry_at <= now,
+        state => state == State::Redriven,
+    });
     records.must_start.extend(passed.map(|(index, _)| index));
 }
 
@@ -329,7 +303,7 @@ fn settle(
             if state == State::Retrying {
                 records.log.reach("retry between attempts");
             }
-            note_redrive(item, now);
+            item.redrive(now);
             records.must_start.insert(index);
             guides::retry(task.id(), item.period)
         }

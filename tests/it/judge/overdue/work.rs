@@ -38,6 +38,8 @@ pub struct Item {
     /// After an edit or a redrive, more than one time can fairly be called its due time. These are the earliest and the latest.
     pub due: [Timestamp; 2],
     pub state: State,
+    /// When the next attempt is due, while it is `Retrying`.
+    pub retry_at: Timestamp,
     /// How often the operator has started it again after a failure.
     pub redrives: usize,
 }
@@ -51,6 +53,7 @@ impl Item {
             id: None,
             due: [time_of(night, 1); 2],
             state: State::Unsent,
+            retry_at: Timestamp::MAX,
             redrives: 0,
         }
     }
@@ -67,6 +70,13 @@ impl Item {
             Some(at)
         } else {
             None
+        }
+    }
+
+    pub fn redrive(&mut self, now: Timestamp) {
+        if matches!(self.state, State::Failed | State::Cancelled) {
+            (self.state, self.due[1]) = (State::Redriven, self.due[1].max(now));
+            self.redrives += 1;
         }
     }
 
@@ -127,6 +137,47 @@ impl Work {
     /// The task's items with their indexes, oldest first.
     pub fn of(&self, task: Task) -> impl Iterator<Item = (usize, &Item)> {
         self.items.iter().enumerate().filter(move |(_, item)| item.task == task)
+    }
+
+    pub fn reschedule(&mut self, task: Task, hour: i64, now: Timestamp) {
+        for item in self.items.iter_mut().filter(|item| item.task == task) {
+            let ([earliest, latest], due) = (item.due, time_of(item.night, hour));
+            item.due = if now < earliest {
+                [due, due.max(now)]
+            } else {
+                [earliest.min(due), latest.max(due)]
+            };
+        }
+    }
+
+    /// A delete calls off plain runs and future periods. The periods that are due stay owed.
+    pub fn delete(&mut self, task: Task, now: Timestamp) {
+        let controls = &mut self.controls[task as usize];
+        (controls.is_deleted, controls.timed_pause_end) = (true, controls.timed_pause_end.min(now));
+        for item in self
+            .items
+            .iter_mut()
+            .filter(|item| item.task == task && item.closed_at().is_none())
+        {
+            item.state = match item.state_at(now) {
+                _ if item.period.is_none() || now < item.due[0] => State::Closed(now),
+                State::Failed => State::Failed,
+                _ => State::Cancelled,
+            };
+        }
+    }
+
+    pub fn redrive_all(&mut self, now: Timestamp) {
+        let items = self.items.iter_mut();
+        for item in items.filter(|item| !self.controls[item.task as usize].is_deleted) {
+            item.redrive(now);
+        }
+    }
+
+    /// Whether the task is a one-shot whose scheduled run has ended.
+    pub fn is_finished(&self, task: Task, now: Timestamp) -> bool {
+        let has_ended = |item: &Item| matches!(item.state_at(now), State::Closed(_) | State::Failed);
+        matches!(task, Task::Order | Task::Price) && self.of(task).all(|(_, item)| has_ended(item) || item.redrives > 0)
     }
 
     fn parents(&self, item: &Item) -> impl Iterator<Item = &Item> {
