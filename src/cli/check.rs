@@ -78,7 +78,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     };
     let mut figures = String::new();
     // The figures of the cluster need a token for all namespaces.
-    if report.namespace.is_none() || args.late_p99.is_some() {
+    if report.namespace.is_none() || args.late_p99.is_some() || api.sdk().whoami().await?.namespace.is_none() {
         let (status, activity) = (api.sdk().cluster().into_future(), api.sdk().activity().into_future());
         let (status, activity) = tokio::try_join!(status, activity)?;
         let late_ms = activity.minute.p99_ms.unwrap_or(0);

@@ -142,9 +142,9 @@ impl Client {
         self.request(Method::GET, "/readyz").repeat(Repeat::Never).node_local()
     }
 
-    /// Reads the health report for everything that the token may see. The parameter `namespace` narrows it.
+    /// Reads the health report for the client's namespace, or without one for everything that the token may see.
     pub fn health_report(&self) -> Request<HealthReport> {
-        self.request(Method::GET, "/v1/health")
+        self.scoped(Method::GET, "/v1/health")
     }
 
     /// Closes the namespace's failures whose tasks have expired. The note says why.

@@ -151,6 +151,7 @@ fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
         return finding.message.clone();
     };
     let why = match finding.cause.as_deref().unwrap_or_default() {
+"redriving" => v.t("The retry has not succeeded yet").into(),
         "queued" => v.t("Waiting behind other runs").into(),
         "running" => v.t("Running").into(),
         "flow_paused" => v.t("Flow paused").into(),

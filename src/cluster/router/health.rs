@@ -142,15 +142,12 @@ impl Replicas {
                 let Some(task) = SurveyedTask::read(store, candidate.key, around.now_ms).await? else {
                     continue;
                 };
+if only.is_some() && task.namespace() != only { continue; }
                 let findings = task.assess(&around).findings();
                 if next.is_none() && index.counts(candidate, &task) {
                     findings.into_iter().for_each(|finding| summary.add(finding));
                 } else {
-                    sighted.extend(
-                        findings
-                            .into_iter()
-                            .filter(|finding| only.is_none() || finding.namespace.as_deref() == only),
-                    );
+                    sighted.extend(findings);
                 }
             }
         }

@@ -20,7 +20,7 @@ use xcron_core::task::{Task, TaskState};
 use xcron_runtime::fair_queue::FairQueue;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::HealthFinding;
-use xcron_types::id::{GroupId, TaskKey};
+use xcron_types::id::{GroupId, TaskId, TaskKey};
 
 /// A run that was due this recently cannot be overdue, so the start of a burst is not read.
 const YOUNG_MS: u64 = 999;
@@ -145,6 +145,10 @@ impl SurveyedTask {
             })),
             _ => Ok(None),
         }
+    }
+
+    pub(super) fn namespace(&self) -> Option<&str> {
+        self.state.extract.id.as_ref().map(TaskId::namespace)
     }
 
     pub fn assess<'a>(&'a self, around: &'a Surroundings) -> Assessment<'a> {

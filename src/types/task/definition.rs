@@ -91,8 +91,15 @@ object! {
         ledger: Option<ExportedLedger>,
         /// How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is
         /// cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+        #[serde(deserialize_with = "duration_text")]
         overdue_after: Option<Duration>,
     }
+}
+
+/// Reads an optional duration. A bare number gets an example, because people often mean minutes or seconds by it.
+fn duration_text<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer).map_err(|_| r#"must be a duration in a string, such as "15m""#);
+    text.and_then(|text| text.map(|text| text.parse()).transpose()).map_err(serde::de::Error::custom)
 }
 
 impl Definition {

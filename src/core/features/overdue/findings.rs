@@ -27,8 +27,9 @@ impl Assessment<'_> {
                 .filter(|outcome| outcome.fire.trigger.period().is_none())
         };
         let displaced: u64 = plain().map(|outcome| outcome.count.saturating_sub(1)).sum();
+let cause = |outcome| if self.state.failed.contains(&outcome) { Cause::Failed(outcome) } else { Cause::Redriving(outcome) };
         let plain: Vec<Owed> = plain()
-            .map(|outcome| Owed::new(outcome.fire, outcome.fire.due_ms, Cause::Failed(*outcome)))
+            .map(|outcome| Owed::new(outcome.fire, outcome.fire.due_ms, cause(*outcome)))
             .collect();
         let is_open = |item: &&Owed| {
             matches!(
@@ -57,7 +58,7 @@ impl Assessment<'_> {
             advice.why
         );
         let run = match &oldest.cause {
-            Cause::Failed(outcome) => outcome.run(),
+            Cause::Failed(outcome) | Cause::Redriving(outcome) => outcome.run(),
             _ => self.state.run(oldest.fire),
         };
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);

@@ -35,6 +35,8 @@ pub(crate) enum Cause {
         has_alerted: bool,
     },
     Failed(Outcome),
+/// An open failure whose retry has no outcome yet.
+Redriving(Outcome),
     /// A period of a task that was deleted or no longer has `period`.
     Retired,
 }
@@ -52,7 +54,7 @@ impl Cause {
     /// How the last attempt ended, if that is the cause.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
-            Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) => Some(*reason),
+            Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) | Self::Redriving(Outcome { reason, .. }) => Some(*reason),
             _ => None,
         }
     }
@@ -131,15 +133,13 @@ impl Owed {
                 format!("waiting for task {task}"),
                 command(namespace, "task periods", task, ""),
             ),
-            Cause::Failed(outcome) if outcome.reason == Reason::WaitingForParent => {
-                ("parent", "waiting for another task".into(), look())
-            }
             Cause::Failed(outcome) if outcome.is_in_doubt() => (
                 "in_doubt",
                 "the work may be done already, so check before you retry".into(),
                 look(),
             ),
             Cause::Failed(outcome) => ("failed", format!("ended as {}", outcome.reason.with_cause()), retry()),
+Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), look()),
             Cause::Retired => (
                 "retired",
                 "the task was deleted, or no longer has `period`".into(),

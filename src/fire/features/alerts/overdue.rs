@@ -1,7 +1,7 @@
 //! A leader's search for overdue work. It raises the alerts, and keeps the counts for the health report and the metric.
 //!
 //! Each index of candidates has its own pass, with the same budget as the conditions in `sweep.rs`. A million stuck timers make one pass
-//! take minutes, so meanwhile the leader also goes through the recurring tasks, and through each watched namespace's own tasks.
+//! take minutes, so meanwhile the leader also reads the oldest due runs, the recurring tasks, and each watched namespace's own tasks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -42,6 +42,8 @@ struct Pass {
     position: Option<IndexPosition>,
     /// The step at which this pass has begun, or at which the next one begins.
     first_step: u64,
+/// A pass through the due index ends at the time of its own start, so that new runs cannot keep it going for ever.
+began_ms: u64,
     backlogs: Backlogs,
 }
 
@@ -128,8 +130,9 @@ impl Search<'_> {
         step: u64,
         reporter: &mut Reporter<'_>,
     ) -> Result<(), StoreError> {
-        let (from, now_ms) = (pass.position.take().unwrap_or_default(), reporter.around.now_ms);
-        let (candidates, next) = index.read(self.leader.group.store(), &from, now_ms, self.limit())?;
+if pass.position.is_none() { pass.began_ms = reporter.around.now_ms; }
+let from = pass.position.take().unwrap_or_default();
+        let (candidates, next) = index.read(self.leader.group.store(), &from, pass.began_ms, self.limit())?;
         let mut found = Vec::new();
         for candidate in candidates {
             if let Some((_, flow)) = candidate.timer
@@ -153,7 +156,7 @@ impl Search<'_> {
         if next.is_none() {
             pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * (step - pass.first_step).max(1));
             if index == WorkIndex::Due {
-                self.compare_backlogs(take(&mut pass.backlogs), now_ms);
+                self.compare_backlogs(take(&mut pass.backlogs), pass.began_ms);
             }
         }
         pass.position = next;
@@ -182,6 +185,8 @@ impl Search<'_> {
         let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
         self.recurring = next;
         if is_slow {
+let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.around.now_ms, limit)?;
+keys.extend(oldest.iter().map(|candidate| candidate.key));
             let watching = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
             keys.extend(
                 self.own_tasks
@@ -256,12 +261,9 @@ impl Reporter<'_> {
         if self.seen.insert(key) {
             assessment.report(key, &self.rules, &mut self.report);
         }
-        Ok(if is_wanted(&task) {
-            assessment.findings()
-        } else {
-            Vec::new()
-        })
-    }
+let findings = Some(assessment.findings()).filter(|findings| !findings.is_empty() && is_wanted(&task));
+Ok(findings.unwrap_or_default())
+}
 
     /// If the proposal fails, the next pass finds the same work.
     async fn propose(&mut self) {
@@ -304,17 +306,14 @@ pub(crate) async fn report_now(
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
         };
-        for key in &keys {
-            reporter.inspect(*key, |_| false).await?;
-        }
-        reporter.propose().await;
-        for key in keys {
-            let task = SurveyedTask::read(group.store(), key, until_ms).await?;
-            let own_ms = task
-                .iter()
-                .flat_map(|task| [&around, &ahead].map(|at| task.assess(at).next_report_ms(now_ms)));
-            next_ms = own_ms.chain([next_ms]).flatten().min();
-        }
-    }
+for key in keys {
+let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else { continue };
+// Work that is owed now is still owed at the end of the jump, so most tasks need only this one assessment.
+let later = task.assess(&ahead);
+next_ms = next_ms.into_iter().chain(later.next_report_ms(now_ms)).min();
+if later.overdue_count() > 0 { reporter.inspect(key, |_| false).await?; }
+}
+reporter.propose().await;
+}
     Ok(next_ms)
 }
