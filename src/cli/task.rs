@@ -284,25 +284,22 @@ impl Command {
             Self::Retry(retry) => retry.run(api, show).await,
             Self::Resolve {
                 expired: true, note, ..
-            } => {
-                let response = sdk.resolve_expired(&note).send().await?;
-                let count = response.value.resolved.to_string();
-                show.done(&count, &response.body, &format!("resolved expired failures: {count}"))
-            }
-            Self::Resolve {
-                runs,
-                note,
-                period: Some(label),
-                ..
-            } => {
-                act(show, &runs.run, &format!("resolved period {label} of"), |id| {
-                    sdk.resolve_period(id, &label, &note)
-                })
-                .await
-            }
-            Self::Resolve { runs, note, .. } => runs.run(api, show, Some(&note)).await,
+            } => resolve_expired(api, show, &note).await,
+            Self::Resolve { runs, note, period, .. } => match period {
+                Some(label) => {
+                    let resolve = |id: &str| sdk.resolve_period(id, &label, &note);
+                    act(show, &runs.run, &format!("resolved period {label} of"), resolve).await
+                }
+                None => runs.run(api, show, Some(&note)).await,
+            },
         }
     }
+}
+
+async fn resolve_expired(api: &Api, show: Show, note: &str) -> anyhow::Result<()> {
+    let response = api.sdk().resolve_expired(note).send().await?;
+    let count = response.value.resolved.to_string();
+    show.done(&count, &response.body, &format!("resolved expired failures: {count}"))
 }
 
 async fn run_now(

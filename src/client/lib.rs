@@ -42,3 +42,7 @@ pub use xcron_types as types;
 #[cfg(doctest)]
 #[doc = include_str!("../../tests/releases/7924237/examples/README.md")]
 struct ReadmeOf7924237;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../tests/releases/359c0a0/examples/README.md")]
+struct ReadmeOf359c0a0;

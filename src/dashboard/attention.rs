@@ -8,6 +8,7 @@ use crate::format::{excerpt, grouped};
 use crate::visit::Visit;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
 use xcron_types::json::Date;
+use xcron_types::language::Phrase;
 use xcron_types::runs::Run;
 
 /// The rows for each namespace and kind of finding. Further tasks share the last row.
@@ -57,19 +58,48 @@ fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Findin
         _ => Severity::Warning,
     };
     let foreign = finding.namespace.as_deref().filter(|name| *name != v.namespace());
+    let (what, advice, remedy) = wording(v, finding, further, foreign);
+    let is_own =
+        |run: &&Run| foreign.is_none() && Some(&run.task) == finding.task.as_ref() && run.reason == finding.reason;
+    let quote = match finding.kind {
+        FindingKind::Channel => finding.reason.as_ref(),
+        _ => runs.iter().find(is_own).and_then(|run| run.excerpt.as_ref()),
+    };
+    Finding {
+        quote: quote.map(excerpt).unwrap_or_default(),
+        task: finding
+            .task
+            .clone()
+            .filter(|_| foreign.is_none() && matches!(remedy, Remedy::Page(_))),
+        ..Finding::new(
+            severity,
+            foreign.map_or_else(
+                || what.clone(),
+                |name| v.t("Namespace {}: {}").with(name).with(&what).into(),
+            ),
+            advice,
+            remedy,
+        )
+    }
+}
+
+/// The text of a row, and its action. `foreign` is the finding's namespace, unless that is the visitor's.
+fn wording(
+    v: &Visit,
+    finding: &HealthFinding,
+    further: u64,
+    foreign: Option<&str>,
+) -> (String, Phrase<'static>, Remedy) {
     let page = |path: &str| {
         Remedy::Page(match foreign {
             Some(name) => format!("{path}{}namespace={name}", if path.contains('?') { '&' } else { '?' }),
             None => v.to(path),
         })
     };
-    let (name, task) = (
-        finding.name.as_deref().unwrap_or_default(),
-        finding.task.as_deref().unwrap_or_default(),
-    );
+    let [name, task] = [&finding.name, &finding.task].map(|text| text.as_deref().unwrap_or_default());
     let command = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
     let task_page = format!("/tasks/{}", encoded(task));
-    let (what, advice, remedy) = match finding.kind {
+    match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
             let has_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
             let (advice, remedy) = match &finding.fire_id {
@@ -122,27 +152,6 @@ fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Findin
             v.t("Refresh"),
             Remedy::Page(v.to("/")),
         ),
-    };
-    let is_own = |run: &&Run| foreign.is_none() && run.task == task && run.reason == finding.reason;
-    let quote = match finding.kind {
-        FindingKind::Channel => finding.reason.as_ref(),
-        _ => runs.iter().find(is_own).and_then(|run| run.excerpt.as_ref()),
-    };
-    Finding {
-        quote: quote.map(excerpt).unwrap_or_default(),
-        task: finding
-            .task
-            .clone()
-            .filter(|_| foreign.is_none() && matches!(remedy, Remedy::Page(_))),
-        ..Finding::new(
-            severity,
-            foreign.map_or_else(
-                || what.clone(),
-                |name| v.t("Namespace {}: {}").with(name).with(&what).into(),
-            ),
-            advice,
-            remedy,
-        )
     }
 }
 
@@ -151,7 +160,7 @@ fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
         return finding.message.clone();
     };
     let why = match finding.cause.as_deref().unwrap_or_default() {
-"redriving" => v.t("The retry has not succeeded yet").into(),
+        "redriving" => v.t("The retry has not succeeded yet").into(),
         "queued" => v.t("Waiting behind other runs").into(),
         "running" => v.t("Running").into(),
         "flow_paused" => v.t("Flow paused").into(),

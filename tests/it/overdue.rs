@@ -201,8 +201,8 @@ async fn a_team_sees_only_its_own_work() {
     setup.advance("2h");
     let token = setup.types("token create shop --scope read --namespace shop", 0, "");
     let file = tempfile::NamedTempFile::new().expect("a file");
-std::fs::write(&file, token).expect("writable");
-let check = format!("check --strict --token-file {}", file.path().display());
+    std::fs::write(&file, token).expect("writable");
+    let check = format!("check --strict --token-file {}", file.path().display());
     setup.types(&check, 0, "no problems; no alert rule in namespace: shop | overdue=0");
 }
 

@@ -142,10 +142,14 @@ impl Replicas {
                 let Some(task) = SurveyedTask::read(store, candidate.key, around.now_ms).await? else {
                     continue;
                 };
-if only.is_some() && task.namespace() != only { continue; }
+                if only.is_some() && task.namespace() != only {
+                    continue;
+                }
                 let findings = task.assess(&around).findings();
                 if next.is_none() && index.counts(candidate, &task) {
-                    findings.into_iter().for_each(|finding| summary.add(finding));
+                    for finding in findings {
+                        summary.add(finding);
+                    }
                 } else {
                     sighted.extend(findings);
                 }

@@ -62,13 +62,7 @@ impl Op<'_> {
                 | LifecycleOp::Postpone { .. }
                 | LifecycleOp::Rearm { .. },
             ) => Feature::Lifecycle,
-            Self::Calendar(op) => match **op {
-                CalendarOp::Set { .. }
-                | CalendarOp::Remove { .. }
-                | CalendarOp::Move { .. }
-                | CalendarOp::Warn { .. } => Feature::Calendars,
-                CalendarOp::WarnOfMissingYear { .. } => Feature::Overdue,
-            },
+            Self::Calendar(op) => op.feature(),
             Self::With(_, op) => op.feature().max(Feature::Calendars),
             Self::Period(op) => match op.change {
                 Change::Open(..) | Change::Doubt(_) | Change::Start(_) | Change::Resolve(..) | Change::Parents(_) => {
@@ -108,6 +102,15 @@ impl AlertOp {
             | Self::Discard { .. } => Feature::Alerts,
             Self::Shared(_) | Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
             Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
+        }
+    }
+}
+
+impl CalendarOp {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Set { .. } | Self::Remove { .. } | Self::Move { .. } | Self::Warn { .. } => Feature::Calendars,
+            Self::WarnOfMissingYear { .. } => Feature::Overdue,
         }
     }
 }

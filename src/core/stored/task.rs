@@ -215,8 +215,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(BOUNDS, (limits != (None, None, 0)).then_some(limits));
         let missed = (misfire.policy as u8, misfire.grace_ms);
         sections.put(MISFIRE, (*misfire != Misfire::default()).then_some(missed));
-        let overlap = *overlap as u8;
-        sections.put(OVERLAP, (overlap != 0).then_some(overlap));
+        sections.put(OVERLAP, Some(*overlap as u8).filter(|ordinal| *ordinal != 0));
         sections.put(RETENTION, *retention_ms);
         sections.put(ALSO, others(schedule));
         let exclude: Vec<ExclusionV1<'_>> = bounds.exclude.iter().map(Into::into).collect();

@@ -1,6 +1,6 @@
 //! `GET /v1/health`: the one report from which the dashboard and `xcron check` take their verdict.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use futures_util::future::{OptionFuture, join_all, join5};
@@ -62,7 +62,7 @@ async fn report(
     );
     // Operators stop the next node once this report is clean, so their status must not come from the cache.
     let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
-    let (work, fresh, observed, mut nodes, settings) = join5(
+    let (work, fresh, observed, nodes, settings) = join5(
         api.health.work(only),
         fresh,
         api.cluster.observe(),
@@ -78,26 +78,7 @@ async fn report(
             .is_none()
             .then(|| "the alert rules, calendars and flows".to_owned()),
     );
-    for node in status.nodes.iter().filter(|node| node.alive || node.responds) {
-        let name = if sees_cluster {
-            format!("node {}", node.id)
-        } else {
-            "a node".to_owned()
-        };
-        let own = nodes.remove(&node.id);
-        unread.extend(own.is_none().then(|| format!("the problems of {name}")));
-        for mut finding in own
-            .into_iter()
-            .flatten()
-            .filter(|finding| sees_cluster || finding.namespace.is_some())
-        {
-            finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
-            finding.name = sees_cluster.then(|| node.id.clone());
-            if !findings.contains(&finding) {
-                findings.push(finding);
-            }
-        }
-    }
+    findings.extend(of_nodes(status, nodes, sees_cluster, &mut unread));
     if work.unknown_groups > 0 {
         unread.push(format!(
             "all unfinished work in {} of {} groups",
@@ -131,6 +112,37 @@ async fn report(
     }
     findings.retain(|finding| only.is_none() || finding.namespace.is_none() || finding.namespace.as_deref() == only);
     Ok(Json(HealthReport::new(only.map(str::to_owned), findings)))
+}
+
+/// What each node has said about itself. A live node that has not responded is added to `unread`.
+fn of_nodes(
+    status: &ClusterStatus,
+    mut nodes: BTreeMap<String, Vec<HealthFinding>>,
+    sees_cluster: bool,
+    unread: &mut Vec<String>,
+) -> Vec<HealthFinding> {
+    let mut findings = Vec::new();
+    for node in status.nodes.iter().filter(|node| node.alive || node.responds) {
+        let name = if sees_cluster {
+            format!("node {}", node.id)
+        } else {
+            "a node".to_owned()
+        };
+        let own = nodes.remove(&node.id);
+        unread.extend(own.is_none().then(|| format!("the problems of {name}")));
+        for mut finding in own
+            .into_iter()
+            .flatten()
+            .filter(|finding| sees_cluster || finding.namespace.is_some())
+        {
+            finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
+            finding.name = sees_cluster.then(|| node.id.clone());
+            if !findings.contains(&finding) {
+                findings.push(finding);
+            }
+        }
+    }
+    findings
 }
 
 /// A team's token learns only of the problems that keep its tasks from running, without the names of nodes.

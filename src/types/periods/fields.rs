@@ -84,4 +84,3 @@ pub struct ExportedLedger {
     #[serde(default, skip_serializing_if = "is_default")]
     pub ran_without_period: Vec<[Timestamp; 2]>,
 }
-

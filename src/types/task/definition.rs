@@ -98,8 +98,10 @@ object! {
 
 /// Reads an optional duration. A bare number gets an example, because people often mean minutes or seconds by it.
 fn duration_text<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    let text = Option::<String>::deserialize(deserializer).map_err(|_| r#"must be a duration in a string, such as "15m""#);
-    text.and_then(|text| text.map(|text| text.parse()).transpose()).map_err(serde::de::Error::custom)
+    let text =
+        Option::<String>::deserialize(deserializer).map_err(|_| r#"must be a duration in a string, such as "15m""#);
+    text.and_then(|text| text.map(|text| text.parse()).transpose())
+        .map_err(serde::de::Error::custom)
 }
 
 impl Definition {

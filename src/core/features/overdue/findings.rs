@@ -27,7 +27,13 @@ impl Assessment<'_> {
                 .filter(|outcome| outcome.fire.trigger.period().is_none())
         };
         let displaced: u64 = plain().map(|outcome| outcome.count.saturating_sub(1)).sum();
-let cause = |outcome| if self.state.failed.contains(&outcome) { Cause::Failed(outcome) } else { Cause::Redriving(outcome) };
+        let cause = |outcome| {
+            if self.state.failed.contains(&outcome) {
+                Cause::Failed(outcome)
+            } else {
+                Cause::Redriving(outcome)
+            }
+        };
         let plain: Vec<Owed> = plain()
             .map(|outcome| Owed::new(outcome.fire, outcome.fire.due_ms, cause(*outcome)))
             .collect();

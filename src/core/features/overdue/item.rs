@@ -35,8 +35,8 @@ pub(crate) enum Cause {
         has_alerted: bool,
     },
     Failed(Outcome),
-/// An open failure whose retry has no outcome yet.
-Redriving(Outcome),
+    /// An open failure whose retry has no outcome yet.
+    Redriving(Outcome),
     /// A period of a task that was deleted or no longer has `period`.
     Retired,
 }
@@ -54,7 +54,9 @@ impl Cause {
     /// How the last attempt ended, if that is the cause.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
-            Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) | Self::Redriving(Outcome { reason, .. }) => Some(*reason),
+            Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) | Self::Redriving(Outcome { reason, .. }) => {
+                Some(*reason)
+            }
             _ => None,
         }
     }
@@ -139,7 +141,7 @@ impl Owed {
                 look(),
             ),
             Cause::Failed(outcome) => ("failed", format!("ended as {}", outcome.reason.with_cause()), retry()),
-Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), look()),
+            Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), look()),
             Cause::Retired => (
                 "retired",
                 "the task was deleted, or no longer has `period`".into(),

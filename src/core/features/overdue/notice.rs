@@ -18,7 +18,7 @@ const REMINDER_MS: u64 = 24 * 60 * 60_000;
 impl Assessment<'_> {
     /// Adds to `report` whatever the matching rules have not been told yet.
     pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
-        let (overdue, now_ms) = (Vec::from_iter(self.overdue()), self.around.now_ms);
+        let (overdue, now_ms) = (self.overdue().collect::<Vec<_>>(), self.around.now_ms);
         let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
         let rules: Vec<&GroupRule> = rules
             .rules
@@ -74,12 +74,15 @@ impl Assessment<'_> {
 
     /// The first instant after `after_ms` at which there may be something new to report. The test clock stops there.
     pub fn next_report_ms(&self, after_ms: u64) -> Option<u64> {
-let reminder_ms = self.state.overdue.as_ref().map(|marks| marks.reminded_ms + REMINDER_MS);
-// A report that is being made at `after_ms` starts the next day.
-let reminders = reminder_ms.into_iter().chain([after_ms + REMINDER_MS]).filter(|_| self.overdue().any(is_period));
-let deadlines = self.owed.iter().map(|(_, deadline_ms)| *deadline_ms);
-deadlines.chain(reminders).filter(|at_ms| *at_ms > after_ms).min()
-}
+        let reminder_ms = self.state.overdue.as_ref().map(|marks| marks.reminded_ms + REMINDER_MS);
+        // A report that is being made at `after_ms` starts the next day.
+        let reminders = reminder_ms
+            .into_iter()
+            .chain([after_ms + REMINDER_MS])
+            .filter(|_| self.overdue().any(is_period));
+        let deadlines = self.owed.iter().map(|(_, deadline_ms)| *deadline_ms);
+        deadlines.chain(reminders).filter(|at_ms| *at_ms > after_ms).min()
+    }
 
     /// When the rule has reported this period as a failure, if it has.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &Owed) -> Option<u64> {

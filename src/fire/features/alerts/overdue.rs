@@ -42,8 +42,8 @@ struct Pass {
     position: Option<IndexPosition>,
     /// The step at which this pass has begun, or at which the next one begins.
     first_step: u64,
-/// A pass through the due index ends at the time of its own start, so that new runs cannot keep it going for ever.
-began_ms: u64,
+    /// A pass through the due index ends at the time of its own start, so that new runs cannot keep it going for ever.
+    began_ms: u64,
     backlogs: Backlogs,
 }
 
@@ -130,8 +130,10 @@ impl Search<'_> {
         step: u64,
         reporter: &mut Reporter<'_>,
     ) -> Result<(), StoreError> {
-if pass.position.is_none() { pass.began_ms = reporter.around.now_ms; }
-let from = pass.position.take().unwrap_or_default();
+        if pass.position.is_none() {
+            pass.began_ms = reporter.around.now_ms;
+        }
+        let from = pass.position.take().unwrap_or_default();
         let (candidates, next) = index.read(self.leader.group.store(), &from, pass.began_ms, self.limit())?;
         let mut found = Vec::new();
         for candidate in candidates {
@@ -148,7 +150,9 @@ let from = pass.position.take().unwrap_or_default();
         }
         self.edit(|survey| {
             let partial = survey.partial.entry(index).or_default();
-            found.into_iter().for_each(|finding| partial.add(finding));
+            for finding in found {
+                partial.add(finding);
+            }
             if next.is_none() {
                 survey.complete.insert(index, take(partial));
             }
@@ -156,14 +160,14 @@ let from = pass.position.take().unwrap_or_default();
         if next.is_none() {
             pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * (step - pass.first_step).max(1));
             if index == WorkIndex::Due {
-                self.compare_backlogs(take(&mut pass.backlogs), pass.began_ms);
+                self.compare_backlogs(&take(&mut pass.backlogs), pass.began_ms);
             }
         }
         pass.position = next;
         Ok(())
     }
 
-    fn compare_backlogs(&mut self, backlogs: Backlogs, now_ms: u64) {
+    fn compare_backlogs(&mut self, backlogs: &Backlogs, now_ms: u64) {
         if self.history.back().is_none_or(|(at_ms, _)| at_ms + TREND_MS <= now_ms) {
             self.history.push_back((now_ms, backlogs.clone()));
             self.history.drain(..self.history.len().saturating_sub(2));
@@ -185,8 +189,8 @@ let from = pass.position.take().unwrap_or_default();
         let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
         self.recurring = next;
         if is_slow {
-let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.around.now_ms, limit)?;
-keys.extend(oldest.iter().map(|candidate| candidate.key));
+            let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.around.now_ms, limit)?;
+            keys.extend(oldest.iter().map(|candidate| candidate.key));
             let watching = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
             keys.extend(
                 self.own_tasks
@@ -261,9 +265,9 @@ impl Reporter<'_> {
         if self.seen.insert(key) {
             assessment.report(key, &self.rules, &mut self.report);
         }
-let findings = Some(assessment.findings()).filter(|findings| !findings.is_empty() && is_wanted(&task));
-Ok(findings.unwrap_or_default())
-}
+        let findings = Some(assessment.findings()).filter(|findings| !findings.is_empty() && is_wanted(&task));
+        Ok(findings.unwrap_or_default())
+    }
 
     /// If the proposal fails, the next pass finds the same work.
     async fn propose(&mut self) {
@@ -306,14 +310,18 @@ pub(crate) async fn report_now(
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
         };
-for key in keys {
-let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else { continue };
-// Work that is owed now is still owed at the end of the jump, so most tasks need only this one assessment.
-let later = task.assess(&ahead);
-next_ms = next_ms.into_iter().chain(later.next_report_ms(now_ms)).min();
-if later.overdue_count() > 0 { reporter.inspect(key, |_| false).await?; }
-}
-reporter.propose().await;
-}
+        for key in keys {
+            let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else {
+                continue;
+            };
+            // Work that is owed now is still owed at the end of the jump, so most tasks need only this one assessment.
+            let later = task.assess(&ahead);
+            next_ms = next_ms.into_iter().chain(later.next_report_ms(now_ms)).min();
+            if later.overdue_count() > 0 {
+                reporter.inspect(key, |_| false).await?;
+            }
+        }
+        reporter.propose().await;
+    }
     Ok(next_ms)
 }
