@@ -1,5 +1,6 @@
 //! `xcron check`: the health report as one line and an exit code for a monitor, as plugins of Nagios have them.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use crate::exit::Exit;
@@ -107,7 +108,13 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
         report.overdue,
         report.open_failures
     )];
-    for finding in report.findings.iter().filter(|_| args.details) {
+    // A failed period is both overdue and an open failure, but needs only one entry.
+    let mut printed = BTreeSet::new();
+    for finding in report
+        .findings
+        .iter()
+        .filter(|finding| args.details && printed.insert(sentence(finding)))
+    {
         lines.push(format!("{}: {}", finding.kind, sentence(finding)));
         lines.extend(finding.command.iter().map(|command| format!("  {}", escaped(command))));
     }
@@ -186,7 +193,7 @@ fn names(report: &HealthReport, kind: FindingKind, heading: &str) -> Option<Stri
 
 fn sentence(finding: &HealthFinding) -> String {
     // A message may quote a service's reply, which can hold the `|` that begins the performance data.
-    let message = escaped(&finding.message).replace('|', "/");
+    let message = escaped(finding.message.trim_end_matches('.')).replace('|', "/");
     match &finding.namespace {
         Some(namespace) => format!("Namespace {namespace}: {message}"),
         None => message,

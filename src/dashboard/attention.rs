@@ -29,13 +29,18 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
     let mut groups = BTreeMap::<_, Vec<&HealthFinding>>::new();
     for finding in report.findings.iter().filter(|finding| !is_repeated(finding)) {
         groups
-            .entry((!finding.recurring, finding.kind, &finding.namespace))
+            .entry((
+                !finding.recurring,
+                finding.kind,
+                &finding.namespace,
+                shared_cause(report, finding),
+            ))
             .or_default()
             .push(finding);
     }
     let mut rows = Vec::new();
     for ((is_one_shot, ..), findings) in groups {
-        // Timers usually fail together and for one reason, so they always share a row.
+        // Timers usually fail together and for one reason, so those with one cause share a row.
         let last = if is_one_shot && findings[0].count > 0 {
             0
         } else {
@@ -47,6 +52,20 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
         }
     }
     rows
+}
+
+/// The cause by which timers share a row. The count of unnamed timers joins the row of the oldest named one.
+fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<[&'r Option<String>; 2]> {
+    let mut timers = report
+        .findings
+        .iter()
+        .filter(|other| !other.recurring && (other.kind, &other.namespace) == (finding.kind, &finding.namespace));
+    let named = if finding.task.is_some() {
+        finding
+    } else {
+        timers.next()?
+    };
+    (!finding.recurring).then_some([&named.cause, &named.reason])
 }
 
 /// `further` is the number of runs of other tasks that the row also stands for.
@@ -103,7 +122,7 @@ fn wording(
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
             let has_run = finding.reason.is_some() && finding.periods.is_empty() && finding.count == 1;
             let (advice, remedy) = match &finding.fire_id {
-                _ if finding.cause.as_deref() == Some("retired") => (v.t("Once the work is done, run:"), command()),
+                _ if finding.cause.as_deref() == Some("retired") => (v.t("To list its periods:"), command()),
                 _ if further > 0 && finding.kind == FindingKind::OpenFailures => {
                     (v.t("Review and retry"), page("/failed"))
                 }

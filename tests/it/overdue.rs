@@ -256,3 +256,21 @@ async fn groups_that_cannot_be_read_are_unknown() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_period_whose_due_time_was_skipped_is_overdue() {
+    let setup = Setup::watching("/ok/", monthly("none")).await;
+    setup.types("task skip-next t", 0, "");
+    assert_eq!(setup.overdue_after("80m").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_suggested_retry_sends_the_overdue_run_and_not_an_older_failure() {
+    let setup = Setup::watching("/fail/", json!({"retry": "none"})).await;
+    setup.advance("2h");
+    setup.types("task update t --retry patient", 0, "");
+    setup.advance("1d");
+    let health = setup.health().await;
+    let command = health["findings"][0]["command"].as_str().expect("a command");
+    setup.types(command.trim_start_matches("xcron "), 0, "2027-01-02");
+}

@@ -40,7 +40,7 @@ impl Assessment<'_> {
         let is_open = |item: &&Owed| {
             matches!(
                 item.cause,
-                Cause::Failed(_) | Cause::Retired | Cause::Parent { has_alerted: true, .. }
+                Cause::Failed(_) | Cause::Retired(_) | Cause::Parent { has_alerted: true, .. }
             )
         };
         let failed: Vec<&Owed> = owed.filter(is_open).chain(&plain).collect();
@@ -55,7 +55,7 @@ impl Assessment<'_> {
     /// Describes `items` by the oldest one. `unlisted` is the number of further runs of which the task keeps only a count.
     pub(super) fn finding(&self, kind: FindingKind, items: &[&Owed], unlisted: u64) -> Option<HealthFinding> {
         let (oldest, id) = (items.first()?, self.state.extract.id.as_ref()?);
-        let (advice, count) = (oldest.advice(id), items.len() as u64 + unlisted);
+        let (advice, count) = (oldest.advice(id, self.state), items.len() as u64 + unlisted);
         let due = local_time(oldest.due_ms, self.task.and_then(|task| task.definition.timezone()));
         let message = format!(
             "Task {} has unfinished work since {due}. {}: {}",
@@ -63,15 +63,11 @@ impl Assessment<'_> {
             subject(items, count),
             advice.why
         );
-        let run = match &oldest.cause {
-            Cause::Failed(outcome) | Cause::Redriving(outcome) => outcome.run(),
-            _ => self.state.run(oldest.fire),
-        };
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
         finding.periods = labels(items);
         finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
         (finding.task, finding.count) = (Some(id.id().to_owned()), count);
-        finding.fire_id = Some(run.id(id.key()).to_string());
+        finding.fire_id = Some(oldest.run(self.state).id(id.key()).to_string());
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
         finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
         (finding.cause, finding.command) = (Some(advice.name.to_owned()), Some(advice.command));
@@ -166,7 +162,7 @@ impl WorkSummary {
                 FindingKind::Overdue => ("Overdue runs and periods of further tasks", "task list --order due"),
                 FindingKind::Retrying => ("Runs of further tasks that are being retried", "runs --status retrying"),
                 FindingKind::ExpiredFailures => (
-                    "Failed runs whose tasks have expired unresolved",
+                    "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
                     "task resolve --expired --note TEXT",
                 ),
                 _ => ("Open failures of further tasks", "task failed --open"),

@@ -1,7 +1,7 @@
 //! One run or period that is still owed, why it is unfinished, and the command that helps.
 
 use crate::reason::Reason;
-use crate::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, TaskState};
+use crate::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, RunRef, TaskState};
 use xcron_types::id::{DEFAULT, TaskId};
 
 /// Instants are in milliseconds since the Unix epoch.
@@ -37,8 +37,8 @@ pub(crate) enum Cause {
     Failed(Outcome),
     /// An open failure whose retry has no outcome yet.
     Redriving(Outcome),
-    /// A period of a task that was deleted or no longer has `period`.
-    Retired,
+    /// A period of a task that was deleted or no longer has `period`, with its failure if it has had one.
+    Retired(Option<Outcome>),
 }
 
 impl Cause {
@@ -84,15 +84,23 @@ impl Owed {
         self.fire.trigger.period().map(PeriodRun::label)
     }
 
-    /// Never suggests a command that would repeat work in doubt.
-    pub(super) fn advice(&self, id: &TaskId) -> Advice {
+    /// The run whose `webhook-id` the item has.
+    pub(super) fn run(&self, state: &TaskState) -> RunRef {
+        match &self.cause {
+            Cause::Failed(outcome) | Cause::Redriving(outcome) => outcome.run(),
+            _ => state.run(self.fire),
+        }
+    }
+
+    /// People paste these commands, so none of them repeats work in doubt, or closes work that is not done.
+    pub(super) fn advice(&self, id: &TaskId, state: &TaskState) -> Advice {
         let (namespace, label) = (id.namespace(), self.label());
         let on_task = |verb: &str| command(namespace, verb, id.id(), "");
-        let on_period = |verb: &str, more: &str| {
-            let flags = format!(" --period {}{more}", label.as_deref()?);
-            Some(command(namespace, verb, id.id(), &flags))
+        let retry = || match &label {
+            Some(label) => command(namespace, "task run", id.id(), &format!(" --period {label}")),
+            // With the id, the command cannot pick another failure of the task.
+            None => format!("{} {}", on_task("task retry"), self.run(state).id(id.key())),
         };
-        let retry = || on_period("task run", "").unwrap_or_else(|| on_task("task retry"));
         let look = || {
             on_task(if label.is_some() {
                 "task periods"
@@ -103,7 +111,7 @@ impl Owed {
         let (name, why, command) = match &self.cause {
             Cause::Queued => (
                 "queued",
-                "waiting behind other runs, or for a response".into(),
+                "waiting for its flow's limits, an earlier run or a response".into(),
                 on_task("task explain"),
             ),
             Cause::Running => ("running", "the job is still running".into(), on_task("task history")),
@@ -135,21 +143,29 @@ impl Owed {
                 format!("waiting for task {task}"),
                 command(namespace, "task periods", task, ""),
             ),
-            Cause::Failed(outcome) if outcome.is_in_doubt() => (
+            Cause::Failed(outcome) if may_be_done(outcome) => (
                 "in_doubt",
                 "the work may be done already, so check before you retry".into(),
                 look(),
             ),
-            Cause::Failed(outcome) => ("failed", format!("ended as {}", outcome.reason.with_cause()), retry()),
+            Cause::Failed(outcome) => ("failed", format!("not done ({})", outcome.reason.with_cause()), retry()),
             Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), look()),
-            Cause::Retired => (
+            Cause::Retired(_) => (
                 "retired",
-                "the task was deleted, or no longer has `period`".into(),
-                on_period("task resolve", " --note TEXT").unwrap_or_else(look),
+                "the task was deleted or lost its `period`: put it back, or do the work by hand and resolve the period"
+                    .into(),
+                look(),
             ),
         };
         Advice { name, why, command }
     }
+}
+
+/// A run that was cancelled after it was sent, or whose job has timed out, may still be at work.
+fn may_be_done(outcome: &Outcome) -> bool {
+    outcome.is_in_doubt()
+        || outcome.reason == Reason::JobTimeout
+        || (outcome.reason == Reason::Cancelled && outcome.is_sent)
 }
 
 /// A line that is safe to paste into a shell. `name` is a user's text, and may be empty. `flags` begins with a space.

@@ -89,12 +89,12 @@ impl Assessment<'_> {
         let after = rule.when.failed_after?;
         let at_ms = match &item.cause {
             Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.around.now_ms)?,
-            Cause::Failed(outcome) => {
+            Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => {
                 let was_alerted = match outcome.reason {
                     Reason::Missed | Reason::Restored => true,
                     _ => {
                         outcome.verdict == Verdict::Failed
-                            && outcome.reason != Reason::Cancelled
+                            && !matches!(outcome.reason, Reason::Cancelled | Reason::Deleted | Reason::Updated)
                             && self.state.consecutive_failures().max(1) >= after
                     }
                 };
@@ -112,7 +112,7 @@ impl Assessment<'_> {
 
     fn event(&self, kind: EventKind, items: &[&Owed]) -> Option<AlertEvent> {
         let (oldest, id, count) = (items.first()?, self.state.extract.id.as_ref()?, items.len() as u64);
-        let (mut advice, definition) = (oldest.advice(id), self.task.map(|task| &task.definition));
+        let (mut advice, definition) = (oldest.advice(id, self.state), self.task.map(|task| &task.definition));
         // Chats would fetch a URL for a preview, so the renderer breaks URLs up. The list shows the flow's name intact.
         if advice.command.contains("://") {
             advice.command = command(id.namespace(), "flow list", "", "");
@@ -126,11 +126,11 @@ impl Assessment<'_> {
                 .and_then(|definition| definition.timezone())
                 .map(str::to_owned),
             target: definition.map_or_else(
-                || "none".to_owned(),
+                || "a deleted task".to_owned(),
                 |definition| event::target(&definition.callback.url),
             ),
             run: Some(EventRun {
-                id: self.state.run(oldest.fire).id(id.key()),
+                id: oldest.run(self.state).id(id.key()),
                 fire: FireKey {
                     due_ms: oldest.due_ms.min(oldest.fire.due_ms),
                     ..oldest.fire

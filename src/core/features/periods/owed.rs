@@ -28,10 +28,11 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
                     .timetable
                     .as_ref()?
                     .next_after(created_ms)
-                    .filter(|_| ledger.next == ledger.first)
+                    .filter(|_| ledger.next == ledger.first && ledger.reserved_ms == 0)
             };
             let due_ms = scheduled_ms(index)
                 .or_else(first_due_ms)
+                .or_else(|| dates.due_of(index))
                 .unwrap_or_else(|| dates.end_ms(index));
             let cause = match state.next_due_ms {
                 _ if state.pause.is_some() => Cause::Paused,
@@ -41,7 +42,10 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
             let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
             owed.push(Owed {
                 // A client has postponed the due time, which is like a pause with an end.
-                excused_until_ms: state.next_due_ms.filter(|_| state.is_touched).unwrap_or(0),
+                excused_until_ms: state
+                    .next_due_ms
+                    .filter(|_| state.is_touched && state.moved_from_ms != 0)
+                    .unwrap_or(0),
                 ..Owed::new(
                     ledger.first_round(index).fire(due_ms, 0),
                     not_before_ms.max(due_ms + state.delay_ms),
@@ -77,7 +81,11 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     }));
     if task.is_none() || state.ledger.is_none() {
         for item in &mut owed {
-            item.cause = Cause::Retired;
+            item.cause = Cause::Retired(if let Cause::Failed(outcome) = item.cause {
+                Some(outcome)
+            } else {
+                None
+            });
         }
     }
     owed.sort_by_key(|item| item.fire.trigger);
