@@ -92,6 +92,8 @@ pub struct Host {
     pub replicas: u8,
     /// The name that it is started with; empty for none.
     pub name: String,
+    /// The zone that the node is started with; empty for none.
+    pub zone: String,
     common: Common,
     /// Number of starts of its process.
     runs: u64,
@@ -136,6 +138,7 @@ impl Host {
             is_excused: false,
             replicas: common.config.replicas,
             name: String::new(),
+            zone: String::new(),
             common,
             runs: 0,
             process: None,
@@ -199,6 +202,7 @@ impl Host {
         let mut config = common.config.clone();
         config.replicas = self.replicas;
         config.name.clone_from(&self.name);
+        config.zone.clone_from(&self.zone);
         config.listen = net::address(self.index, API_PORT);
         // Its clients need no token, and may have one.
         config.allow_remote = true;

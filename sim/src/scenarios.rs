@@ -110,6 +110,7 @@ scenarios! {
     faults_in_a_burst(faults_in_a_burst::options): "a crash repeats no more than the bound of held outcomes, and a stop nothing";
     limited_flows_are_punctual(three): "flows below their limits are on time, although their ledgers are far away";
     deletes_race_through_failovers(three): "the next leader deletes tasks that the old one may have fired";
+    zone_lost(zone_lost::options): "a cluster grows to 4 to 9 nodes in unequal zones, loses each zone in turn, and drains a node";
 }
 
 fn three(seed: u64) -> Options {

@@ -5,6 +5,7 @@
 mod bulk;
 mod client;
 mod look;
+mod orders;
 mod runs;
 mod verify;
 
@@ -73,6 +74,8 @@ pub enum Act {
     Replicas(usize, u8),
     /// Sets the name for its next start.
     Name(usize, String),
+    /// Sets the zone for the node's next start.
+    Zone(usize, String),
 }
 
 /// The visible state of a node.

@@ -276,6 +276,7 @@ impl World {
                     self.start(node, &join);
                 }
             }
+            Act::Zone(node, zone) => self.hosts[node].zone = zone,
             Act::Name(node, name) => self.hosts[node].name = name,
             Act::Replicas(node, replicas) => self.hosts[node].replicas = replicas,
             Act::Stop(node) => self.hosts[node].stop(),

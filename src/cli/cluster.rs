@@ -134,6 +134,9 @@ async fn status(api: &Api, show: Show, groups: bool) -> anyhow::Result<()> {
     let is_wide = form == Form::Wide;
     print(&nodes_table(&status, &names, is_wide))?;
     print(&tables::builds(&status))?;
+    if let Some(summary) = xcron_cluster::admin::zone_summary(&status) {
+        print(&format!("{summary}\n"))?;
+    }
     if groups || is_wide {
         print(&tables::GROUPS.render(status.groups, is_wide))?;
     }

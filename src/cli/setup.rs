@@ -3,6 +3,7 @@
 mod certificates;
 mod files;
 mod join_file;
+mod zone;
 
 use std::io::{Read, Seek};
 use std::os::unix::process::CommandExt;
@@ -28,6 +29,8 @@ const DIRECTORY: &str = "/etc/xcron";
 const SETTINGS: &str = "node.toml";
 const LOCATION: &str = "BACKUP_LOCATION";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long `join` waits for each host's list of zones.
+const ZONES_DEADLINE: Duration = Duration::from_secs(2);
 const POLLS_MAX: u32 = 80;
 const EXAMPLES: &str = "\
 Examples:
@@ -54,7 +57,7 @@ pub(super) struct SetupArgs {
     #[arg(long, default_value_t = 8000, value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PEER_PORT_OFFSET)))]
     port: u16,
     /// Only renew this node's certificate, for the hosts in its `public_url`; the node needs no restart
-    #[arg(long, conflicts_with_all = ["hosts", "backup", "allow_targets"])]
+    #[arg(long, conflicts_with_all = ["hosts", "backup", "allow_targets", "zone"])]
     renew: bool,
     #[command(flatten)]
     machine: Machine,
@@ -74,6 +77,9 @@ struct Machine {
     /// This machine's name or IP address [default: the one of the cluster's hosts that it has]
     #[arg(long, value_parser = parse_host)]
     host: Option<String>,
+    /// This machine's failure domain, such as a rack or site; with three zones, the cluster survives the loss of one
+    #[arg(long, value_name = "NAME", value_parser = zone::parse)]
+    zone: Option<String>,
     /// Where the settings and keys go; with another directory, systemd is not used
     #[arg(long, value_name = "DIR", default_value = DIRECTORY)]
     directory: PathBuf,
@@ -102,6 +108,7 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         let mut cluster = JoinFile {
             hosts: args.hosts.clone(),
             port: args.port,
+            first_zone: args.machine.zone.clone().unwrap_or_default(),
             allow_targets: args.allow_targets.clone().unwrap_or_default().to_string(),
             secret: new_secret(),
             authority: certificates::authority(&authority_key)?,
@@ -173,6 +180,11 @@ pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {
     })?;
     block_on(async {
         let mut node = NewNode::write(&args.machine, &cluster)?;
+        if let Some(warning) = zone::warning(args.machine.zone.as_deref(), &node.zones_of_others(&cluster).await) {
+            complain(&format!(
+                "warning: {warning}. To correct this, set `zone` in {SETTINGS} and restart the node"
+            ));
+        }
         if !node.start(&cluster, false)? {
             return Ok(());
         }
@@ -256,7 +268,12 @@ impl NewNode {
         let settings = files.write(
             SETTINGS,
             Readers::Node,
-            &cluster.settings(&own, &files.directory, &files.data),
+            &cluster.settings(
+                &own,
+                machine.zone.as_deref().unwrap_or_default(),
+                &files.directory,
+                &files.data,
+            ),
         )?;
         for port in [cluster.port, cluster.port.saturating_add(PEER_PORT_OFFSET)] {
             std::net::TcpListener::bind((own.1, port))
@@ -291,6 +308,22 @@ impl NewNode {
             self.profile(operator_token(&self.files.directory.join("secret"))?),
             None,
         )
+    }
+
+    /// The zones of the cluster's nodes, from the first host that responds.
+    async fn zones_of_others(&self, cluster: &JoinFile) -> Vec<String> {
+        for api in cluster.hosts.iter().map(|host| cluster.url(host)) {
+            let profile = Profile {
+                api,
+                ..self.profile(cluster.token.clone())
+            };
+            if let Ok(api) = Online::default().connect(profile, None)
+                && let Ok(Ok(status)) = tokio::time::timeout(ZONES_DEADLINE, api.sdk().cluster()).await
+            {
+                return status.nodes.into_iter().map(|node| node.zone).collect();
+            }
+        }
+        vec![cluster.first_zone.clone()]
     }
 
     /// Runs the node just long enough to found the cluster and to make its first tokens.

@@ -19,6 +19,7 @@ mod readiness;
 mod relay;
 pub mod status;
 pub mod verify;
+mod zones;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -53,6 +54,7 @@ pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 use xcron_types::health::HealthFinding;
+pub use zones::zone_summary;
 
 /// Deadline for a node's report.
 const REPORT_DEADLINE: Duration = Duration::from_secs(1);
@@ -287,6 +289,8 @@ impl Cluster {
         let faults = nodes.iter().flat_map(|(node, faults)| verify::problems(*node, faults));
         status.problems.splice(0..0, faults);
         status.problems.extend(outdated);
+        let of_zones = self.zone_problems(&status).await;
+        status.problems.extend(of_zones);
         status
     }
 
@@ -412,6 +416,7 @@ impl Cluster {
             Ok(Request::Findings) => status::encode(&self.own_findings()),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
+            Ok(Request::DiskUse) => status::encode(&Answer::DiskUse(self.disk_use())),
             Ok(Request::Verify { run }) => {
                 let (results, pending) = self.0.groups.verify_on_demand(run);
                 status::encode(&Answer::Verified(results, pending))

@@ -7,6 +7,7 @@
 mod leaving;
 mod moves;
 mod plans;
+mod room;
 mod successors;
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ use crate::gossip::{ClusterView, Health, Member};
 use crate::raft::{ChangeError, DRAIN_TIMEOUT, Group, Groups, Leadership, Members, Standing, TransferMode};
 use xcron_core::directory::Directory;
 use xcron_core::plan::{DIRECTORY_REPLICAS_MIN, SETTLED_MS};
-use xcron_core::reconcile::{Replica, Situation, Step, next_step};
+use xcron_core::reconcile::{Replica, Situation, Step, next_step_across_zones};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::id::{GroupId, NodeId};
@@ -32,10 +33,13 @@ use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
 use moves::Moves;
 use plans::Plans;
+use room::RoomCheck;
 use successors::{fitness, healthier, sort_by_fitness};
 
 pub use leaving::{hand_everything_over, remove_lost_replicas, settle_members};
+pub(crate) use plans::zones_come_first;
 pub use plans::{current_plan, wanted_replicas};
+pub use room::AskForRoom;
 
 /// How often the groups are looked at.
 const PASS: Duration = Duration::from_millis(500);
@@ -115,6 +119,7 @@ pub struct Placement {
     stepping: BTreeMap<GroupId, Step>,
     moves: Moves,
     plans: Plans,
+    room: RoomCheck,
 }
 
 impl Placement {
@@ -126,7 +131,15 @@ impl Placement {
             stepping: BTreeMap::new(),
             moves: Moves::default(),
             plans: Plans::default(),
+            room: RoomCheck::default(),
         }
+    }
+
+    /// Lets an uneven plan add replicas only to nodes that have room for them.
+    #[must_use]
+    pub fn checking_room(mut self, ask: AskForRoom) -> Self {
+        self.room.ask = Some(ask);
+        self
     }
 
     pub async fn run(mut self) {
@@ -141,7 +154,10 @@ impl Placement {
                     Err(error) if error.is_cancelled() => {}
                     Err(error) => tracing::error!(%error, "placement step panicked"),
                 },
-                _ = passes.tick() => self.pass(),
+                _ = passes.tick() => {
+                    self.room.refresh(self.parts.clock.monotonic()).await;
+                    self.pass();
+                }
             }
         }
     }
@@ -175,15 +191,16 @@ impl Placement {
                 continue;
             }
             let standing = self.standing(&view, &directory, (group.id(), &members), now_ms);
+            let mut places = plan.places(group.id(), &members.voters());
+            let has_room = !plan.is_uneven() || self.room.adjust(group.id(), &mut places, &members, &view, &standing);
             let seen = GroupPass {
                 view: &view,
                 members: &members,
                 standing: &standing,
                 state,
-                may_add_learner: filling < at_once,
+                may_add_learner: has_room && filling < at_once,
                 may_hand_over: hand_overs < at_once,
             };
-            let places = plan.places(group.id(), &members.voters());
             let (step, mode) = self.next(&seen, places, plan.voters(group.id()));
             match &step {
                 Step::Wait => continue,
@@ -242,7 +259,7 @@ impl Placement {
         }
         let first = planned.first().and_then(|first| fitness(view, *first));
         let is_welcome = first.is_some_and(Health::takes_leaderships);
-        let step = next_step(&Situation {
+        let situation = Situation {
             me,
             members: &replicas,
             planned: &planned,
@@ -253,8 +270,9 @@ impl Placement {
             may_move_leadership: seen.may_hand_over
                 && (mode != TransferMode::Opportunistic
                     || is_welcome && state.passes >= PASSES_LED_MIN && state.transfer_backoff.0 == 0),
-        });
-        match step {
+        };
+        let zones = view.members.iter().map(|(node, member)| (*node, &*member.facts.zone));
+        match next_step_across_zones(&situation, &zones.collect()) {
             Step::TransferLeadership(to) if fitness(view, to).is_none() => (Step::Wait, mode),
             step => (step, mode),
         }

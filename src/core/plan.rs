@@ -13,6 +13,8 @@
 //!    several zones of very different sizes this may be impossible;
 //! 5. when a node joins or leaves, the other replicas stay where they were.
 //!
+//! [`plan_across_zones`] puts one more rule before rule 2: with three or more zones, no zone has a majority of a group's voters.
+//!
 //! Each group first takes the nodes that follow its point on the ring (`ring.rs`), zone by zone. Then replicas move from nodes
 //! above their maximum to nodes with room, and nodes below their minimum get more (`settle.rs`). A simpler way is to choose nodes
 //! group by group and to skip full ones. It keeps the shares too, but the zones would depend on the order of the groups. Measured
@@ -23,12 +25,14 @@ mod ring;
 mod settle;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use candidates::{Known, SETTLED_MS, candidates};
 use settle::{Bounds, Price, settle};
 use xcron_types::id::{GroupCount, GroupId, NodeId};
+pub use zones::ZONES_MIN;
 
 /// Least replicas of the directory, where there are so many nodes: with fewer of the tasks, a lost disk must not cost the cluster what all
 /// nodes need to know.
@@ -62,9 +66,15 @@ pub struct Plan {
     nodes: usize,
     /// The candidates with `is_lost`.
     lost: BTreeSet<NodeId>,
+    is_uneven: bool,
 }
 
 impl Plan {
+    /// Whether the nodes of small zones get more than an even share of the replicas, so that no zone has a majority.
+    pub fn is_uneven(&self) -> bool {
+        self.is_uneven
+    }
+
     /// The nodes that should hold `group`: the first leads, the first [`Plan::voters`] vote, the others are learners.
     /// Empty if there are no nodes. The directory is
     /// kept where the first group is, and on at least [`DIRECTORY_REPLICAS_MIN`] nodes.
@@ -102,8 +112,24 @@ impl Plan {
 }
 
 /// Places each of the `groups` on `replicas` of the candidates, or on all of them if there are fewer. A node that is listed twice
-/// counts once.
+/// counts once. Balance outranks zones here. Releases up to 0.3.0 compute this plan, so its results must never change.
 pub fn plan(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan {
+    plan_within(candidates, groups, replicas, None)
+}
+
+/// Like [`plan`], but gives up as much balance as is needed to survive the loss of any zone.
+pub fn plan_across_zones(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan {
+    plan_within(
+        candidates,
+        groups,
+        replicas,
+        zones::caps(candidates, groups.get().into(), replicas.into()),
+    )
+}
+
+/// `caps` is the most replicas of each node, by rising id. `None` gives all nodes even shares.
+fn plan_within(candidates: &[Candidate], groups: GroupCount, replicas: u8, caps: Option<Vec<usize>>) -> Plan {
+    let is_uneven = caps.is_some();
     let nodes = Nodes::new(candidates);
     let width = usize::from(replicas.max(1)).min(nodes.ids.len());
     if width == 0 {
@@ -112,11 +138,12 @@ pub fn plan(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan 
             directory: Vec::new(),
             nodes: 0,
             lost: BTreeSet::new(),
+            is_uneven,
         };
     }
     let distances = ring::distances(&nodes.ids, groups);
-    let held = nodes.place(&distances, width);
-    let leaders = nodes.lead(&distances, &held);
+    let held = nodes.place(&distances, width, caps);
+    let leaders = nodes.lead(&distances, &held, is_uneven);
     let lists = held.iter().zip(&leaders).zip(&distances);
     let lists: Vec<Vec<usize>> = lists
         .map(|((held, leader), distance)| nodes.list(held, *leader, distance))
@@ -127,6 +154,7 @@ pub fn plan(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan 
     Plan {
         directory: nodes.ids_of(&directory),
         replicas: lists.iter().map(|list| nodes.ids_of(list)).collect(),
+        is_uneven,
         nodes: nodes.ids.len(),
         lost: candidates
             .iter()
@@ -192,13 +220,13 @@ impl Nodes {
     }
 
     /// The nodes that hold each group.
-    fn place(&self, distances: &[Vec<u32>], width: usize) -> Vec<Vec<usize>> {
+    fn place(&self, distances: &[Vec<u32>], width: usize, caps: Option<Vec<usize>>) -> Vec<Vec<usize>> {
         let mut held: Vec<Vec<usize>> = distances
             .iter()
             .map(|distance| self.spread(Vec::new(), (0..self.ids.len()).collect(), distance, width))
             .collect();
         let bounds = Bounds {
-            most: self.room(distances.len(), width),
+            most: caps.unwrap_or_else(|| self.room(distances.len(), width)),
             least: least(distances.len() * width, self.ids.len()),
         };
         settle(&mut held, &bounds, |group, held, from, to| {
@@ -217,7 +245,7 @@ impl Nodes {
     }
 
     /// The leader of each group: one of its replicas.
-    fn lead(&self, distances: &[Vec<u32>], held: &[Vec<usize>]) -> Vec<usize> {
+    fn lead(&self, distances: &[Vec<u32>], held: &[Vec<usize>], is_uneven: bool) -> Vec<usize> {
         let nearest = |(held, distance): (&Vec<usize>, &Vec<u32>)| {
             let nearest = held.iter().min_by_key(|node| distance[**node]);
             vec![*nearest.expect("every group has a replica")]
@@ -233,7 +261,12 @@ impl Nodes {
         let bounds = Bounds {
             most: vec![groups.div_ceil(nodes).max(held_most.div_ceil(width)); nodes],
             // Moving a leadership copies no data. So every node gets at least the whole part of an even share, if possible.
-            least: groups / nodes,
+            // In an uneven plan the maximum is loose, so the minimum is rounded up to spread the remainder too.
+            least: if is_uneven {
+                groups.div_ceil(nodes)
+            } else {
+                groups / nodes
+            },
         };
         settle(&mut leaders, &bounds, |group, _, from, to| {
             held[group].contains(&to).then(|| Price {

@@ -7,6 +7,7 @@
 //! - no step begins while a change of members is unfinished, or while a majority of the voters is not alive;
 //! - only a learner that is alive and caught up becomes a voter, and a majority of the new voters is alive and caught up;
 //! - a live voter keeps its vote while a dead one votes, even if it drains. A node that joins replaces the dead one first;
+//! - no zone gains a majority of the voters on the way to a plan in which it has none;
 //! - a leader never removes its own vote. It transfers leadership, and its successor removes the vote;
 //! - the number of voters is odd, with one exception: a single voter is replaced by way of two, so that leadership can be
 //!   transferred and no election timeout passes without a leader. While there are two, both are needed. So the next two steps
@@ -19,8 +20,10 @@
 pub mod safety;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod zone_tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use safety::Change;
 use xcron_types::id::NodeId;
@@ -78,8 +81,14 @@ pub enum Step {
     Wait,
 }
 
+/// The next step in a cluster without zones.
 pub fn next_step(situation: &Situation) -> Step {
-    let view = View::new(situation);
+    next_step_across_zones(situation, &BTreeMap::new())
+}
+
+/// The next step, given the zone of each node. Nodes that are not listed count as having no zone.
+pub fn next_step_across_zones(situation: &Situation, zones: &BTreeMap<NodeId, &str>) -> Step {
+    let view = View::new(situation, zones);
     let can_change = !situation.is_joint && view.voters.contains(&situation.me) && view.wanted.len() % 2 == 1;
     if !can_change || !is_majority(&view.voters, &view.alive) {
         return Step::Wait;
@@ -95,6 +104,7 @@ pub fn next_step(situation: &Situation) -> Step {
 /// The situation as sets of nodes.
 struct View<'a> {
     situation: &'a Situation<'a>,
+    zones: &'a BTreeMap<NodeId, &'a str>,
     voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     alive: BTreeSet<NodeId>,
@@ -112,7 +122,7 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    fn new(situation: &'a Situation<'a>) -> Self {
+    fn new(situation: &'a Situation<'a>, zones: &'a BTreeMap<NodeId, &'a str>) -> Self {
         let members = |wanted: &dyn Fn(&Replica) -> bool| -> BTreeSet<NodeId> {
             let chosen = situation.members.iter().filter(|replica| wanted(replica));
             chosen.map(|replica| replica.node).collect()
@@ -146,6 +156,7 @@ impl<'a> View<'a> {
         let joining = able.filter(|node| wanted.contains(node)).collect();
         Self {
             situation,
+            zones,
             learners: members(&|replica| !replica.is_voter),
             voters,
             alive,
@@ -171,21 +182,41 @@ impl<'a> View<'a> {
         // leave before their replacement has joined, because the majority is smaller without them.
         let are_too_many =
             now > wanted && leaving.len() >= 2 && (are_all_wanted_in || !self.alive.contains(&leaving[1]));
-        let too_many = are_too_many.then(|| self.changed(&[], &leaving[..2])).flatten();
+        let too_many = pairs(leaving).find(|two| are_too_many && self.keeps_zones(&[], two));
+        let too_many = too_many.and_then(|two| self.changed(&[], &two));
         let replaced = || {
-            let (joins, leaves) = (joining.first()?, leaving.first()?);
+            leaving.first()?;
             // The plan may still count on the dead voter. Then it stays a learner, and gets a vote again if it returns.
             let dead = leaving
                 .iter()
                 .chain(&self.others)
-                .find(|node| !self.alive.contains(node));
-            self.changed(&[*joins], &[*dead.unwrap_or(leaves)])
+                .filter(|node| !self.alive.contains(node));
+            let mut swaps = dead
+                .chain(leaving)
+                .flat_map(|leaves| joining.iter().map(|joins| ([*joins], [*leaves])));
+            let (joins, leaves) = swaps.find(|(joins, leaves)| self.keeps_zones(joins, leaves))?;
+            self.changed(&joins, &leaves)
         };
-        let are_too_few = now < wanted && joining.len() >= 2;
-        let too_few = || are_too_few.then(|| self.changed(&joining[..2], &[])).flatten();
+        let too_few = || {
+            let two = pairs(joining).find(|two| now < wanted && self.keeps_zones(two, &[]))?;
+            self.changed(&two, &[])
+        };
         let is_single = now == 1 && wanted == 1 && !joining.is_empty() && self.may_hand_over();
         let two = || is_single.then(|| self.changed(&joining[..1], &[])).flatten();
         too_many.or_else(replaced).or_else(too_few).or_else(two)
+    }
+
+    /// Whether a change gives no zone a majority that it has neither now nor in the plan. Once all planned voters have caught up,
+    /// some change always passes this test, so the group still reaches its plan.
+    fn keeps_zones(&self, joins: &[NodeId], leaves: &[NodeId]) -> bool {
+        let zone = |node: &NodeId| self.zones.get(node).copied().unwrap_or_default();
+        let majority_zone = |voters: &BTreeSet<NodeId>| {
+            let size = |name: &str| voters.iter().filter(|node| zone(node) == name).count();
+            voters.iter().map(zone).find(|name| 2 * size(name) > voters.len())
+        };
+        let after = self.voters.iter().chain(joins).filter(|node| !leaves.contains(node));
+        [None, majority_zone(&self.voters), majority_zone(&self.wanted)]
+            .contains(&majority_zone(&after.copied().collect()))
     }
 
     /// The voters after this change, if it is safe.
@@ -274,6 +305,11 @@ impl<'a> View<'a> {
         let keep_learners = members.filter(|node| !voters.contains(node)).copied().collect();
         Step::SetVoters { voters, keep_learners }
     }
+}
+
+/// Every two of these nodes, beginning with the first two.
+fn pairs(nodes: &[NodeId]) -> impl Iterator<Item = [NodeId; 2]> {
+    (0..nodes.len()).flat_map(move |second| (0..second).map(move |first| [nodes[first], nodes[second]]))
 }
 
 fn is_majority(of: &BTreeSet<NodeId>, good: &BTreeSet<NodeId>) -> bool {

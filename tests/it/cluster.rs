@@ -14,6 +14,7 @@ mod stops;
 mod verify;
 mod voters;
 mod watchdog;
+mod zones;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

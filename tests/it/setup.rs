@@ -99,3 +99,24 @@ fn nothing_is_overwritten_and_a_failure_leaves_nothing_behind() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_warns_of_a_missing_zone_and_of_one_that_differs_only_in_case() {
+    let first = Machine(Place::new());
+    first.install(&format!("setup {} --zone east", host(4)), 0);
+    let join = |flag: &str| {
+        Machine(Place::new()).install(&format!("join {} --host {}{flag}", first.file("join.json"), host(5)), 0)
+    };
+    assert!(join("").contains("has no --zone"));
+    assert!(join(" --zone East").contains("only in letter case"));
+    assert!(!join(" --zone east").contains("warning"));
+
+    // A running cluster knows better than the join file.
+    let settings = fs::read_to_string(first.file("node.toml")).expect("there");
+    fs::write(first.file("node.toml"), settings.replace(r#""east""#, r#""west""#)).expect("writable");
+    let _node = first.serve();
+    eventually("join compares with the running node", async || {
+        join(" --zone West").contains("only in letter case").then_some(())
+    })
+    .await;
+}

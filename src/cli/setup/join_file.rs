@@ -19,6 +19,9 @@ const ORIGINS: usize = 3;
 pub(super) struct JoinFile {
     pub hosts: Vec<String>,
     pub port: u16,
+    /// The zone of the first node, to compare with while no node responds.
+    #[serde(default)]
+    pub first_zone: String,
     pub allow_targets: String,
     pub secret: String,
     pub authority: String,
@@ -103,7 +106,13 @@ impl JoinFile {
         format!("https://{}", with_port(host, self.port))
     }
 
-    pub(super) fn settings(&self, (host, address): &(String, IpAddr), directory: &Path, data: &Path) -> String {
+    pub(super) fn settings(
+        &self,
+        (host, address): &(String, IpAddr),
+        zone: &str,
+        directory: &Path,
+        data: &Path,
+    ) -> String {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
         let others = || self.hosts.iter().filter(|other| *other != host);
         let file = |name| directory.join(name).display().to_string();
@@ -116,6 +125,7 @@ impl JoinFile {
                     .take(NODE_NAME_BYTES_MAX)
                     .collect(),
             ),
+            ("zone", zone.to_owned()),
             ("data", data.display().to_string()),
             ("listen", SocketAddr::new(*address, self.port).to_string()),
             (

@@ -50,6 +50,16 @@ pub(super) enum Request {
     Measure(String),
     /// Report the problems that only you know of. A node of an older release gives no answer.
     Findings,
+    /// Report your disk space. Only for nodes that read `Feature::Zones`, like all requests below.
+    DiskUse,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DiskUse {
+    /// Free space above the reserve.
+    pub spare_bytes: u64,
+    pub table_bytes: u64,
+    pub replicas: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +94,7 @@ pub(super) enum Answer {
     Measured(Measurements),
     /// A list of health findings, as JSON.
     Findings(String),
+    DiskUse(DiskUse),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -273,3 +273,17 @@ async fn a_removed_node_is_in_no_plan_and_the_directory_keeps_a_bounded_number()
     let many = (4..1_000).fold(removed, remove).removed_nodes;
     assert_eq!((many.len(), many.last()), (REMOVED_NODES_MAX, Some(&999)));
 }
+
+#[test]
+fn zones_come_first_only_when_no_older_node_can_return() {
+    let (mut view, mut directory) = (view(1, 1..=4), Directory::default());
+    for member in view.members.values_mut() {
+        member.facts.commands = xcron_core::release::FOURTH;
+    }
+    assert!(zones_come_first(&view, &directory));
+    let old = view.members.get_mut(&4).expect("shown");
+    (old.facts.commands, old.is_alive) = (xcron_core::release::THIRD, false);
+    assert!(!zones_come_first(&view, &directory));
+    directory.removed_nodes.push(4);
+    assert!(zones_come_first(&view, &directory));
+}

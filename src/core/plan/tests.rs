@@ -283,3 +283,93 @@ fn the_directory_is_on_three_nodes_whatever_the_tasks_are_on() {
         assert_eq!(plan.voters(GroupId::DIRECTORY), odd(wanted));
     }
 }
+
+/// One node for each of these zone numbers.
+fn in_zones(seed: u64, zones: &[usize]) -> Vec<Candidate> {
+    let mut candidates = cluster(seed, zones.len(), 1);
+    for (candidate, zone) in candidates.iter_mut().zip(zones) {
+        candidate.zone = format!("z{zone}");
+    }
+    candidates
+}
+
+/// The number of groups, including the directory, in which one zone has a majority of the voters.
+fn exposed_groups(plan: &Plan, candidates: &[Candidate], count: GroupCount) -> usize {
+    let is_exposed = |group: &GroupId| {
+        let voters = &plan.replicas(*group)[..plan.voters(*group)];
+        let zones: Vec<_> = candidates
+            .iter()
+            .filter(|one| voters.contains(&one.node))
+            .map(|one| &one.zone)
+            .collect();
+        assert_eq!(zones.len(), voters.len(), "a node twice");
+        zones
+            .iter()
+            .any(|zone| 2 * zones.iter().filter(|other| *other == zone).count() > voters.len())
+    };
+    count.with_directory().filter(is_exposed).count()
+}
+
+#[test]
+fn a_fourth_node_shares_the_replicas_of_its_zone_and_leads_a_quarter() {
+    let (candidates, count) = (cluster(1, 4, 3), groups(64));
+    assert!(exposed_groups(&plan(&candidates, count, 3), &candidates, count) >= 26);
+    let plan = plan_across_zones(&candidates, count, 3);
+    let held = counts(count.iter().flat_map(|group| plan.replicas(group).to_vec()));
+    assert_eq!(
+        candidates.iter().map(|one| held[&one.node]).collect::<Vec<_>>(),
+        [32, 64, 64, 32]
+    );
+    let led = counts(count.iter().map(|group| plan.replicas(group)[0]));
+    assert!(led.values().all(|led| *led == 16), "{led:?}");
+}
+
+#[test]
+fn an_upgrade_moves_nothing_with_equal_zones_or_fewer_than_three() {
+    for (nodes, zones) in [(0, 1), (4, 1), (5, 2), (3, 3), (9, 3), (8, 4)] {
+        let candidates = cluster(1, nodes, zones);
+        assert_eq!(
+            plan_across_zones(&candidates, groups(32), 3),
+            plan(&candidates, groups(32), 3)
+        );
+    }
+}
+
+#[test]
+fn zone_safety_adds_little_movement_to_a_join() {
+    for sizes in [3..4, 4..5, 5..9, 9..20, 20..50] {
+        let [balanced, safe] = [plan, plan_across_zones].map(|planner| {
+            let plans: Vec<_> = (sizes.start..=sizes.end)
+                .map(|nodes| planner(&cluster(1, nodes, 3), groups(64), 3))
+                .collect();
+            plans
+                .windows(2)
+                .map(|pair| moved(&pair[0], &pair[1], groups(64)))
+                .sum::<usize>()
+                / sizes.len()
+        });
+        println!("a join to {sizes:?} nodes moves {safe} replicas, and {balanced} if balance comes first");
+        assert!(safe <= 2 * balanced);
+    }
+}
+
+proptest! {
+    #[test]
+    fn no_zone_has_a_majority_with_3_to_50_nodes_in_3_to_5_zones(
+        // The smaller of two draws makes the zones unequal.
+        draws in proptest::collection::vec((0..60_usize, 0..60_usize), 0..=47),
+        zone_count in 3..=5_usize,
+        seed: u64,
+        replicas in proptest::sample::select(vec![3, 5]),
+        count in proptest::sample::select(vec![1, 4, 32, 64]),
+    ) {
+        let further = draws.iter().map(|(a, b)| (a % zone_count).min(b % zone_count));
+        let zones: Vec<usize> = (0..3).chain(further).collect();
+        // Five voters need five nodes of which at most two share a zone.
+        let usable: usize = (0..5).map(|zone| zones.iter().filter(|other| **other == zone).count().min(2)).sum();
+        prop_assume!(replicas == 3 || zones.len() < 5 || usable >= 5);
+        let candidates = in_zones(seed, &zones);
+        let plan = plan_across_zones(&candidates, groups(count), replicas);
+        prop_assert_eq!(exposed_groups(&plan, &candidates, groups(count)), 0);
+    }
+}

@@ -14,6 +14,7 @@ use crate::v1::channels::as_seen;
 use crate::v1::writes::check_note;
 use crate::{ApiState, Shared};
 use xcron_cluster::admin::activity::Observation;
+use xcron_cluster::admin::zone_summary;
 use xcron_core::activity::Breaker;
 use xcron_core::directory::Directory;
 use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_after};
@@ -176,6 +177,7 @@ fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, see
         ));
     }
     if sees_cluster {
+        findings.extend(zone_summary(status).map(|line| finding(FindingKind::Cluster, FindingSeverity::Note, line)));
         let fingerprints = own_fingerprints(api);
         let problems = directory.backup_problems(&fingerprints, api.clock.wall_ms());
         findings.extend(problems.map(|line| finding(FindingKind::Backup, FindingSeverity::Warning, line)));

@@ -1,0 +1,25 @@
+//! Checks the `--zone` of a new node.
+
+use xcron_types::limits::ZONE_BYTES_MAX;
+
+pub(super) fn parse(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_valid = (1..=ZONE_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed);
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or_else(|| format!("must be 1 to {ZONE_BYTES_MAX} letters, digits and . _ -"))
+}
+
+/// Warns of a likely mistake that would make the node count as a further zone, although it fails together with an existing one.
+pub(super) fn warning(own: Option<&str>, others: &[String]) -> Option<String> {
+    let mut named = others.iter().filter(|zone| !zone.is_empty());
+    let Some(own) = own else {
+        return named
+            .next()
+            .map(|other| format!("this node has no --zone, but other nodes have one, such as {other:?}"));
+    };
+    let similar = named.find(|other| *other != own && other.eq_ignore_ascii_case(own))?;
+    Some(format!(
+        "zone {own:?} differs from the existing zone {similar:?} only in letter case, and counts as another zone"
+    ))
+}

@@ -1,0 +1,126 @@
+//! Keeps an uneven plan from filling the disks of a small zone. While groups wait for a replica, their leader asks which nodes have
+//! room for their whole share, and uses other nodes in place of the rest.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::gossip::ClusterView;
+use crate::peer::BoxFuture;
+use crate::raft::{Members, Standing};
+use xcron_types::id::{GroupId, NodeId};
+
+/// How long an answer is used.
+const ANSWER_KEPT: Duration = Duration::from_secs(2);
+
+/// Asks whether each node has room for its share of the plan. A node that does not respond has no entry.
+pub type AskForRoom = Box<dyn Fn() -> BoxFuture<'static, BTreeMap<NodeId, bool>> + Send + Sync>;
+
+#[derive(Default)]
+pub(super) struct RoomCheck {
+    pub ask: Option<AskForRoom>,
+    has_room: BTreeMap<NodeId, bool>,
+    asked: Duration,
+    is_needed: bool,
+}
+
+impl RoomCheck {
+    /// Renews an outdated answer if the last pass has needed one, and otherwise forgets it.
+    pub async fn refresh(&mut self, now: Duration) {
+        let is_needed = std::mem::take(&mut self.is_needed);
+        if let Some(ask) = self.ask.as_ref().filter(|_| now >= self.asked + ANSWER_KEPT) {
+            self.has_room.clear();
+            if is_needed {
+                (self.has_room, self.asked) = (ask().await, now);
+            }
+        }
+    }
+
+    /// Replaces each planned node that has no room for a new replica. A present member is preferred, so that nothing is copied.
+    /// Returns whether a replica may be added: the next node to get one must be known to have room.
+    pub fn adjust(
+        &mut self,
+        group: GroupId,
+        places: &mut [NodeId],
+        members: &Members,
+        view: &ClusterView,
+        standing: &Standing,
+    ) -> bool {
+        let is_new = |node: &NodeId| !members.members.contains_key(node);
+        let has_room = |node: &NodeId| self.has_room.get(node).copied();
+        let zone = |node: &NodeId| view.members.get(node).map(|member| &member.facts.zone);
+        self.is_needed |= places.iter().any(is_new);
+        for index in 0..places.len() {
+            let full = places[index];
+            if is_new(&full) && has_room(&full) == Some(false) {
+                let usable = standing.alive.difference(&standing.draining);
+                let usable =
+                    usable.filter(|node| !places.contains(node) && (!is_new(node) || has_room(node) == Some(true)));
+                // The rotation gives each group its own order of nodes.
+                let best = usable.min_by_key(|node| {
+                    (
+                        is_new(node),
+                        zone(node) != zone(&full),
+                        node.rotate_left(group.0.into()),
+                    )
+                });
+                places[index] = best.copied().unwrap_or(full);
+            }
+        }
+        self.ask.is_none() || places.iter().find(|node| is_new(node)).and_then(has_room) == Some(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::testing::view;
+    use crate::raft::MemberState;
+
+    /// A group on nodes 1, 2 and 3 should move from 3 to 4. Returns the node that it uses, and whether it may add a replica.
+    async fn third_place(answer: &'static [(NodeId, bool)], alive: &[NodeId]) -> (NodeId, bool) {
+        let mut check = RoomCheck {
+            ask: Some(Box::new(move || {
+                Box::pin(async move { answer.iter().copied().collect() })
+            })),
+            is_needed: true,
+            ..RoomCheck::default()
+        };
+        check.refresh(ANSWER_KEPT).await;
+        let members = Members {
+            members: [1, 2, 3]
+                .map(|node| {
+                    (
+                        node,
+                        MemberState {
+                            is_voter: true,
+                            lag: Some(0),
+                        },
+                    )
+                })
+                .into(),
+            ..Members::default()
+        };
+        let standing = Standing {
+            alive: alive.iter().copied().collect(),
+            ..Standing::default()
+        };
+        let mut places = [1, 2, 4];
+        let may_add = check.adjust(GroupId(0), &mut places, &members, &view(1, 1..=5), &standing);
+        (places[2], may_add)
+    }
+
+    #[tokio::test]
+    async fn a_replica_moves_only_to_a_node_that_is_known_to_have_room() {
+        assert_eq!(third_place(&[(4, true)], &[1, 2, 3, 4, 5]).await, (4, true));
+        assert_eq!(third_place(&[(5, true)], &[1, 2, 3, 4, 5]).await, (4, false));
+        assert_eq!(
+            third_place(&[(4, false), (5, true)], &[1, 2, 3, 4, 5]).await,
+            (3, false)
+        );
+    }
+
+    #[tokio::test]
+    async fn a_lost_replica_is_rebuilt_elsewhere_if_its_planned_node_is_full() {
+        assert_eq!(third_place(&[(4, false), (5, true)], &[1, 2, 4, 5]).await, (5, true));
+    }
+}

@@ -1,0 +1,49 @@
+//! Four nodes in three zones.
+
+use crate::harness::client::one_shot;
+use crate::harness::cluster::Cluster;
+use crate::harness::command::xcron;
+use crate::harness::eventually;
+
+use super::FAR_SECS;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_says_it_can_lose_any_zone_survives_the_loss_of_the_largest() {
+    let mut cluster = Cluster::waiting(0).await;
+    for (index, zone) in ["a", "a", "b", "c"].map(|zone| (cluster.enlist(), zone)) {
+        cluster.spawn_as(index, &cluster.launch_again(index).set_text("zone", zone));
+    }
+    cluster.found(0).await;
+    for index in 0..4 {
+        cluster.ready(index).await;
+    }
+    // Not `at_rest`, which waits for even shares of the replicas.
+    eventually("every group has its planned voters", async || {
+        let view = cluster.view(2).await?;
+        let is_planned = view
+            .groups
+            .iter()
+            .chain(&view.directory)
+            .all(|group| group.voters == group.planned);
+        (is_planned && view.led().len() == 4).then_some(())
+    })
+    .await;
+    let api = cluster.apis()[2];
+    let says = async |command: &str, text: &str| {
+        eventually(text, async || {
+            xcron(&format!("{command} --api {api}"), &[])
+                .1
+                .contains(text)
+                .then_some(())
+        })
+        .await;
+    };
+    says("cluster status", "can lose any one of its zones: a, b, c").await;
+    cluster.kill(0);
+    cluster.kill(1);
+    says("check --details", "can lose none of its zones: b, c").await;
+    for number in 0..48 {
+        let task = one_shot(&format!("task-{number}"), FAR_SECS, "http://127.0.0.1:9/", "{}");
+        cluster.client(2).create(task).await.done();
+    }
+}
