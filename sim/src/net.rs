@@ -62,6 +62,8 @@ struct Inner {
     dice: Dice,
     link_conditions: LinkConditions,
     links: BTreeMap<(NetHost, NetHost), Link>,
+    /// Larger datagrams are lost, as on a network that drops IP fragments.
+    mtu: usize,
     /// The run of each host's process that may use the network. `None` if the process does not run.
     runs: BTreeMap<NetHost, Option<u64>>,
     /// Hosts without power. They do not even refuse connections.
@@ -125,6 +127,7 @@ impl Net {
             dice,
             link_conditions,
             links: BTreeMap::new(),
+            mtu: usize::MAX,
             runs: BTreeMap::new(),
             powered_off: BTreeMap::new(),
             listeners: BTreeMap::new(),

@@ -111,6 +111,10 @@ scenarios! {
     limited_flows_are_punctual(three): "flows below their limits are on time, although their ledgers are far away";
     deletes_race_through_failovers(three): "the next leader deletes tasks that the old one may have fired";
     zone_lost(zone_lost::options): "a cluster grows to 4 to 9 nodes in unequal zones, loses each zone in turn, and drains a node";
+    restarts_without_fragments(restarts_without_fragments::options):
+        "9 nodes, or 30 with every tenth seed, stay ready through two rolling restarts at an MTU of 1,280";
+    gossip_blocked(five): "no datagram arrives, and every node still finds every leader";
+    slow_link(three): "a link with a long delay is reported as slow, not as blocked";
 }
 
 fn three(seed: u64) -> Options {

@@ -13,6 +13,7 @@ mod links;
 mod metrics;
 mod names;
 mod node_log;
+mod nodes;
 mod observe;
 mod publish;
 mod readiness;
@@ -34,13 +35,12 @@ use tokio::sync::watch;
 use xcron_core::activity::Measurements;
 
 use crate::gossip::{ClusterView, DuplicateNode, Facts, Health, Member, Membership};
-use crate::net::{AddressBook, Peers, Service};
+use crate::net::{Peers, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::placement;
 use crate::raft::Groups;
-use crate::router::{DirectoryAge, LeaderHints};
+use crate::router::DirectoryAge;
 use xcron_core::directory::Directory;
-use xcron_core::release::RELEASE;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
 use xcron_runtime::trusted_clock::TrustedClock;
@@ -49,6 +49,7 @@ use xcron_types::id::{GroupId, NodeId};
 use activity::Observation;
 pub use metrics::Metrics;
 pub use node_log::log_nodes;
+pub use nodes::Nodes;
 pub use observe::{Observing, OwnActivity};
 pub use readiness::Takeover;
 pub use relay::Routes;
@@ -67,19 +68,6 @@ const ANNOUNCE_DEADLINE: Duration = Duration::from_millis(1_500);
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 /// How often a draining node checks whether it may stop.
 const DRAINED_POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The nodes as gossip shows them: their addresses, and the groups that they say they lead.
-#[derive(Clone, Debug)]
-pub struct Nodes(pub watch::Receiver<Arc<ClusterView>>);
-
-impl AddressBook for Nodes {
-    fn address(&self, node: NodeId) -> Option<SocketAddr> {
-        let view = self.0.borrow();
-        // If another node has this address now, the member cannot be reached there.
-        let member = view.members.get(&node).filter(|member| member.successor.is_none());
-        member.map(|member| member.facts.peer)
-    }
-}
 
 /// The last known addresses of nodes, for those that gossip does not show.
 pub type Remembered = Arc<dyn Fn() -> BTreeMap<NodeId, SocketAddr> + Send + Sync>;
@@ -255,22 +243,14 @@ impl Cluster {
     /// The answers of the other nodes, as far as they come in time. A node whose gossip is blocked may still answer.
     async fn ask_all(&self, request: Request) -> Vec<(NodeId, Answer)> {
         let view = self.0.view.borrow().clone();
-        let may_answer = |member: &&Member| member.is_alive || !member.has_left && self.0.routes.links.is_up(member);
+        let may_answer = |member: &&Member| self.0.routes.links.is_running(member);
         let others = view
             .members
             .values()
             .filter(may_answer)
             .map(|member| member.facts.node)
             .filter(|node| *node != self.0.node);
-        let asked = others.map(async |node| {
-            let request = status::encode(&request);
-            let answer = self
-                .0
-                .routes
-                .call(node, Service::Cluster, request, REPORT_DEADLINE)
-                .await;
-            Some((node, status::decode(&answer.ok()?).ok()?))
-        });
+        let asked = others.map(async |node| Some((node, self.0.routes.ask(node, &request, REPORT_DEADLINE).await?)));
         join_all(asked).await.into_iter().flatten().collect()
     }
 
@@ -553,35 +533,5 @@ impl Cluster {
         if let Some(gossip) = &self.0.gossip {
             gossip.publish(change);
         }
-    }
-}
-
-impl LeaderHints for Nodes {
-    fn leader(&self, group: GroupId) -> Option<NodeId> {
-        let view = self.0.borrow();
-        let led = view
-            .members
-            .values()
-            .filter(|member| member.is_alive)
-            .flat_map(|member| {
-                let led = member.facts.led.iter().filter(|(led, _)| *led == group);
-                led.map(|(_, generation)| (*generation, member.facts.node))
-            });
-        led.max().map(|(_, node)| node)
-    }
-
-    fn live(&self) -> Vec<NodeId> {
-        self.0.borrow().live().map(|member| member.facts.node).collect()
-    }
-
-    fn release(&self) -> u16 {
-        let view = self.0.borrow();
-        // This includes nodes that are silent: they may come back with the same release.
-        let read = view.members.values().map(|member| member.facts.commands);
-        read.min().unwrap_or(RELEASE)
-    }
-
-    fn knows(&self, node: NodeId) -> bool {
-        self.0.borrow().members.contains_key(&node)
     }
 }

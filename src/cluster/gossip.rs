@@ -10,8 +10,10 @@ mod health;
 mod metrics;
 mod namesakes;
 mod observe;
+mod pieces;
 mod readings;
 mod replay;
+mod retired;
 mod seal;
 mod seeds;
 #[cfg(any(test, feature = "testing"))]
@@ -68,9 +70,9 @@ const SAMPLES: usize = 10;
 const HEARTBEAT_PRIOR: Duration = Duration::from_millis(3_500);
 /// A longer interval counts as a pause and is not included in the mean. Otherwise the next death would be detected later.
 const HEARTBEAT_IGNORED: Duration = Duration::from_secs(3);
-/// How long a dead member is remembered. Each start of a node adds one name, which is part of every message for half of
-/// this time. About 1,100 names fit into a datagram, so a node that crashes every second must be forgotten early
-/// enough.
+/// How long a dead member is remembered. Each start of a node adds one name, which chitchat lists for half of this time,
+/// although `retired.rs` keeps it off the network. chitchat can list about 1,100 names,
+/// so a node that crashes every second must be forgotten early enough.
 pub const DEAD_GRACE: Duration = Duration::from_mins(10);
 
 /// The parts that gossip needs.
@@ -180,6 +182,7 @@ impl Membership {
             transport: SealedTransport {
                 network: parts.network.clone(),
                 sealer: sealer.clone(),
+                retired: Arc::default(),
                 reporter: Arc::new(Reporter::new(parts.metrics, clock.clone())),
             },
             clock,

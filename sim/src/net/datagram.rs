@@ -72,8 +72,15 @@ pub type Captured = (SocketAddr, SocketAddr, Vec<u8>);
 
 /// Most captured datagrams.
 const CAPTURED_MAX: usize = 2_000;
+/// The headers of IPv6 and UDP.
+const HEADER_BYTES: usize = 48;
 
 impl Net {
+    /// Drops every datagram that would need fragments at this MTU. Connections are not affected, so 0 blocks only gossip.
+    pub fn set_mtu(&self, mtu: usize) {
+        self.change(|inner| inner.mtu = mtu);
+    }
+
     /// Starts a new capture, and returns the datagrams of the last one.
     pub fn capture(&self) -> Vec<Captured> {
         self.change(|inner| inner.captured.replace(Vec::new()).unwrap_or_default())
@@ -102,7 +109,7 @@ fn send(inner: &mut Inner, own: SocketAddr, to: SocketAddr, datagram: &[u8]) {
         },
     );
     for _ in 0..copies {
-        if inner.is_lost(here, there) {
+        if HEADER_BYTES + datagram.len() > inner.mtu || inner.is_lost(here, there) {
             continue;
         }
         let after_us = inner.latency_us(here, there);

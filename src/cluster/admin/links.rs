@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::gossip::{ClusterView, Member};
 use xcron_core::release::Feature;
-use xcron_types::id::NodeId;
+use xcron_types::id::{GroupId, NodeId};
 
 /// After this many failed pings in a row, calls take another route.
 const DOWN_PINGS: u32 = 2;
@@ -23,12 +23,16 @@ struct Link {
 }
 
 #[derive(Debug, Default)]
-pub struct Links(Mutex<BTreeMap<NodeId, Link>>);
+pub struct Links {
+    pings: Mutex<BTreeMap<NodeId, Link>>,
+    /// The leaders that answer over TCP, but whose gossip does not arrive.
+    pub(super) silent_leaders: Mutex<BTreeMap<GroupId, NodeId>>,
+}
 
 impl Links {
     /// Records one round of pings: each node, and whether it has answered.
     pub(super) fn record(&self, view: &ClusterView, pings: impl IntoIterator<Item = (NodeId, bool)>) {
-        let mut links = self.0.lock();
+        let mut links = self.pings.lock();
         let before = std::mem::take(&mut *links);
         for (node, has_answered) in pings {
             let Some(&Member { since_ms, .. }) = view.members.get(&node) else {
@@ -42,13 +46,18 @@ impl Links {
     }
 
     fn failures(&self, member: &Member) -> Option<u32> {
-        let link = *self.0.lock().get(&member.facts.node)?;
+        let link = *self.pings.lock().get(&member.facts.node)?;
         (link.failures == 0 || link.since_ms == member.since_ms).then_some(link.failures)
     }
 
     /// Whether the node has answered the last ping.
     pub(super) fn is_up(&self, member: &Member) -> bool {
         self.failures(member) == Some(0)
+    }
+
+    /// Whether either gossip or TCP shows that the node runs.
+    pub(super) fn is_running(&self, member: &Member) -> bool {
+        member.is_alive || !member.has_left && self.is_up(member)
     }
 
     pub(super) fn is_down(&self, member: &Member) -> bool {

@@ -80,7 +80,9 @@ impl Cluster {
     }
 
     pub(super) fn own_findings(&self) -> Answer {
-        Answer::Findings(serde_json::to_string(&self.0.observing.own.findings()).expect("plain structs always encode"))
+        let mut findings = self.0.observing.own.findings();
+        findings.extend(self.slow_link_finding());
+        Answer::Findings(serde_json::to_string(&findings).expect("plain structs always encode"))
     }
 
     pub(super) async fn findings_of_all(&self) -> BTreeMap<String, Vec<HealthFinding>> {

@@ -1,16 +1,25 @@
 //! The loop that publishes this node's health and its cut links, and follows what the directory says of it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::admin::Cluster;
 use crate::admin::health::{HealthMonitor, SAMPLE_INTERVAL, Sample, election_delay, log_change};
 use crate::admin::status::fewer_replicas;
 use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
+use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
+
+/// A link counts as slow, not as cut, for this long after any answer. It is shorter than the wait before a link is reported.
+const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Runs until it is dropped.
     pub async fn watch_health(self) {
+        tokio::join!(self.sample_health(), self.0.routes.find_silent_leaders());
+    }
+
+    async fn sample_health(&self) {
         let (mut monitor, mut replicas) = (HealthMonitor::default(), None);
         loop {
             let view = self.0.view.borrow().clone();
@@ -49,8 +58,34 @@ impl Cluster {
         }
     }
 
+    /// The live nodes whose pings keep timing out: those that answer late, and those that do not answer at all.
+    fn slow_and_cut_links(&self, view: &ClusterView) -> (Vec<NodeId>, Vec<NodeId>) {
+        // Each connection also sends pings without a deadline, and every answer gives a clock offset.
+        let since = self.0.clock.monotonic().saturating_sub(LATE_ANSWER_KEPT);
+        let answers_late = |node: &NodeId| {
+            self.0
+                .peers
+                .as_ref()
+                .is_some_and(|peers| peers.offsets_since(since).contains_key(node))
+        };
+        self.0
+            .routes
+            .links
+            .unreachable(view)
+            .into_iter()
+            .partition(answers_late)
+    }
+
+    pub(super) fn slow_link_finding(&self) -> Option<HealthFinding> {
+        let view = self.0.view.borrow().clone();
+        let nodes = nodes_text(&Some(self.slow_and_cut_links(&view).0).filter(|slow| !slow.is_empty())?);
+        let message =
+            format!("The link to node {nodes} is open but slow. Check its latency, packet loss and bandwidth");
+        Some(HealthFinding::new(FindingKind::Node, None, message))
+    }
+
     fn publish_links(&self, view: &ClusterView) {
-        let mut unreachable = self.0.routes.links.unreachable(view);
+        let (_, mut unreachable) = self.slow_and_cut_links(view);
         self.0.metrics.peers_unreachable.set(unreachable.len());
         unreachable.truncate(UNREACHABLE_MAX);
         let before = &view.own().facts.unreachable;

@@ -44,7 +44,11 @@ impl Cluster {
         let voters = self.0.groups.iter().flat_map(|group| group.members().voters());
         let members: BTreeSet<NodeId> = shown.map(|member| member.facts.node).chain(voters).collect();
         let reachable = &self.reachable() & &members;
-        let reached = view.live().filter(|member| reachable.contains(&member.facts.node));
+        let running = view
+            .members
+            .values()
+            .filter(|member| self.0.routes.links.is_running(member));
+        let reached = running.filter(|member| reachable.contains(&member.facts.node));
         (reached.count(), members.len())
     }
 

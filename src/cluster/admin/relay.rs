@@ -23,6 +23,14 @@ pub struct Routes {
 }
 
 impl Routes {
+    /// `None` if the node gives no readable answer in time.
+    pub(super) async fn ask(&self, node: NodeId, request: &Request, deadline: Duration) -> Option<Answer> {
+        let answer = self
+            .call(node, Service::Cluster, status::encode(request), deadline)
+            .await;
+        status::decode(&answer.ok()?).ok()
+    }
+
     /// Passes on the call of another node.
     pub(super) async fn pass_on(&self, call: RelayedCall) -> Relayed {
         let service = if call.is_for_router {

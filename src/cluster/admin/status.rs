@@ -124,6 +124,11 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Recor
 }
 
 impl Report {
+    /// The groups that the node leads.
+    pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.led.iter().map(|led| led.group)
+    }
+
     /// What this node has to say of itself.
     pub(super) fn of(groups: &Groups, is_full: bool) -> Self {
         let mut report = Self {

@@ -16,6 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::gossip::contacts::Contacts;
 use crate::gossip::facts::{self, Facts};
 use crate::gossip::readings::Readings;
+use crate::gossip::retired::Retired;
 use crate::gossip::transport::SealedTransport;
 use crate::gossip::view::{ClusterView, ViewBuilder};
 use crate::gossip::{DEAD_GRACE, HEARTBEAT_IGNORED, HEARTBEAT_PRIOR, PHI, SAMPLES};
@@ -177,9 +178,10 @@ impl Gossip {
     /// Computes a view from chitchat's state, and publishes it if it has changed.
     async fn update_view(&mut self, handle: &ChitchatHandle) {
         let (readings, reporter) = (&mut self.readings, &self.transport.reporter);
-        let heard = handle
-            .with_chitchat(|chitchat| readings.sightings(chitchat, reporter))
+        let (heard, retired) = handle
+            .with_chitchat(|chitchat| (readings.sightings(chitchat, reporter), Retired::of(chitchat)))
             .await;
+        *self.transport.retired.lock() = retired;
         let me = self.shared.facts.lock().clone();
         let view = self
             .view_builder

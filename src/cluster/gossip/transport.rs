@@ -1,6 +1,7 @@
 //! Datagrams, and chitchat on top of them. Owns the interface to the network (real UDP or a simulation), and the socket
 //! that seals chitchat's messages.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
@@ -11,11 +12,14 @@ use async_trait::async_trait;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::time::sleep;
 pub use xcron_runtime::names::Names;
 
 use crate::gossip::observe::{Dropped, Reporter};
+use crate::gossip::pieces::{Piece, Reassembly, UNSPLIT_BYTES_MAX, split};
+use crate::gossip::retired::Retired;
 use crate::gossip::seal::{DATAGRAM_BYTES_MAX, Sealer};
 
 /// One byte more than the limit, so that datagrams above it are detected.
@@ -24,6 +28,10 @@ const BUFFER_BYTES: usize = DATAGRAM_BYTES_MAX + 1;
 const RECEIVE_ERRORS_MAX: u32 = 20;
 /// Pause after an error, so that a broken socket does not use a whole CPU core.
 const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
+/// Follows every message, to tell the receiver that this node joins pieces. Older releases ignore the byte, and send none.
+const JOINS_PIECES: u8 = 1;
+/// Most addresses for which that ability is remembered.
+const PEERS_MAX: usize = 1_024;
 
 /// Opens datagram sockets and resolves names.
 pub trait Network: Debug + Send + Sync + 'static {
@@ -74,6 +82,7 @@ pub(super) struct SealedTransport {
     pub(super) network: Arc<dyn Network>,
     pub(super) sealer: Arc<Sealer>,
     pub(super) reporter: Arc<Reporter>,
+    pub(super) retired: Arc<Mutex<Retired>>,
 }
 
 #[async_trait]
@@ -83,7 +92,9 @@ impl Transport for SealedTransport {
             socket: self.network.bind(address).await?,
             sealer: self.sealer.clone(),
             reporter: self.reporter.clone(),
-            message: Vec::new(),
+            retired: self.retired.clone(),
+            joins_pieces: BTreeMap::new(),
+            reassembly: Reassembly::default(),
             datagram: Vec::new(),
             buffer: vec![0; BUFFER_BYTES],
             errors: 0,
@@ -95,7 +106,10 @@ struct SealedSocket {
     socket: Box<dyn Datagrams>,
     sealer: Arc<Sealer>,
     reporter: Arc<Reporter>,
-    message: Vec<u8>,
+    retired: Arc<Mutex<Retired>>,
+    /// Whether the last message from each address had [`JOINS_PIECES`].
+    joins_pieces: BTreeMap<SocketAddr, bool>,
+    reassembly: Reassembly,
     datagram: Vec<u8>,
     buffer: Vec<u8>,
     /// Number of errors since the last received datagram.
@@ -106,17 +120,19 @@ struct SealedSocket {
 impl Socket for SealedSocket {
     /// Never returns an error: gossip repeats lost messages itself, and chitchat would log every error.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        self.message.clear();
-        message.serialize(&mut self.message);
-        self.sealer.seal(&self.message, &mut self.datagram);
-        if self.datagram.len() > DATAGRAM_BYTES_MAX {
-            self.reporter.dropped(Dropped::Oversized, Some(to), None);
-            return Ok(());
+        let joins_pieces = self.joins_pieces.get(&to).copied();
+        let (mut message, mut pieces) = (message.serialize_to_vec(), None);
+        message.push(JOINS_PIECES);
+        if joins_pieces != Some(false) {
+            message = self.retired.lock().remove_from(&message).unwrap_or(message);
+            pieces = (message.len() > UNSPLIT_BYTES_MAX).then(|| split(&message)).flatten();
         }
-        if let Err(error) = self.socket.send(&self.datagram, to).await {
-            self.reporter.dropped(Dropped::NotSent, Some(to), Some(&error));
-        } else {
-            self.reporter.passed("out", self.datagram.len());
+        // A node that has not been heard yet gets both forms.
+        if pieces.is_none() || joins_pieces.is_none() {
+            self.send_sealed(to, &message).await;
+        }
+        for piece in pieces.unwrap_or_default() {
+            self.send_sealed(to, &piece).await;
         }
         Ok(())
     }
@@ -127,10 +143,12 @@ impl Socket for SealedSocket {
             match self.socket.receive(&mut self.buffer).await {
                 Ok((bytes, from)) => {
                     self.errors = 0;
-                    match message(&self.sealer, &mut self.buffer[..bytes]) {
+                    match self.open(from, bytes) {
                         Ok(message) => {
                             self.reporter.passed("in", bytes);
-                            return Ok((from, message));
+                            if let Some(message) = message {
+                                return Ok((from, message));
+                            }
                         }
                         Err(why) => {
                             self.reporter.dropped(why, Some(from), None);
@@ -150,8 +168,33 @@ impl Socket for SealedSocket {
     }
 }
 
-/// Decrypts and parses the message in `datagram`.
-fn message(sealer: &Sealer, datagram: &mut [u8]) -> Result<ChitchatMessage, Dropped> {
-    let mut inside = sealer.open(datagram)?;
-    ChitchatMessage::deserialize(&mut inside).map_err(|_| Dropped::Malformed)
+impl SealedSocket {
+    async fn send_sealed(&mut self, to: SocketAddr, content: &[u8]) {
+        self.sealer.seal(content, &mut self.datagram);
+        if self.datagram.len() > DATAGRAM_BYTES_MAX {
+            self.reporter.dropped(Dropped::Oversized, Some(to), None);
+        } else if let Err(error) = self.socket.send(&self.datagram, to).await {
+            self.reporter.dropped(Dropped::NotSent, Some(to), Some(&error));
+        } else {
+            self.reporter.passed("out", self.datagram.len());
+        }
+    }
+
+    /// Decrypts and parses the datagram in the first `bytes` of the buffer. `None` if its message still lacks pieces.
+    fn open(&mut self, from: SocketAddr, bytes: usize) -> Result<Option<ChitchatMessage>, Dropped> {
+        let content = self.sealer.open(&mut self.buffer[..bytes])?;
+        let whole = match Piece::parse(content) {
+            Some(piece) => self.reassembly.add(from, &piece),
+            None => Some(content.to_vec()),
+        };
+        let Some(whole) = whole else { return Ok(None) };
+        let whole = self.retired.lock().add_to(&whole).unwrap_or(whole);
+        let mut rest = whole.as_slice();
+        let message = ChitchatMessage::deserialize(&mut rest).map_err(|_| Dropped::Malformed)?;
+        if self.joins_pieces.len() >= PEERS_MAX {
+            self.joins_pieces.clear();
+        }
+        self.joins_pieces.insert(from, rest.first() == Some(&JOINS_PIECES));
+        Ok(Some(message))
+    }
 }

@@ -454,7 +454,7 @@ fn router<P>(world: &World<P>, replicas: &Replicas, routes: &Routes, trusted_clo
         node: world.identity.node,
         replicas: replicas.clone(),
         call: Arc::new(routes.clone()),
-        hints: Arc::new(Nodes(world.view.clone())),
+        hints: Arc::new(routes.clone()),
         clock: Arc::new(trusted_clock.clone()),
     })
 }

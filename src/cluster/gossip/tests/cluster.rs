@@ -407,3 +407,21 @@ async fn gossip_ends_with_its_last_handle() {
     let _again = world.start(2).await;
     nodes[0].until_live(&[1, 2]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_loop_does_not_grow_the_messages() {
+    let world = World::new();
+    let nodes = world.cluster(2).await;
+    let mut sent = Vec::new();
+    for _ in 0..60 {
+        let crashing = world.start(3).await;
+        sleep(Duration::from_secs(2)).await;
+        crashing.membership.shutdown().await;
+        sent.push(nodes[0].counts.bytes.get("out"));
+    }
+    let (early, late) = (sent[15] - sent[5], sent[59] - sent[49]);
+    assert!(
+        late < early * 3 / 2,
+        "{early} bytes for ten early restarts, {late} for ten late ones"
+    );
+}

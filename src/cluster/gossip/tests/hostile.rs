@@ -162,6 +162,7 @@ async fn unreadable_facts_are_counted_and_left_out() {
         CountingEntropy::from(1 << 61),
     );
     let transport = SealedTransport {
+        retired: Arc::default(),
         network: Arc::new(world.hub.clone()),
         sealer: Arc::new(sealer.expect("one key")),
         reporter: Arc::new(Reporter::new(counts, world.clock.clone())),

@@ -1,0 +1,117 @@
+//! Tells the network where each node is, and the router which node leads a group.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use crate::admin::REPORT_DEADLINE;
+use crate::admin::relay::Routes;
+use crate::admin::status::{Answer, Request};
+use crate::gossip::ClusterView;
+use crate::net::AddressBook;
+use crate::router::LeaderHints;
+use xcron_core::release::RELEASE;
+use xcron_types::id::{GroupId, NodeId};
+
+/// How often a node whose gossip does not arrive is asked which groups it leads.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The nodes as gossip shows them: their addresses, and the groups that they say they lead.
+#[derive(Clone, Debug)]
+pub struct Nodes(pub watch::Receiver<Arc<ClusterView>>);
+
+impl AddressBook for Nodes {
+    fn address(&self, node: NodeId) -> Option<SocketAddr> {
+        let view = self.0.borrow();
+        // If another node has this address now, the member cannot be reached there.
+        let member = view.members.get(&node).filter(|member| member.successor.is_none());
+        member.map(|member| member.facts.peer)
+    }
+}
+
+impl LeaderHints for Nodes {
+    fn leader(&self, group: GroupId) -> Option<NodeId> {
+        let view = self.0.borrow();
+        let led = view
+            .members
+            .values()
+            .filter(|member| member.is_alive)
+            .flat_map(|member| {
+                let led = member.facts.led.iter().filter(|(led, _)| *led == group);
+                led.map(|(_, generation)| (*generation, member.facts.node))
+            });
+        led.max().map(|(_, node)| node)
+    }
+
+    fn live(&self) -> Vec<NodeId> {
+        self.0.borrow().live().map(|member| member.facts.node).collect()
+    }
+
+    fn release(&self) -> u16 {
+        let view = self.0.borrow();
+        // This includes nodes that are silent: they may come back with the same release.
+        let read = view.members.values().map(|member| member.facts.commands);
+        read.min().unwrap_or(RELEASE)
+    }
+
+    fn knows(&self, node: NodeId) -> bool {
+        self.0.borrow().members.contains_key(&node)
+    }
+}
+
+impl Routes {
+    /// Keeps leaders routable that answer over TCP although gossip takes them for dead. Runs until it is dropped.
+    pub(super) async fn find_silent_leaders(&self) {
+        loop {
+            let view = self.view.borrow().clone();
+            let silent = view
+                .members
+                .values()
+                .filter(|member| !member.is_alive && self.links.is_running(member));
+            let silent: Vec<NodeId> = silent.map(|member| member.facts.node).collect();
+            let answers = join_all(
+                silent
+                    .iter()
+                    .map(|node| self.ask(*node, &Request::Report, REPORT_DEADLINE)),
+            )
+            .await;
+            let mut led = Vec::new();
+            for (node, answer) in silent.into_iter().zip(answers) {
+                if let Some(Answer::Report(report)) = answer {
+                    led.extend(report.groups().map(|group| (group, node)));
+                }
+            }
+            *self.links.silent_leaders.lock() = led.into_iter().collect();
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn gossip(&self) -> Nodes {
+        Nodes(self.view.clone())
+    }
+}
+
+/// Like [`Nodes`], but also knows the nodes that only answer over TCP.
+impl LeaderHints for Routes {
+    fn leader(&self, group: GroupId) -> Option<NodeId> {
+        let gossiped = self.gossip().leader(group);
+        gossiped.or_else(|| self.links.silent_leaders.lock().get(&group).copied())
+    }
+
+    fn live(&self) -> Vec<NodeId> {
+        let view = self.view.borrow();
+        let running = view.members.values().filter(|member| self.links.is_running(member));
+        running.map(|member| member.facts.node).collect()
+    }
+
+    fn release(&self) -> u16 {
+        self.gossip().release()
+    }
+
+    fn knows(&self, node: NodeId) -> bool {
+        self.gossip().knows(node)
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps the former incarnations of restarted nodes off the network, so that a crash loop does not grow the digest.
+//!
+//! chitchat lists every incarnation in its digest for minutes, and has no call to forget one. So the transport removes them from
+//! outgoing digests. It also adds them to incoming ones as up to date, because chitchat would otherwise send their whole state.
+//!
+//! ```text
+//! magic 2 | version 1 | type 1 | count 2 | count x (id | heartbeat 8 | collected version 8 | newest version 8) | rest
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chitchat::{Chitchat, ChitchatId, Deserializable, Serializable};
+
+const HEADER_BYTES: usize = 4;
+/// Only the message types 0 (`Syn`) and 1 (`SynAck`) have a digest.
+const SYN_ACK: u8 = 1;
+const NUMBERS_BYTES: usize = 24;
+
+/// The dead incarnations of nodes for which the facts of a later incarnation are known.
+#[derive(Debug, Default)]
+pub(super) struct Retired(BTreeSet<ChitchatId>);
+
+impl Retired {
+    pub fn of(chitchat: &Chitchat) -> Self {
+        let mut newest = BTreeMap::new();
+        for (id, _) in chitchat
+            .node_states()
+            .iter()
+            .filter(|(_, state)| state.max_version() > 0)
+        {
+            let generation = newest.entry(&id.node_id).or_insert(0);
+            *generation = id.generation_id.max(*generation);
+        }
+        let is_replaced = |id: &&ChitchatId| newest.get(&id.node_id) > Some(&id.generation_id);
+        Self(chitchat.dead_nodes().filter(is_replaced).cloned().collect())
+    }
+
+    /// The outgoing message without the retired incarnations. `None` if the message stays as it is.
+    pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let (header, count, mut rest) = self.digest_of(message)?;
+        let (mut entries, mut kept) = (Vec::new(), 0_u16);
+        for _ in 0..count {
+            let entry = rest;
+            let id = ChitchatId::deserialize(&mut rest).ok()?;
+            rest = rest.get(NUMBERS_BYTES..)?;
+            if !self.0.contains(&id) {
+                entries.extend_from_slice(&entry[..entry.len() - rest.len()]);
+                kept += 1;
+            }
+        }
+        Some([header, &kept.to_le_bytes(), &entries, rest].concat())
+    }
+
+    /// The incoming message with the retired incarnations. The sender's own entries come later and override them, so an incarnation
+    /// that was only cut off comes back to life. `None` if the message stays as it is.
+    pub fn add_to(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let (header, count, rest) = self.digest_of(message)?;
+        let count = u16::try_from(usize::from(count) + self.0.len()).ok()?;
+        let mut entries = Vec::new();
+        for id in &self.0 {
+            id.serialize(&mut entries);
+            entries.extend([0, 0, u64::MAX].map(u64::to_le_bytes).as_flattened());
+        }
+        Some([header, &count.to_le_bytes(), &entries, rest].concat())
+    }
+
+    /// The header, the number of entries, and the bytes from the first entry on.
+    fn digest_of<'a>(&self, message: &'a [u8]) -> Option<(&'a [u8], u16, &'a [u8])> {
+        let (header, mut rest) = message.split_at_checked(HEADER_BYTES)?;
+        if self.0.is_empty() || header[HEADER_BYTES - 1] > SYN_ACK {
+            return None;
+        }
+        Some((header, u16::deserialize(&mut rest).ok()?, rest))
+    }
+}
