@@ -115,6 +115,8 @@ scenarios! {
         "9 nodes, or 30 with every tenth seed, stay ready through two rolling restarts at an MTU of 1,280";
     gossip_blocked(five): "no datagram arrives, and every node still finds every leader";
     slow_link(three): "a link with a long delay is reported as slow, not as blocked";
+    egress_blocked(sixteen_groups): "a node that cannot reach a receiver stands down, but no second one, and none for an outage";
+    lossy_node(sixteen_groups): "a node that loses packets does not keep getting its leaderships back";
 }
 
 fn three(seed: u64) -> Options {
@@ -125,6 +127,14 @@ fn three(seed: u64) -> Options {
 fn one_group(seed: u64) -> Options {
     Options {
         groups: 1,
+        ..three(seed)
+    }
+}
+
+/// Three nodes, each of which leads several groups.
+fn sixteen_groups(seed: u64) -> Options {
+    Options {
+        groups: 16,
         ..three(seed)
     }
 }

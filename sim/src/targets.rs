@@ -23,7 +23,7 @@ use crate::dice::Dice;
 use crate::history::{self, Answered, Recorder};
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::{TargetAnswer, Wish};
-use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend};
+use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Probing};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::GroupCount;
 
@@ -145,6 +145,8 @@ struct Inner {
     recorder: Recorder,
     /// Prefixes of the names of unreachable targets.
     outages: BTreeSet<String>,
+    /// Nodes whose packets to a host are dropped.
+    blocked: BTreeSet<(usize, String)>,
     /// Prefixes of target names. The node that makes the next attempt to such a target crashes.
     traps: BTreeMap<String, Trap>,
     /// Nodes that must crash because of such an attempt.
@@ -161,6 +163,7 @@ impl Targets {
             jobs: Jobs::new(Dice::new(seed, "receiver of jobs")),
             recorder,
             outages: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             traps: BTreeMap::new(),
             crashed: Vec::new(),
             groups,
@@ -178,6 +181,14 @@ impl Targets {
         } else {
             inner.outages.remove(name);
         }
+    }
+
+    /// Drops the packets from each of these nodes to the host of its URL, and no others.
+    pub fn set_blocked(&self, blocked: &[(usize, &str)]) {
+        self.inner.lock().blocked = blocked
+            .iter()
+            .map(|(node, url)| (*node, host(url).to_owned()))
+            .collect();
     }
 
     /// The next attempt to a target whose name has this prefix crashes its node.
@@ -234,6 +245,14 @@ impl fmt::Debug for Way {
 }
 
 impl Deliver for Way {
+    fn probe(&self, _: &str, origin: &str) -> Probing {
+        let connecting = self.targets.inner.lock().connecting(self.node, origin, false);
+        Box::pin(async move {
+            sleep(connecting.after).await;
+            Some(connecting.failed.is_none())
+        })
+    }
+
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
         let exchanging = self.exchange(attempt, Extras::default(), may_send);
         Box::pin(async move { exchanging.await.0 })
@@ -250,7 +269,7 @@ impl Deliver for Way {
             let (runs, kept) = (batches::runs(&attempt, &extras.reading), way.kept_for(&attempt));
             // The attempt of a node that must crash needs no time to connect.
             let is_there = kept.is_some() || trap.is_some();
-            let connecting = way.targets.inner.lock().connecting(&attempt, is_there);
+            let connecting = way.targets.inner.lock().connecting(way.node, &attempt.url, is_there);
             if !connecting.after.is_zero() {
                 sleep(connecting.after).await;
             }
@@ -374,15 +393,17 @@ impl Inner {
     }
 
     /// How the attempt connects. A kept connection needs no time.
-    fn connecting(&mut self, attempt: &Attempt, is_there: bool) -> Connecting {
+    fn connecting(&mut self, node: usize, url: &str, is_there: bool) -> Connecting {
         let ms = Duration::from_millis;
         let quick = ms(self.dice.within(0..4));
-        let (after, failed) = if self.outages.iter().any(|name| host(&attempt.url).starts_with(name)) {
+        let (after, failed) = if self.outages.iter().any(|name| host(url).starts_with(name)) {
             (quick, Some(NoAnswer::Refused))
+        } else if self.blocked.contains(&(node, host(url).to_owned())) {
+            (CONNECT_TIMEOUT, Some(NoAnswer::ConnectTimeout))
         } else if is_there {
             (Duration::ZERO, None)
         } else {
-            match Behaviour::of(&attempt.url) {
+            match Behaviour::of(url) {
                 Behaviour::Accept if self.dice.chance(200) => (CONNECT_TIMEOUT, Some(NoAnswer::ConnectTimeout)),
                 Behaviour::Accept => (ms(self.dice.within(50..4_000)), None),
                 Behaviour::Flaky if self.dice.chance(160) => (quick, Some(NoAnswer::Refused)),

@@ -6,6 +6,7 @@
 
 pub mod activity;
 mod clocks;
+mod egress;
 pub mod foreign;
 mod health;
 pub mod init;
@@ -18,7 +19,9 @@ mod observe;
 mod publish;
 mod readiness;
 mod relay;
+mod stand_down;
 pub mod status;
+mod suspects;
 pub mod verify;
 mod zones;
 
@@ -54,6 +57,7 @@ pub use observe::{Observing, OwnActivity};
 pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
+pub use suspects::SuspectTargets;
 use xcron_types::health::HealthFinding;
 pub use zones::zone_summary;
 
@@ -397,6 +401,8 @@ impl Cluster {
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::DiskUse) => status::encode(&Answer::DiskUse(self.disk_use())),
+            Ok(Request::Probe { namespace, origin }) => status::encode(&self.probe_for_peer(&namespace, &origin).await),
+            Ok(Request::SendAlert(alert)) => status::encode(&self.send_alert_for_peer(&alert).await),
             Ok(Request::Verify { run }) => {
                 let (results, pending) = self.0.groups.verify_on_demand(run);
                 status::encode(&Answer::Verified(results, pending))

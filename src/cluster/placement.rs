@@ -61,6 +61,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// After a transfer that callbacks in flight have prevented, the group is not tried for this number of passes. The number doubles
 /// for each further failure, up to the second value: while a transfer waits, the group fires nothing.
 const BACKOFF_PASSES: (u32, u32) = (60, 960);
+/// Passes that a node waits after announcing that it stands down. If too many nodes announce that together, some withdraw meanwhile.
+const STAND_DOWN_PASSES: u32 = 2;
+/// A returning node is offered each group during one of this many seconds, so a fault that persists interrupts only a few groups.
+const RETURN_SECS: u64 = 20;
 
 pub struct PlacementParts {
     pub node: NodeId,
@@ -94,6 +98,7 @@ struct Led {
 
 /// What one pass knows of a group that this node leads.
 struct GroupPass<'a> {
+    group: GroupId,
     view: &'a ClusterView,
     members: &'a Members,
     standing: &'a Standing,
@@ -120,6 +125,8 @@ pub struct Placement {
     moves: Moves,
     plans: Plans,
     room: RoomCheck,
+    /// Passes in a row in which this node has been standing down.
+    passes_stood_down: u32,
 }
 
 impl Placement {
@@ -132,6 +139,7 @@ impl Placement {
             moves: Moves::default(),
             plans: Plans::default(),
             room: RoomCheck::default(),
+            passes_stood_down: 0,
         }
     }
 
@@ -167,6 +175,11 @@ impl Placement {
     fn pass(&mut self) {
         self.moves.log(self.parts.clock.monotonic());
         let view = self.parts.view.borrow().clone();
+        self.passes_stood_down = if view.own().facts.health.stands_down() {
+            self.passes_stood_down.saturating_add(1)
+        } else {
+            0
+        };
         let now_ms = self.parts.clock.monotonic_ms();
         if now_ms.saturating_sub(view.own().since_ms) < STARTUP_GRACE_MS {
             return;
@@ -194,6 +207,7 @@ impl Placement {
             let mut places = plan.places(group.id(), &members.voters());
             let has_room = !plan.is_uneven() || self.room.adjust(group.id(), &mut places, &members, &view, &standing);
             let seen = GroupPass {
+                group: group.id(),
                 view: &view,
                 members: &members,
                 standing: &standing,
@@ -247,7 +261,8 @@ impl Placement {
             if view.own().facts.health == Health::Stalled {
                 return (Step::TransferLeadership(to), TransferMode::Forced);
             }
-            if seen.may_hand_over {
+            // A node that stands down cannot serve its groups, so they all move at once.
+            if self.passes_stood_down > STAND_DOWN_PASSES || self.passes_stood_down == 0 && seen.may_hand_over {
                 let is_forced = mode == TransferMode::Forced || self.has_waited_for_callbacks(state);
                 let mode = if is_forced {
                     TransferMode::Forced
@@ -258,7 +273,7 @@ impl Placement {
             }
         }
         let first = planned.first().and_then(|first| fitness(view, *first));
-        let is_welcome = first.is_some_and(Health::takes_leaderships);
+        let is_welcome = first.is_some_and(|health| self.may_offer(seen.group, health));
         let situation = Situation {
             me,
             members: &replicas,
@@ -276,6 +291,12 @@ impl Placement {
             Step::TransferLeadership(to) if fitness(view, to).is_none() => (Step::Wait, mode),
             step => (step, mode),
         }
+    }
+
+    /// Whether a group may move now to its planned leader, which has this health.
+    fn may_offer(&self, group: GroupId, health: Health) -> bool {
+        let is_its_second = self.parts.clock.monotonic().as_secs() % RETURN_SECS == u64::from(group.0) % RETURN_SECS;
+        health.takes_leaderships() || health == Health::Returning && is_its_second
     }
 
     fn begin(&mut self, group: Group, step: Step, mode: TransferMode, standing: Standing) {

@@ -39,6 +39,23 @@ pub enum NoAnswer {
     Caused(Cause),
 }
 
+impl NoAnswer {
+    /// Whether an attempt that sent nothing has failed on the way to its target, so that another node might succeed.
+    pub fn is_connect_failure(self) -> bool {
+        use Cause::{ProxyFailed, ProxyUnreachable};
+        matches!(
+            self,
+            Self::Dns
+                | Self::Refused
+                | Self::Unreachable
+                | Self::ConnectTimeout
+                | Self::Connect
+                | Self::Reset
+                | Self::Caused(ProxyUnreachable | ProxyFailed)
+        )
+    }
+}
+
 /// What was wrong with TLS, the proxy or the OAuth token. The numbers are stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {

@@ -46,7 +46,8 @@ impl ClusterPage<'_> {
             _ if node.draining => Badge::new("paused", v.t("Draining")),
             "stalled" | "store_behind" => Badge::new("bad", v.t("Slow disk")),
             "disk_reserve" => Badge::new("bad", v.t("Disk nearly full")),
-            "recovering" => Badge::new("warn", v.t("Recovering")),
+            "losing_leases" | "egress_blocked" => Badge::new("bad", v.t("Failing")),
+            "recovering" | "returning" => Badge::new("warn", v.t("Recovering")),
             "busy" => Badge::new("warn", v.t("Busy")),
             _ => Badge::new("good", v.t("Healthy")),
         }

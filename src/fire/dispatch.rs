@@ -25,6 +25,7 @@ use crate::speeds::Speeds;
 use crate::throttle::CreatePace;
 use crate::window::{Ticket, Work};
 use crate::windows::Windows;
+use xcron_cluster::admin::SuspectTargets;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::LeaderHints;
 use xcron_core::activity::{FlowActivity, NodeActivity};
@@ -208,6 +209,7 @@ struct Inner {
     became_idle: Notify,
     /// Number of callback requests that are on their way.
     calling: AtomicUsize,
+    suspects: SuspectTargets,
     /// No new fire starts any more.
     is_stopping: AtomicBool,
     /// Fires of one target that one group may have queued and in flight.
@@ -252,6 +254,7 @@ impl Dispatcher {
             active: AtomicUsize::new(0),
             became_idle: Notify::new(),
             calling: AtomicUsize::new(0),
+            suspects: SuspectTargets::default(),
             is_stopping: AtomicBool::new(false),
         }))
     }
@@ -259,6 +262,11 @@ impl Dispatcher {
     /// Makes and checks the report URLs of long jobs.
     pub fn report_urls(&self) -> &ReportUrls {
         &self.0.parts.report_urls
+    }
+
+    /// The targets to which attempts have failed to connect.
+    pub fn suspects(&self) -> &SuspectTargets {
+        &self.0.suspects
     }
 
     /// What happens on this node.

@@ -189,6 +189,9 @@ pub type Ready = Pin<Box<dyn Future<Output = bool> + Send>>;
 /// The future of [`Deliver::connect_ahead`]: why the target could not be reached, if it could not.
 pub type Connecting = Pin<Box<dyn Future<Output = Option<TargetAnswer>> + Send>>;
 
+/// The future of [`Deliver::probe`].
+pub type Probing = Pin<Box<dyn Future<Output = Option<bool>> + Send>>;
+
 /// Sends callback requests.
 pub trait Deliver: Debug + Send + Sync {
     /// Whether the settings would refuse a callback to this URL now. It may look up the name, but never connects.
@@ -225,6 +228,12 @@ pub trait Deliver: Debug + Send + Sync {
 
     /// Has connections open when these attempts begin. It sends no request. The default does nothing.
     fn connect_ahead(&self, _expected: Expected) -> Connecting {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Whether a new connection to this origin can be opened. No request is sent, and the caller sets the deadline.
+    /// `None` if the result says nothing about the network, for example because the rules for targets refuse the address.
+    fn probe(&self, _namespace: &str, _origin: &str) -> Probing {
         Box::pin(std::future::ready(None))
     }
 
@@ -380,6 +389,10 @@ impl HttpDeliver {
 }
 
 impl Deliver for HttpDeliver {
+    fn probe(&self, namespace: &str, origin: &str) -> Probing {
+        Box::pin(Arc::clone(&self.0).probe(namespace.to_owned(), format!("{origin}/")))
+    }
+
     fn is_blocked(&self, url: &str) -> Ready {
         let (sender, url) = (Arc::clone(&self.0), url.parse());
         Box::pin(async move {

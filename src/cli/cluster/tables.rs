@@ -107,7 +107,14 @@ fn health(node: &NodeStatus) -> &str {
         (false, false, _) if node.responds => "no gossip",
         (false, false, _) => "dead",
         (true, _, true) => "leaving",
-        (true, _, false) if matches!(&*node.health, "store_behind" | "disk_reserve" | "stalled") => &node.health,
+        (true, _, false)
+            if matches!(
+                &*node.health,
+                "store_behind" | "losing_leases" | "egress_blocked" | "disk_reserve" | "stalled"
+            ) =>
+        {
+            &node.health
+        }
         (true, _, false) => "alive",
     }
 }

@@ -87,6 +87,10 @@ pub(super) fn log_change(before: Health, now: Health) {
         Health::StoreBehind if before.takes_leaderships() => tracing::warn!(
             "the store is behind: rejecting new tasks, transferring leaderships to healthier voters if there are any"
         ),
+        _ if now.stands_down() => tracing::warn!(
+            cause = now.label(),
+            "transferring leaderships to other voters; check this node's network"
+        ),
         Health::Healthy if !before.takes_leaderships() => {
             tracing::info!("recovered: accepting leaderships again");
         }
@@ -167,11 +171,11 @@ mod tests {
     fn a_node_stands_late_only_beside_a_live_node_that_is_healthier() {
         let mut view = crate::gossip::testing::view(1, 1..=2);
         let delays = |view: &ClusterView| Health::ALL.map(|own| election_delay(own, view).as_secs());
-        assert_eq!(delays(&view), [0, 0, 0, 1, 1, 2]);
+        assert_eq!(delays(&view), [0, 0, 0, 0, 1, 1, 1, 1, 2]);
         view.members.get_mut(&2).expect("shown").facts.health = Health::StoreBehind;
-        assert_eq!(delays(&view), [0, 0, 0, 0, 0, 2]);
+        assert_eq!(delays(&view), [0, 0, 0, 0, 0, 0, 0, 0, 2]);
         view.members.get_mut(&2).expect("shown").is_alive = false;
-        assert_eq!(delays(&view), [0; 6]);
+        assert_eq!(delays(&view), [0; 9]);
     }
 
     #[test]

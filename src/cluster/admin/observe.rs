@@ -12,8 +12,11 @@ use xcron_core::release::Feature;
 use crate::admin::Cluster;
 use crate::admin::activity::{Observation, Observer};
 use crate::admin::status::{Answer, Request, node_text};
+use crate::admin::suspects::SuspectTargets;
 use crate::peer::BoxFuture;
 use xcron_core::activity::NodeActivity;
+use xcron_core::features::alerts::channel::Channel;
+use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::recent::Recent;
 use xcron_types::health::HealthFinding;
 
@@ -23,6 +26,26 @@ const OBSERVATION_KEPT: Duration = Duration::from_millis(900);
 /// Tells what this node does.
 pub trait OwnActivity: Send + Sync + 'static {
     fn collect(&self, now_ms: u64) -> BoxFuture<'_, NodeActivity>;
+
+    /// The targets to which this node's callbacks have failed to connect.
+    fn suspects(&self) -> Option<&SuspectTargets> {
+        None
+    }
+
+    /// Whether this node can connect to a target. `None` if it could not or may not try.
+    fn probe(&self, _namespace: &str, _origin: &str) -> BoxFuture<'static, Option<bool>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Sends an alert for another node. Returns the service's reply, or `None` after a failure.
+    fn send_alert(
+        &self,
+        _key: &str,
+        _channel: &Channel,
+        _message: &AlertMessage,
+    ) -> BoxFuture<'static, Option<String>> {
+        Box::pin(std::future::ready(None))
+    }
 
     fn measure(&self, _namespace: &str) -> Measurements {
         Measurements::default()
@@ -35,7 +58,7 @@ pub trait OwnActivity: Send + Sync + 'static {
 }
 
 pub struct Observing {
-    own: Box<dyn OwnActivity>,
+    pub(super) own: Box<dyn OwnActivity>,
     observer: Mutex<Observer>,
     recent: Recent<Observation>,
 }
@@ -82,6 +105,7 @@ impl Cluster {
     pub(super) fn own_findings(&self) -> Answer {
         let mut findings = self.0.observing.own.findings();
         findings.extend(self.slow_link_finding());
+        findings.extend(self.egress_findings());
         Answer::Findings(serde_json::to_string(&findings).expect("plain structs always encode"))
     }
 

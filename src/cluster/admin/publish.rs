@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use crate::admin::Cluster;
 use crate::admin::health::{HealthMonitor, SAMPLE_INTERVAL, Sample, election_delay, log_change};
+use crate::admin::stand_down::StandDown;
 use crate::admin::status::fewer_replicas;
+use crate::admin::suspects::SuspectTargets;
 use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
@@ -16,14 +18,19 @@ const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 impl Cluster {
     /// Runs until it is dropped.
     pub async fn watch_health(self) {
-        tokio::join!(self.sample_health(), self.0.routes.find_silent_leaders());
+        tokio::join!(
+            self.sample_health(),
+            self.probe_suspects(),
+            self.0.routes.find_silent_leaders()
+        );
     }
 
     async fn sample_health(&self) {
         let (mut monitor, mut replicas) = (HealthMonitor::default(), None);
+        let mut stand_down = StandDown::default();
         loop {
             let view = self.0.view.borrow().clone();
-            self.publish_health(&mut monitor, &view);
+            self.publish_health(&mut monitor, &mut stand_down, &view);
             self.publish_links(&view);
             let directory = self.0.directory.borrow().clone();
             if let Some(directory) = directory {
@@ -40,14 +47,19 @@ impl Cluster {
         }
     }
 
-    fn publish_health(&self, monitor: &mut HealthMonitor, view: &ClusterView) {
+    fn publish_health(&self, monitor: &mut HealthMonitor, stand_down: &mut StandDown, view: &ClusterView) {
         let parts = &self.0;
         let sample = Sample {
             backlog: parts.groups.kv().backlog(),
             is_in_reserve: !parts.space.takes_more(),
             progress: parts.groups.progress(),
         };
-        let health = monitor.observe(sample);
+        let of_network = stand_down.observe(
+            parts.groups.take_lost_leases() > 0,
+            !self.egress_findings().is_empty(),
+            view,
+        );
+        let health = monitor.observe(sample).max(of_network);
         parts.metrics.disk_in_reserve.set(sample.is_in_reserve);
         parts.metrics.store_stalled.set(health == Health::Stalled);
         parts.groups.delay_elections(election_delay(health, view));
@@ -74,6 +86,15 @@ impl Cluster {
             .unreachable(view)
             .into_iter()
             .partition(answers_late)
+    }
+
+    pub(super) fn egress_findings(&self) -> Vec<HealthFinding> {
+        self.0
+            .observing
+            .own
+            .suspects()
+            .map(SuspectTargets::findings)
+            .unwrap_or_default()
     }
 
     pub(super) fn slow_link_finding(&self) -> Option<HealthFinding> {

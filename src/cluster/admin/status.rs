@@ -15,6 +15,8 @@ use xcron_core::activity::Measurements;
 use crate::gossip::{ClusterView, Member};
 use crate::raft::Groups;
 use xcron_core::activity::NodeActivity;
+use xcron_core::features::alerts::channel::Channel;
+use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::plan::Plan;
 use xcron_core::stored::{self, RecordError};
 use xcron_core::verify::{Integrity, Verified};
@@ -52,6 +54,17 @@ pub(super) enum Request {
     Findings,
     /// Report your disk space. Only for nodes that read `Feature::Zones`, like all requests below.
     DiskUse,
+    /// Connect to this target, without sending a request.
+    Probe { namespace: String, origin: String },
+    /// Make one attempt to send this alert.
+    SendAlert(Box<ForwardedAlert>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ForwardedAlert {
+    pub key: String,
+    pub channel: Channel,
+    pub message: AlertMessage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +108,10 @@ pub(super) enum Answer {
     /// A list of health findings, as JSON.
     Findings(String),
     DiskUse(DiskUse),
+    /// Whether the target was reached. `None` if the node could not or may not try.
+    Probed(Option<bool>),
+    /// The service's reply. `None` if the attempt has failed.
+    AlertSent(Option<String>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,10 +8,16 @@ pub enum Health {
     Healthy,
     /// Its store has had a large backlog recently.
     Busy,
+    /// The node has stood down, and now gets its leaderships back a few at a time.
+    Returning,
     /// It was in one of the states below recently.
     Recovering,
     /// Its store refuses creates.
     StoreBehind,
+    /// The node stands down because it kept losing its leases.
+    LosingLeases,
+    /// The node stands down because it could not connect to a target that a peer reaches.
+    EgressBlocked,
     /// Only the reserve of its disk is free.
     DiskReserve,
     /// It applies no log entries.
@@ -19,11 +25,14 @@ pub enum Health {
 }
 
 impl Health {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 9] = [
         Self::Healthy,
         Self::Busy,
+        Self::Returning,
         Self::Recovering,
         Self::StoreBehind,
+        Self::LosingLeases,
+        Self::EgressBlocked,
         Self::DiskReserve,
         Self::Stalled,
     ];
@@ -33,8 +42,11 @@ impl Health {
         match self {
             Self::Healthy => "healthy",
             Self::Busy => "busy",
+            Self::Returning => "returning",
             Self::Recovering => "recovering",
             Self::StoreBehind => "store_behind",
+            Self::LosingLeases => "losing_leases",
+            Self::EgressBlocked => "egress_blocked",
             Self::DiskReserve => "disk_reserve",
             Self::Stalled => "stalled",
         }
@@ -51,13 +63,18 @@ impl Health {
         self <= Self::Busy
     }
 
+    /// Whether the node gives up its leaderships because of its network.
+    pub(crate) fn stands_down(self) -> bool {
+        matches!(self, Self::LosingLeases | Self::EgressBlocked)
+    }
+
     /// Whether a node in this state hands its leaderships to a voter in the state `other`.
     pub fn yields_to(self, other: Self) -> bool {
         match self {
-            Self::Healthy | Self::Busy | Self::Recovering => false,
+            Self::Healthy | Self::Busy | Self::Returning | Self::Recovering => false,
             // Followers write as much as their leader, so a busy one would soon be behind too.
             Self::StoreBehind => other == Self::Healthy,
-            Self::DiskReserve => other <= Self::Recovering,
+            Self::LosingLeases | Self::EgressBlocked | Self::DiskReserve => other <= Self::Recovering,
             Self::Stalled => other < Self::Stalled,
         }
     }
@@ -78,7 +95,7 @@ mod tests {
 
     #[test]
     fn the_labels_are_frozen() {
-        let labels = "healthy busy recovering store_behind disk_reserve stalled";
+        let labels = "healthy busy returning recovering store_behind losing_leases egress_blocked disk_reserve stalled";
         assert_eq!(Health::ALL.map(Health::label).join(" "), labels);
         assert!(labels.split(' ').map(Health::of_label).eq(Health::ALL));
         assert_eq!(Health::of_label("of a later release"), Health::Recovering);

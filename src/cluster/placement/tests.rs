@@ -220,7 +220,7 @@ async fn an_unhealthy_leader_hands_over_to_the_voter_that_is_healthier() {
 async fn no_leadership_moves_to_an_unhealthy_node_or_over_a_cut_link() {
     let (cluster, leader, first) = led_elsewhere().await;
     let only_first = |health| view_with(leader, |node| if node == first { health } else { Health::Healthy });
-    let mut views: Vec<ClusterView> = Health::ALL[2..].iter().map(|health| only_first(*health)).collect();
+    let mut views: Vec<ClusterView> = Health::ALL[3..].iter().map(|health| only_first(*health)).collect();
     views.extend([Health::StoreBehind, Health::DiskReserve].map(|all| view_with(leader, |_| all)));
     for (from, to) in [(leader, first), (first, leader)] {
         let mut cut = view(leader, 1..=3);

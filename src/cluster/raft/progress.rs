@@ -22,6 +22,13 @@ impl Groups {
         })
     }
 
+    /// The number of groups in which this node's lease has run out since the last call.
+    pub(crate) fn take_lost_leases(&self) -> usize {
+        self.iter()
+            .filter(|group| group.with(|replica| std::mem::take(&mut replica.has_lost_lease)))
+            .count()
+    }
+
     /// Each replica that is hosted now waits this much longer before it stands for election. It votes as before.
     pub fn delay_elections(&self, delay: Duration) {
         for group in self.iter() {

@@ -61,6 +61,8 @@ pub(super) struct Replica {
     following: following::Following,
     /// A snapshot is replacing the data. The log does not change meanwhile.
     is_installing: bool,
+    /// Set when this leader's lease runs out, until the node's health is next sampled.
+    pub has_lost_lease: bool,
     integrity: Integrity,
     /// The rows are damaged, and are closed.
     awaits_repair: bool,
@@ -89,6 +91,7 @@ impl Replica {
             led_term: Some(led_term),
             queue: VecDeque::new(),
             is_installing: false,
+            has_lost_lease: false,
             integrity: Integrity::Intact,
             awaits_repair: false,
         };

@@ -209,6 +209,22 @@ impl Dispatcher {
         }
     }
 
+    fn note_reachability(&self, task: &Fired, delivered: Delivered) {
+        let has_failed = match delivered {
+            Delivered::Ended {
+                answer: TargetAnswer::None { kind },
+                is_sent,
+            } => !is_sent && kind.is_connect_failure(),
+            Delivered::Ended { .. } => return self.0.suspects.note_response(task.id.namespace(), &task.url),
+            other => other == Delivered::NotTried(LocalLimit::Route),
+        };
+        if has_failed {
+            self.0
+                .suspects
+                .note_failure(task.id.namespace(), &task.url, self.0.parts.clock.monotonic());
+        }
+    }
+
     /// Sends the request. After a while, a missing port or route counts as a failure of the target.
     pub(super) async fn deliver(
         &self,
@@ -223,6 +239,7 @@ impl Dispatcher {
         self.0.calling.fetch_add(1, Ordering::SeqCst);
         let ((delivered, captured), learned) = parts.deliver.attempt(request, extras, may_send).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
+        self.note_reachability(task, delivered);
         let waited_ms =
             || (now_ms.saturating_sub(attempt.not_before_ms)).min(parts.clock.monotonic_ms() - self.0.started_ms);
         let delivered = match delivered {

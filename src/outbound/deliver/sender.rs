@@ -18,19 +18,22 @@ use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
 use crate::deliver::endpoint::Endpoint;
-use crate::deliver::failure::Failure;
+use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
 use crate::deliver::redact::Secrets;
 use crate::deliver::report::Reports;
 use crate::deliver::request::RequestBytes;
 use crate::deliver::site::{Site, path_of};
-use crate::deliver::{Attempt, Delivered, Exchanged, Extras, MaySend};
+use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend};
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{self, Captured};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::CAPTURED_BYTES_MAX;
 use xcron_types::task::Capture;
+
+/// How often a probe checks whether its name lookup has ended.
+const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Sender {
@@ -120,6 +123,22 @@ impl Sender {
         match self.reports.failed(&expected.url, &connected.await.err()?, false) {
             Delivered::Ended { answer, .. } => Some(answer),
             Delivered::Withdrawn | Delivered::NotTried(_) => None,
+        }
+    }
+
+    pub(super) async fn probe(self: Arc<Self>, namespace: String, url: String) -> Option<bool> {
+        let site = self.site(&url).ok()?;
+        // This charges the lookup to the namespace's share, as for an attempt.
+        while !self.clients.is_ready(&url, &namespace).await {
+            tokio::time::sleep(LOOKUP_POLL_INTERVAL).await;
+        }
+        let connected = self.clients.connector().clone().connect(site.uri.clone(), || ()).await;
+        match connected.err().map(|failure| failure.fault) {
+            None => Some(true),
+            // The target has answered, even if it wants a client certificate that probes do not have.
+            Some(Fault::Failed(NoAnswer::Caused(cause))) if cause.of() == NoAnswer::Tls => Some(true),
+            Some(Fault::Failed(kind)) => kind.is_connect_failure().then_some(false),
+            Some(Fault::Lacks(limit)) => (limit == LocalLimit::Route).then_some(false),
         }
     }
 

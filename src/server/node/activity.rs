@@ -6,13 +6,17 @@ use futures_util::future::BoxFuture;
 
 use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
-use xcron_cluster::admin::OwnActivity;
+use xcron_cluster::admin::{OwnActivity, SuspectTargets};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
 use xcron_core::activity::{AHEAD_SECS, DueCount, Measurements, NodeActivity};
 use xcron_core::apply::{TimerKind, View};
+use xcron_core::features::alerts::channel::Channel;
+use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::features::runs::output::OutputUsage;
 use xcron_fire::dispatch::Dispatcher;
+use xcron_outbound::channels::Messenger;
+use xcron_outbound::deliver::Deliver;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Gauge;
 use xcron_runtime::trusted_clock::TrustedClock;
@@ -30,6 +34,8 @@ pub(super) struct ActivitySources {
     pub(super) dispatcher: Dispatcher,
     pub(super) directory: KnownDirectory,
     pub(super) metrics: Arc<AllMetrics>,
+    pub(super) deliver: Arc<dyn Deliver>,
+    pub(super) messenger: Arc<dyn Messenger>,
 }
 
 impl OwnActivity for ActivitySources {
@@ -68,6 +74,19 @@ impl OwnActivity for ActivitySources {
         own.output_bytes = (0..self.groups.count().get()).map(used).collect();
         (own.learned, own.output_bytes_max) = (self.dispatcher.learned(namespace), Some(self.output_bytes_max));
         own
+    }
+
+    fn suspects(&self) -> Option<&SuspectTargets> {
+        Some(self.dispatcher.suspects())
+    }
+
+    fn probe(&self, namespace: &str, origin: &str) -> BoxFuture<'static, Option<bool>> {
+        self.deliver.probe(namespace, origin)
+    }
+
+    fn send_alert(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Option<String>> {
+        let sending = self.messenger.send(key, channel, message);
+        Box::pin(async move { sending.await.ok() })
     }
 
     fn collect(&self, now_ms: u64) -> BoxFuture<'_, NodeActivity> {

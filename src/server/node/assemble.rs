@@ -1,5 +1,7 @@
 //! Puts a node together from its world and its settings, and starts its loops. `node.rs` runs and stops it.
 
+mod messenger;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,14 +81,14 @@ impl Node {
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
         compact_logs(&groups, space.clone(), &directory, &mut watches);
-        let calls = (router.clone(), directory.as_ref());
-        watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
         let calendars = keep_calendars(&config, &groups, &directory, &dispatcher, &trusted_clock, &failure);
         watches.spawn(calendars);
         watches.spawn(periods(&world, &groups, &router, &trusted_clock, &failure));
         let foresight = foresight(&config, &world, &groups, &mut watches);
         let known = (directory.as_ref(), space, dispatcher.clone(), foresight.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
+        let calls = (router.clone(), directory.as_ref(), cluster.clone());
+        watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
         let is_alone = world.peers.is_none();
         let clock = trusted_clock.clone();
         let (mut loops, moving) = cluster_loops(&config, &mut world, local, &groups, replicas, &cluster, clock);
@@ -231,7 +233,7 @@ fn keep_alerts<P>(
     world: &World<P>,
     groups: &Groups,
     windows: &Windows,
-    (router, directory): (Arc<Router>, &DirectoryFollower),
+    (router, directory, cluster): (Arc<Router>, &DirectoryFollower, Cluster),
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> impl Future<Output = ()> + use<P> {
@@ -240,7 +242,10 @@ fn keep_alerts<P>(
         router,
         directory: directory.watch(),
         windows: windows.clone(),
-        messenger: world.messenger.clone(),
+        messenger: Arc::new(messenger::ClusterMessenger {
+            own: world.messenger.clone(),
+            cluster,
+        }),
         clock: world.clock.clone(),
         trusted_clock: trusted_clock.clone(),
         metrics: world.metrics.fire.clone(),
@@ -321,6 +326,8 @@ fn part_in_cluster<P>(
             dispatcher,
             directory: directory.watch(),
             metrics: world.metrics.clone(),
+            deliver: world.deliver.clone(),
+            messenger: world.messenger.clone(),
         })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
         foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),

@@ -73,7 +73,8 @@ pub struct NodeStatus {
     /// Whether its disk is too full to accept new tasks.
     #[serde(default)]
     pub disk_reserve: bool,
-    /// How fit it is to lead groups: `healthy`, `busy`, `recovering`, `store_behind`, `disk_reserve` or `stalled`.
+    /// How fit it is to lead groups: `healthy`, `busy`, `returning`, `recovering`, `store_behind`, `losing_leases`,
+    /// `egress_blocked`, `disk_reserve` or `stalled`.
     #[serde(default)]
     pub health: String,
     /// Whether it has responded over TCP to the node that reports this status.
@@ -161,7 +162,10 @@ impl ClusterStatus {
         let is_alive = |id: &String| self.nodes.iter().any(|node| node.alive && node.id == *id);
         let is_impaired = |node: &NodeStatus| {
             if node.alive {
-                matches!(&*node.health, "stalled" | "store_behind") || node.unreachable.iter().any(is_alive)
+                matches!(
+                    &*node.health,
+                    "stalled" | "store_behind" | "losing_leases" | "egress_blocked"
+                ) || node.unreachable.iter().any(is_alive)
             } else {
                 node.responds
             }

@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 
 use hyper::{Method, StatusCode};
+use serde_json::json;
 
+use crate::flows::call;
 use crate::harness::client::one_shot;
 use crate::harness::cluster::Cluster;
 use crate::harness::command::xcron;
 use crate::harness::node::Place;
+use crate::harness::sink::Sink;
 use crate::harness::{eventually, namespace, shim};
 
 use super::{FAR_SECS, NODES};
@@ -151,4 +154,80 @@ async fn a_node_whose_disk_hangs_is_not_ready_and_leads_nothing() {
     create_in_all_groups(&cluster, 1).await;
     std::fs::remove_file(&flag).expect("it is there");
     cluster.ready(0).await;
+}
+
+/// Restarts these nodes so that they cannot connect to the sink.
+async fn block_egress(faults: &Faults, cluster: &mut Cluster, nodes: &[usize], sink: &Sink) {
+    let url: hyper::Uri = sink.url("/").parse().expect("a URL");
+    let variable = format!("CUT_TCP=,{},", url.port_u16().expect("a port"));
+    for node in nodes {
+        faults.restart(cluster, *node, &variable).await;
+        cluster.ready(*node).await;
+    }
+    cluster.at_rest().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_reach_the_receiver_leaves_its_orders_to_the_others() {
+    let Some(faults) = Faults::new("cluster::health: blocked egress") else {
+        return;
+    };
+    let (mut cluster, sink) = (Cluster::start(NODES).await, Sink::start().await);
+    block_egress(&faults, &mut cluster, &[0], &sink).await;
+    for number in 0..48 {
+        let order = json!({"schedule": {"after": "1ms"}, "callback": {"url": sink.url("/")}});
+        call(
+            &mut cluster.client(1),
+            Method::PUT,
+            &format!("/v1/tasks/order-{number}"),
+            order,
+        )
+        .await;
+    }
+    for number in 0..48 {
+        sink.wait_for(&format!("order-{number}"), 1).await;
+    }
+    let finding = format!("Cannot connect to {}, although", sink.url("/").trim_end_matches('/'));
+    eventually("the report names the target", async || {
+        let (code, report, _) = xcron(&format!("check --details --api {}", cluster.apis()[1]), &[]);
+        (code == 1 && report.contains(&finding)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_arrive_although_only_one_node_reaches_the_chat() {
+    let Some(faults) = Faults::new("cluster::health: a blocked chat") else {
+        return;
+    };
+    let (mut cluster, chat) = (Cluster::start(NODES).await, Sink::start().await);
+    block_egress(&faults, &mut cluster, &[0, 1], &chat).await;
+    // The alerts of each namespace are sent by one group's leader, so some of these fall to a blocked node.
+    for team in 0..8 {
+        let failing =
+            json!({"schedule": {"after": "1ms"}, "callback": {"url": "http://127.0.0.1:9/"}, "retry": "none"});
+        for (path, body) in [
+            (
+                "channels/chat",
+                json!({"kind": "webhook", "url": chat.url(&format!("/team-{team}"))}),
+            ),
+            ("alerts/all", json!({"channels": ["chat"]})),
+            ("tasks/order", failing),
+        ] {
+            call(
+                &mut cluster.client(2),
+                Method::PUT,
+                &format!("/v1/{path}?namespace=team-{team}"),
+                body,
+            )
+            .await;
+        }
+    }
+    eventually("every team has its alert", async || {
+        let arrivals = chat.arrivals();
+        (0..8)
+            .all(|team| arrivals.iter().any(|arrival| arrival.path == format!("/team-{team}")))
+            .then_some(())
+    })
+    .await;
 }

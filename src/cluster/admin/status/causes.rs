@@ -61,3 +61,20 @@ pub(super) fn of_stores(status: &ClusterStatus) -> impl Iterator<Item = String> 
         ))
     })
 }
+
+/// The live nodes that stand down because of their network.
+pub(super) fn of_networks(status: &ClusterStatus) -> impl Iterator<Item = String> {
+    status.nodes.iter().filter(|node| node.alive).filter_map(|node| {
+        let why = if node.health == Health::LosingLeases.label() {
+            "it kept losing contact with its followers. Check its links for packet loss"
+        } else if node.health == Health::EgressBlocked.label() {
+            "it could not connect to a target that other nodes reach. 'xcron check --details' names the target"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "Node {} leaves its groups to other voters, because {why}",
+            node.id
+        ))
+    })
+}

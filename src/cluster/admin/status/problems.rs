@@ -22,6 +22,7 @@ pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
     problems.extend(without_leader(status));
     problems.extend(causes::of_links(status));
     problems.extend(causes::of_stores(status));
+    problems.extend(causes::of_networks(status));
     let dead = || status.nodes.iter().filter(|node| node.is_missing());
     problems.extend(dead().map(|node| match &node.successor {
         None => format!("Node {} has been dead for {}", node.id, time(node.since_secs)),

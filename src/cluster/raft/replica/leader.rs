@@ -19,6 +19,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// which its own disk has applied nothing that is committed. They are counted, not timed: a process that was paused must first get
 /// a chance to catch up.
 const STALLED_BEATS_MAX: u32 = 20;
+/// A lease runs out at the heartbeat after this many unconfirmed ones. Counting them keeps a paused process from blaming its network.
+const LEASE_BEATS: u32 = 2;
 
 pub(super) struct Leader {
     term: u64,
@@ -161,6 +163,10 @@ impl Replica {
 
     /// Called once for each heartbeat. Ends a leadership that keeps the others from electing a leader that works.
     pub(super) fn check_leadership(&mut self, turn: &mut Turn) {
+        let is_unconfirmed = |leader: &Leader| {
+            leader.beats_unconfirmed == LEASE_BEATS && leader.confirmed.is_some() && leader.transfer.is_none()
+        };
+        self.has_lost_lease |= self.leader.as_ref().is_some_and(is_unconfirmed) && !self.has_lease(turn.now);
         let is_alone = self.log().members.is_only_voter(self.raft.id);
         let Some(leader) = self.leader.as_mut() else { return };
         let applied = self.machine.applied_index();

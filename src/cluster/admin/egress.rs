@@ -1,0 +1,193 @@
+//! Finds out whether a target that this node cannot reach is down for everyone, and sends alerts through a peer if it is not.
+//!
+//! A probe opens a connection and closes it without a request. A peer, the witness, takes turns with this node. The node counts as
+//! blocked only if all of the witness's probes succeed and all of its own fail, so a receiver that restarts blames nobody.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{sleep, timeout};
+
+use crate::admin::status::{Answer, ForwardedAlert, Request};
+use crate::admin::suspects::Suspect;
+use crate::admin::{Cluster, REPORT_DEADLINE};
+use xcron_core::features::alerts::channel::Channel;
+use xcron_core::features::alerts::message::AlertMessage;
+use xcron_core::release::Feature;
+use xcron_types::id::{NodeHex, NodeId};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Most namespaces for which this node probes at once. Each has one probe at a time.
+const NAMESPACES_AT_ONCE: usize = 16;
+/// Most peers that are asked about one target.
+const WITNESSES_MAX: usize = 4;
+const WITNESS_DEADLINE: Duration = Duration::from_secs(3);
+/// This node's probe may take twice as long as the witness's, and this much more.
+const OWN_ALLOWANCE: Duration = Duration::from_secs(1);
+/// How long the probes must keep disagreeing before this node counts as blocked.
+const EVIDENCE: Duration = Duration::from_secs(2);
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a false alarm, so that a receiver that is down gets few probes.
+const COOLDOWN: Duration = Duration::from_secs(2);
+/// How long a peer may take to send an alert. Mail servers can be slow.
+const ALERT_DEADLINE: Duration = Duration::from_mins(1);
+
+impl Cluster {
+    /// Runs until it is dropped.
+    pub(super) async fn probe_suspects(&self) {
+        let Some(suspects) = self.0.observing.own.suspects() else {
+            return;
+        };
+        let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+        loop {
+            for suspect in suspects.due(self.0.clock.monotonic()) {
+                if busy.len() < NAMESPACES_AT_ONCE && busy.insert(suspect.namespace.clone()) {
+                    running.push(async move {
+                        let witness = self.examine(&suspect).await;
+                        suspects.conclude(&suspect, witness, self.0.clock.monotonic());
+                        if witness.is_none() {
+                            sleep(COOLDOWN).await;
+                        }
+                        suspect.namespace
+                    });
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(namespace) = running.next() => {
+                    busy.remove(&namespace);
+                }
+                () = sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Returns the witness if this node is blocked.
+    async fn examine(
+        &self,
+        Suspect {
+            namespace,
+            origin,
+            witness: known,
+            ..
+        }: &Suspect,
+    ) -> Option<NodeId> {
+        let pause = self.probe_pause(namespace);
+        let (witness, took) = self.find_witness(namespace, origin, *known, pause).await?;
+        let (until, mut is_repeat) = (self.0.clock.monotonic() + EVIDENCE, false);
+        loop {
+            sleep(pause).await;
+            if self.probe(namespace, origin, OWN_ALLOWANCE + 2 * took).await? {
+                return None;
+            }
+            if known.is_some() || is_repeat && self.0.clock.monotonic() >= until {
+                return Some(witness);
+            }
+            sleep(pause).await;
+            self.probe_from(witness, namespace, origin).await?;
+            is_repeat = true;
+        }
+    }
+
+    /// Keeps a namespace's probes below its quota of attempts, even if all nodes probe.
+    fn probe_pause(&self, namespace: &str) -> Duration {
+        let directory = self.0.directory.borrow().clone().unwrap_or_default();
+        let per_second = directory.fire_quota(namespace).attempts_per_second.unwrap_or(u32::MAX);
+        let nodes = self.0.view.borrow().live().count() as u64;
+        PROBE_PAUSE.max(Duration::from_secs(nodes) / per_second.max(1))
+    }
+
+    /// A peer that reaches the target, and how long its probe took. Peers of other zones are less likely to share this node's fault.
+    async fn find_witness(
+        &self,
+        namespace: &str,
+        origin: &str,
+        known: Option<NodeId>,
+        pause: Duration,
+    ) -> Option<(NodeId, Duration)> {
+        let view = self.0.view.borrow().clone();
+        let mut peers: Vec<_> = view.live().map(|member| &member.facts).collect();
+        peers.retain(|peer| peer.node != view.me && Feature::Zones.is_read_by(peer.commands));
+        // The last key spreads the probes of different nodes over the peers.
+        peers.sort_by_key(|peer| {
+            (
+                Some(peer.node) != known,
+                peer.health.stands_down(),
+                peer.zone == view.own().facts.zone,
+                peer.node ^ view.me,
+            )
+        });
+        peers.truncate(WITNESSES_MAX);
+        for peer in peers {
+            sleep(pause).await;
+            if let Some(took) = self.probe_from(peer.node, namespace, origin).await {
+                return Some((peer.node, took));
+            }
+        }
+        None
+    }
+
+    /// How long a peer needed to reach the target. `None` if it has failed or does not say.
+    async fn probe_from(&self, peer: NodeId, namespace: &str, origin: &str) -> Option<Duration> {
+        let request = Request::Probe {
+            namespace: namespace.to_owned(),
+            origin: origin.to_owned(),
+        };
+        let began = self.0.clock.monotonic();
+        let answer = self
+            .0
+            .routes
+            .ask(peer, &request, WITNESS_DEADLINE + REPORT_DEADLINE)
+            .await?;
+        (answer == Answer::Probed(Some(true))).then(|| self.0.clock.monotonic().saturating_sub(began))
+    }
+
+    async fn probe(&self, namespace: &str, origin: &str, deadline: Duration) -> Option<bool> {
+        timeout(deadline, self.0.observing.own.probe(namespace, origin))
+            .await
+            .unwrap_or(Some(false))
+    }
+
+    pub(super) async fn probe_for_peer(&self, namespace: &str, origin: &str) -> Answer {
+        Answer::Probed(self.probe(namespace, origin, WITNESS_DEADLINE).await)
+    }
+
+    /// Has a peer send an alert, if this node cannot or may not connect to the channel's service. Returns the service's reply.
+    /// This does not depend on standing down, which the limit on such nodes may forbid.
+    pub async fn send_alert_through_peer(
+        &self,
+        key: String,
+        channel: Channel,
+        message: AlertMessage,
+    ) -> Option<String> {
+        self.0.peers.as_ref()?;
+        let origin = match channel.target.split_once("://") {
+            Some((_, server)) if channel.mail.is_some() => format!("http://{server}"),
+            _ => channel.target.clone(),
+        };
+        if self.probe(&message.namespace, &origin, WITNESS_DEADLINE).await == Some(true) {
+            return None;
+        }
+        let (peer, _) = self
+            .find_witness(&message.namespace, &origin, None, Duration::ZERO)
+            .await?;
+        tracing::warn!(channel = key, node = %NodeHex(peer), "cannot connect to an alert channel; sending through another node");
+        let request = Request::SendAlert(Box::new(ForwardedAlert { key, channel, message }));
+        match self.0.routes.ask(peer, &request, ALERT_DEADLINE).await? {
+            Answer::AlertSent(reply) => reply,
+            _ => None,
+        }
+    }
+
+    pub(super) async fn send_alert_for_peer(&self, alert: &ForwardedAlert) -> Answer {
+        Answer::AlertSent(
+            self.0
+                .observing
+                .own
+                .send_alert(&alert.key, &alert.channel, &alert.message)
+                .await,
+        )
+    }
+}

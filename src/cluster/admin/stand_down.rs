@@ -1,0 +1,161 @@
+//! Decides when a node with a faulty network gives up its leaderships, and when it takes them back. Pure.
+//!
+//! ```text
+//! Healthy --fault--> LosingLeases or EgressBlocked --backoff without a fault--> Returning --25 s--> Healthy
+//!                                  ^-------------- fault, doubles the backoff -------'
+//! ```
+//!
+//! For example, a node with packet loss loses its leases twice and stands down for 30 s. It gets a few groups back, loses a lease
+//! again, and stands down for 60 s. Durations are counted in samples, of which there are two a second.
+
+use std::collections::BTreeSet;
+
+use crate::gossip::{ClusterView, Health, Member};
+use xcron_core::plan::ZONES_MIN;
+
+const BACKOFF_SAMPLES_MIN: u32 = 60;
+/// The longest backoff. A node that has been healthy for as long starts with the shortest again.
+const BACKOFF_SAMPLES_MAX: u32 = 1_200;
+/// A little longer than placement needs to offer every group once.
+const RETURNING_SAMPLES: u32 = 50;
+/// A lost lease is a repeat if the previous loss is this old. Closer losses are one outage that several groups have noticed.
+const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
+
+#[derive(Debug, Default)]
+pub(super) struct StandDown {
+    health: Health,
+    /// Samples since the last fault or change of state.
+    calm: u32,
+    backoff: u32,
+    /// Samples since a lease was lost, without those in which the node stood down and had none to lose.
+    since_lost_lease: Option<u32>,
+    /// When gossip last showed a node starting or dying.
+    members_changed_ms: Option<u64>,
+}
+
+impl StandDown {
+    pub fn observe(&mut self, has_lost_lease: bool, is_blocked: bool, view: &ClusterView) -> Health {
+        let faults = [
+            (is_blocked, Health::EgressBlocked),
+            (self.keeps_losing_leases(has_lost_lease, view), Health::LosingLeases),
+        ];
+        let fault = faults
+            .into_iter()
+            .find(|(holds, cause)| *holds && is_within_limit(*cause, view));
+        self.calm = self.calm.saturating_add(1);
+        if let Some((_, cause)) = fault {
+            if !self.health.stands_down() {
+                let last = if self.calm < BACKOFF_SAMPLES_MAX {
+                    self.backoff
+                } else {
+                    0
+                };
+                self.backoff = (2 * last).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX);
+            }
+            (self.health, self.calm) = (cause, 0);
+        } else if self.health.stands_down() && (self.calm >= self.backoff || !is_within_limit(self.health, view)) {
+            (self.health, self.calm) = (Health::Returning, 0);
+        } else if self.health == Health::Returning && self.calm >= RETURNING_SAMPLES {
+            (self.health, self.calm) = (Health::Healthy, 0);
+        }
+        self.health
+    }
+
+    fn keeps_losing_leases(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
+        // A crash or a clean partition explains a lost lease, and elections deal with those.
+        let changed_ms = view.members.values().map(|member| member.since_ms).max();
+        if std::mem::replace(&mut self.members_changed_ms, changed_ms) != changed_ms {
+            self.since_lost_lease = None;
+        }
+        let age = self
+            .since_lost_lease
+            .map(|age| age + u32::from(!self.health.stands_down()));
+        let age = age.filter(|age| *age < REPEAT_SAMPLES.end);
+        let is_repeat = has_lost_lease && age >= Some(REPEAT_SAMPLES.start);
+        self.since_lost_lease = if is_repeat {
+            Some(REPEAT_SAMPLES.start)
+        } else {
+            age.or(has_lost_lease.then_some(0))
+        };
+        is_repeat
+    }
+}
+
+/// Whether this node may stand down for `cause`: at most a third of the nodes do, or the nodes of one zone among three or more.
+/// A node never displaces one that stands down already. Of nodes that have begun together, those with the lowest ids go on.
+fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
+    let own = &view.own().facts;
+    let precedes =
+        |other: &&Member| other.facts.health == cause && (own.health != cause || other.facts.node < own.node);
+    let others: Vec<&Member> = view.live().filter(precedes).collect();
+    // A node that is restarting counts, so that a rolling restart does not send groups back to a faulty node.
+    let members = view
+        .members
+        .values()
+        .filter(|member| member.facts.cluster.is_some() && member.successor.is_none() && !member.facts.draining);
+    let zones: BTreeSet<&String> = members
+        .clone()
+        .map(|member| &member.facts.zone)
+        .filter(|zone| !zone.is_empty())
+        .collect();
+    let is_one_zone = zones.contains(&own.zone) && others.iter().all(|other| other.facts.zone == own.zone);
+    3 * (others.len() + 1) <= members.count() || zones.len() >= ZONES_MIN && is_one_zone
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::testing::view;
+
+    /// The number of samples without a fault until the node has this health.
+    fn samples_until(node: &mut StandDown, health: Health) -> Option<u32> {
+        let view = view(1, 1..=3);
+        (1..5_000).find(|_| node.observe(false, false, &view) == health)
+    }
+
+    #[test]
+    fn only_a_second_outage_within_a_minute_counts() {
+        for (gap, expected) in [(1, Health::Healthy), (20, Health::LosingLeases), (130, Health::Healthy)] {
+            let (mut node, view) = (StandDown::default(), view(1, 1..=3));
+            for sample in 0..gap {
+                node.observe(sample == 0, false, &view);
+            }
+            assert_eq!(node.observe(true, false, &view), expected, "{gap}");
+        }
+    }
+
+    #[test]
+    fn the_backoff_doubles_up_to_ten_minutes() {
+        let mut node = StandDown::default();
+        for backoff in [60, 120, 240, 480, 960, 1_200, 1_200] {
+            assert_eq!(node.observe(false, true, &view(1, 1..=3)), Health::EgressBlocked);
+            assert_eq!(samples_until(&mut node, Health::Returning), Some(backoff));
+        }
+        assert_eq!(samples_until(&mut node, Health::Healthy), Some(RETURNING_SAMPLES));
+    }
+
+    #[test]
+    fn at_most_a_third_of_the_nodes_or_one_zone_stands_down() {
+        // Each letter is a node's zone, in upper case if the node stands down. The second node decides.
+        for (nodes, expected) in [
+            ("aa", false),
+            ("aaa", true),
+            ("aaA", false),
+            ("Aaaaaa", true),
+            ("Aabc", true),
+            ("aaBc", false),
+            ("Aabb", false),
+            ("aAA", true),
+            ("AAa", false),
+        ] {
+            let mut view = view(2, 1..=nodes.len() as u64);
+            for (member, zone) in view.members.values_mut().zip(nodes.chars()) {
+                member.facts.zone = zone.to_lowercase().collect();
+                if zone.is_uppercase() {
+                    member.facts.health = Health::EgressBlocked;
+                }
+            }
+            assert_eq!(is_within_limit(Health::EgressBlocked, &view), expected, "{nodes}");
+        }
+    }
+}

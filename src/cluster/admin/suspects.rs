@@ -1,0 +1,159 @@
+//! The targets to which this node has failed to connect. The dispatcher adds them, and `egress.rs` finds out whose fault it is.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use xcron_core::origin::origin_text;
+use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::id::NodeId;
+
+/// Most suspects of one namespace, and most namespaces with any. A target that finds no place is added by a later failure.
+const PER_NAMESPACE_MAX: usize = 8;
+const NAMESPACES_MAX: usize = 256;
+/// How often a blocked target is probed again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A node that stands down makes no attempts, so it cannot tell whether the target is still in use. After this time it finds out.
+const FAILURE_KEPT: Duration = Duration::from_hours(1);
+
+/// Times are those of the monotonic clock.
+#[derive(Clone, Debug)]
+pub(super) struct Suspect {
+    pub namespace: String,
+    /// Scheme, host and port. The rest of a URL may be secret.
+    pub origin: String,
+    /// The peer that reaches the target. It is set once probes have shown that this node is blocked.
+    pub witness: Option<NodeId>,
+    failed: Duration,
+    probe_at: Duration,
+}
+
+/// The targets to which this node has failed to connect, by namespace.
+#[derive(Debug, Default)]
+pub struct SuspectTargets {
+    by_namespace: Mutex<BTreeMap<String, Vec<Suspect>>>,
+    /// Spares successful callbacks the lock while there is no suspect.
+    has_any: AtomicBool,
+}
+
+impl SuspectTargets {
+    /// Records that an attempt could not resolve or connect to its target.
+    pub fn note_failure(&self, namespace: &str, url: &str, now: Duration) {
+        let Some(origin) = origin_text(url) else { return };
+        let mut all = self.by_namespace.lock();
+        if all.len() >= NAMESPACES_MAX && !all.contains_key(namespace) {
+            return;
+        }
+        self.has_any.store(true, Ordering::Relaxed);
+        let suspects = all.entry(namespace.to_owned()).or_default();
+        if let Some(known) = suspects.iter_mut().find(|known| known.origin == origin) {
+            known.failed = now;
+        } else if suspects.len() < PER_NAMESPACE_MAX {
+            suspects.push(Suspect {
+                namespace: namespace.to_owned(),
+                origin,
+                witness: None,
+                failed: now,
+                probe_at: now,
+            });
+        }
+    }
+
+    /// Records a response. A target that answers some attempts is overloaded or unreliable, and not blocked.
+    pub fn note_response(&self, namespace: &str, url: &str) {
+        if self.has_any.load(Ordering::Relaxed)
+            && let Some(suspects) = self.by_namespace.lock().get_mut(namespace)
+            && let Some(origin) = origin_text(url)
+        {
+            suspects.retain(|suspect| suspect.origin != origin);
+        }
+    }
+
+    /// The suspects that should be probed now, those that have waited longest first.
+    pub(super) fn due(&self, now: Duration) -> Vec<Suspect> {
+        let mut all = self.by_namespace.lock();
+        all.retain(|_, suspects| !suspects.is_empty());
+        self.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        let mut due: Vec<_> = all
+            .values()
+            .flatten()
+            .filter(|suspect| suspect.probe_at <= now)
+            .cloned()
+            .collect();
+        due.sort_by_key(|suspect| suspect.probe_at);
+        due
+    }
+
+    /// Records the result of probing a suspect, unless the target has responded meanwhile. Without a witness it is forgotten.
+    pub(super) fn conclude(&self, probed: &Suspect, witness: Option<NodeId>, now: Duration) {
+        if let Some(suspects) = self.by_namespace.lock().get_mut(&probed.namespace) {
+            suspects.retain_mut(|suspect| {
+                if suspect.origin != probed.origin || suspect.probe_at != probed.probe_at {
+                    return true;
+                }
+                (suspect.witness, suspect.probe_at) = (witness, now + RECHECK_INTERVAL);
+                witness.is_some() && now < suspect.failed + FAILURE_KEPT
+            });
+        }
+    }
+
+    /// A finding for each target that a peer reaches and this node does not.
+    pub(super) fn findings(&self) -> Vec<HealthFinding> {
+        let finding = |Suspect { namespace, origin, .. }: &Suspect| {
+            let message =
+                format!("Cannot connect to {origin}, although another node can. Check the firewall, routes and DNS");
+            HealthFinding::new(FindingKind::Node, Some(namespace), message)
+        };
+        let all = self.by_namespace.lock();
+        all.values()
+            .flatten()
+            .filter(|suspect| suspect.witness.is_some())
+            .map(finding)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1);
+    const URL: &str = "http://shop.test/release?key=secret";
+
+    fn one_suspect() -> (SuspectTargets, Suspect) {
+        let targets = SuspectTargets::default();
+        targets.note_failure("shop", URL, NOW);
+        let suspect = targets.due(NOW).remove(0);
+        (targets, suspect)
+    }
+
+    #[test]
+    fn a_finding_belongs_to_its_namespace_and_shows_only_the_origin() {
+        let (targets, suspect) = one_suspect();
+        targets.conclude(&suspect, Some(2), NOW);
+        let finding = targets.findings().remove(0);
+        assert_eq!(finding.namespace.as_deref(), Some("shop"));
+        assert!(finding.message.starts_with("Cannot connect to http://shop.test, "));
+    }
+
+    #[test]
+    fn a_response_during_the_probes_overrules_them() {
+        let (targets, suspect) = one_suspect();
+        targets.note_response("shop", URL);
+        targets.note_failure("shop", URL, 2 * NOW);
+        targets.conclude(&suspect, Some(2), 3 * NOW);
+        assert!(targets.findings().is_empty());
+    }
+
+    #[test]
+    fn one_namespace_cannot_crowd_out_another() {
+        let targets = SuspectTargets::default();
+        for number in 0..1_000 {
+            targets.note_failure("noisy", &format!("http://host-{number}.test/"), NOW);
+        }
+        targets.note_failure("shop", URL, NOW);
+        assert_eq!(targets.due(NOW).len(), PER_NAMESPACE_MAX + 1);
+    }
+}

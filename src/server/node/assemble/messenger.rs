@@ -1,0 +1,38 @@
+//! Sends alerts from this node, or through a peer if only this node cannot reach the channel's service.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use xcron_cluster::admin::Cluster;
+use xcron_core::features::alerts::channel::{Channel, Sent};
+use xcron_core::features::alerts::message::AlertMessage;
+use xcron_outbound::channels::Messenger;
+
+pub(super) struct ClusterMessenger {
+    pub own: Arc<dyn Messenger>,
+    pub cluster: Cluster,
+}
+
+impl fmt::Debug for ClusterMessenger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.own.fmt(f)
+    }
+}
+
+impl Messenger for ClusterMessenger {
+    fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent> {
+        let (sending, cluster) = (self.own.send(key, channel, message), self.cluster.clone());
+        let (key, channel, message) = (key.to_owned(), channel.clone(), message.clone());
+        Box::pin(async move {
+            match sending.await {
+                Err(failure) => cluster
+                    .send_alert_through_peer(key, channel, message)
+                    .await
+                    .ok_or(failure),
+                sent => sent,
+            }
+        })
+    }
+}
