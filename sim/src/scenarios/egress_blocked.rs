@@ -15,10 +15,12 @@ pub(super) async fn play(stage: Stage) {
     stage.targets.set_outage("ok-shop", true);
     stage.place_orders("outage", 0, SHOP, 10).await;
     stage.place_orders("error", 0, "http://broken.test/", 10).await;
+    stage.place_orders("slow", 0, "http://accept.test/", 2).await;
+    stage.place_orders("flaky", 0, "http://refuse.test/", 2).await;
     stage.sleep_ms(stage.dice("outage").within(6_000..12_000)).await;
     stage.targets.set_outage("ok-shop", false);
     stage.sleep_ms(20_000).await;
-    stage.demand(generations() == before, "neither an outage nor an HTTP error moves a leader");
+    stage.demand(generations() == before, "a receiver that fails for everyone moves no leader");
 
     stage.targets.set_blocked(&[(1, SHOP)]);
     let orders = stage.place_orders("shop", 0, SHOP, 20).await;

@@ -24,10 +24,11 @@ const NAMESPACES_AT_ONCE: usize = 16;
 /// Most peers that are asked about one target.
 const WITNESSES_MAX: usize = 4;
 const WITNESS_DEADLINE: Duration = Duration::from_secs(3);
-/// This node's probe may take twice as long as the witness's, and this much more.
-const OWN_ALLOWANCE: Duration = Duration::from_secs(1);
-/// How long the probes must keep disagreeing before this node counts as blocked.
-const EVIDENCE: Duration = Duration::from_secs(2);
+/// In each round, both nodes get twice as long as the witness's first probe took, and this much more.
+const ROUND_ALLOWANCE: Duration = Duration::from_millis(250);
+/// A receiver that is slow or fails at random favours the witness in at most one round of four. So it passes all rounds, and the
+/// probes before and after them, about once in 65,000 tries.
+const ROUNDS: usize = 7;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a false alarm, so that a receiver that is down gets few probes.
 const COOLDOWN: Duration = Duration::from_secs(2);
@@ -76,19 +77,22 @@ impl Cluster {
     ) -> Option<NodeId> {
         let pause = self.probe_pause(namespace);
         let (witness, took) = self.find_witness(namespace, origin, *known, pause).await?;
-        let (until, mut is_repeat) = (self.0.clock.monotonic() + EVIDENCE, false);
-        loop {
+        let deadline = ROUND_ALLOWANCE + 2 * took;
+        let rounds = if known.is_some() { 0 } else { ROUNDS };
+        for _ in 0..rounds {
             sleep(pause).await;
-            if self.probe(namespace, origin, OWN_ALLOWANCE + 2 * took).await? {
+            if self.probe(namespace, origin, deadline).await? {
                 return None;
             }
-            if known.is_some() || is_repeat && self.0.clock.monotonic() >= until {
-                return Some(witness);
-            }
             sleep(pause).await;
-            self.probe_from(witness, namespace, origin).await?;
-            is_repeat = true;
+            if self.probe_from(witness, namespace, origin).await? > deadline {
+                return None;
+            }
         }
+        // The last probe is patient, because this node may only be further from the target than the witness is.
+        sleep(pause).await;
+        let is_reached = self.probe(namespace, origin, deadline.max(WITNESS_DEADLINE)).await?;
+        (!is_reached).then_some(witness)
     }
 
     /// Keeps a namespace's probes below its quota of attempts, even if all nodes probe.
