@@ -13,7 +13,11 @@ pub(super) async fn play(stage: Stage) {
     for node in 0..5 {
         let mut client = stage.client(node, node);
         for number in 0..12 {
-            let order = once(format!("order-{node}-{number}"), stage.now_secs() + 2, "http://ok.test/");
+            let order = once(
+                format!("order-{node}-{number}"),
+                stage.now_secs() + 2,
+                "http://ok.test/",
+            );
             stage.demand(client.create(order).await == CallResult::Done, "an order is accepted");
         }
         stage.demand(stage.passes_probe(node).await, &format!("node {node} stays ready"));

@@ -7,7 +7,11 @@ const LOSSY: usize = 2;
 
 pub(super) async fn play(stage: Stage) {
     stage.found_at_rest(3).await;
-    let led = || -> Vec<u16> { (0..stage.options.groups).filter(|group| stage.leader(*group) == Some(LOSSY)).collect() };
+    let led = || -> Vec<u16> {
+        (0..stage.options.groups)
+            .filter(|group| stage.leader(*group) == Some(LOSSY))
+            .collect()
+    };
     let orders = stage.place_orders("order", 0, "http://ok.test/", 100).await;
     stage.breaks(None, "LossyNode");
     let (share, mut before, mut regained, mut has_lost) = (led().len(), led(), 0, false);
@@ -29,7 +33,10 @@ pub(super) async fn play(stage: Stage) {
         before = now;
     }
     stage.demand(has_lost, "the packet loss costs leaderships");
-    stage.demand(regained <= 2 * share, &format!("the node regains at most twice {share} groups, not {regained}"));
+    stage.demand(
+        regained <= 2 * share,
+        &format!("the node regains at most twice {share} groups, not {regained}"),
+    );
     stage.demand_delivered(&orders, 10);
     stage.recover(10_000).await;
 }

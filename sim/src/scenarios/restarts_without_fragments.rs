@@ -26,7 +26,10 @@ pub(super) async fn play(stage: Stage) {
         let picture = stage.picture(node).await.unwrap_or_default();
         let shown = picture["nodes"].as_array().into_iter().flatten();
         let alive = shown.filter(|shown| shown["alive"] == true).count();
-        stage.demand(alive == nodes, &format!("node {node} sees all nodes alive, not {alive}"));
+        stage.demand(
+            alive == nodes,
+            &format!("node {node} sees all nodes alive, not {alive}"),
+        );
     }
     stage.demand_delivered(&orders, 5);
     stage.recover(5_000).await;
