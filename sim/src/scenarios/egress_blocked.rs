@@ -20,19 +20,28 @@ pub(super) async fn play(stage: Stage) {
     stage.sleep_ms(stage.dice("outage").within(6_000..12_000)).await;
     stage.targets.set_outage("ok-shop", false);
     stage.sleep_ms(20_000).await;
-    stage.demand(generations() == before, "a receiver that fails for everyone moves no leader");
+    stage.demand(
+        generations() == before,
+        "a receiver that fails for everyone moves no leader",
+    );
 
     stage.targets.set_blocked(&[(1, SHOP)]);
     let orders = stage.place_orders("shop", 0, SHOP, 20).await;
     stage.sleep_ms(50_000).await;
     stage.demand_delivered(&orders, 60);
-    stage.demand(groups().all(|group| stage.leader(group) != Some(1)), "the blocked node leads nothing");
+    stage.demand(
+        groups().all(|group| stage.leader(group) != Some(1)),
+        "the blocked node leads nothing",
+    );
 
     let before = generations();
     stage.targets.set_blocked(&[(1, SHOP), (2, BANK)]);
     stage.place_orders("bank", 0, BANK, 20).await;
     stage.sleep_ms(70_000).await;
-    stage.demand(generations() == before, "a target that blocks a second node moves nothing");
+    stage.demand(
+        generations() == before,
+        "a target that blocks a second node moves nothing",
+    );
     stage.demand(stage.voters_of(0).await == voters, "no replica has moved");
 
     stage.targets.set_blocked(&[]);

@@ -43,7 +43,6 @@ async fn a_dry_run_is_refused_like_the_write() {
         // A misspelt parameter must not write.
         (Method::POST, "/v1/tasks?dryrun=true", ONCE, "malformed"),
         // These calls have no dry run, and must not do the real thing.
-        (Method::DELETE, "/v1/tasks/clearing?dry_run=true", "", "malformed"),
         (Method::POST, "/v1/tasks/clearing/run?dry_run=true", "", "malformed"),
         (Method::POST, "/v1/tasks:batch?dry_run=true", "[]", "malformed"),
     ] {
@@ -101,4 +100,13 @@ async fn an_error_points_to_the_field() {
     }
     let none = call(FakeTasks::default(), Method::POST, "/v1/tasks", "[").await;
     assert_eq!(none.json()["errors"], json!(null));
+}
+
+#[tokio::test]
+async fn a_dry_run_of_a_delete_deletes_nothing() {
+    let tasks = has(clearing());
+    let seen = tasks.seen.clone();
+    let answer = call(tasks, Method::DELETE, "/v1/tasks/clearing?dry_run=true", "").await;
+    assert_eq!(answer.json()["deleted"], false);
+    assert!(seen.written.lock().is_empty());
 }

@@ -8,13 +8,13 @@ use axum::http::header::{IF_MATCH, USER_AGENT};
 
 use crate::ApiState;
 use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
-use xcron_cluster::router::Consistency;
+use crate::v1::writes::words;
+use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
 use xcron_core::form::replace::{excludes_period, keeping_period};
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
 use xcron_types::json::JsonMembers;
-use xcron_types::problem::Code;
 
 type Body = JsonBytes<xcron_types::task::Definition>;
 
@@ -64,13 +64,15 @@ impl Replacement {
             Err(invalid) => invalid.message.ends_with("`period`"),
         };
         if may_keep && self.leaves_period_open() {
-            match Box::pin(call::show(api, self.limit, id.clone(), Consistency::Linearizable, "id")).await {
+            let stored = call::within(self.limit, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
+            match stored.ok_or_else(|| call::timed_out(self.limit, "the task was not updated", "try again"))? {
                 Ok(stored) if stored.task.definition.period.is_some() => {
                     let (definition, note) = keeping_period(body, &stored.task.definition, id.namespace(), now_ms)?;
                     return Ok((definition, Some(note)));
                 }
-                Err(error) if error.code != Code::TaskNotFound => return Err(error),
-                _ => {}
+                Ok(_) | Err(Failed::Rejected(_)) => {}
+                // The client has asked for a write, so it gets the error that the write would give.
+                Err(failed) => return Err(words("updated").error(failed)),
             }
         }
         Ok((given?, None))
