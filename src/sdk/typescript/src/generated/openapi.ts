@@ -829,7 +829,7 @@ export interface paths {
         put?: never;
         /**
          * Redrive failed runs
-         * @description Sends failed runs again with their original `webhook-id`. Each run succeeds or is refused on its own.
+         * @description Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. Each run succeeds or is refused on its own.
          */
         post: operations["redrive"];
         delete?: never;
@@ -852,6 +852,26 @@ export interface paths {
          * @description Closes open failures without sending anything, because their work was done in another way or is not needed. They cannot be redriven afterwards. Each run succeeds or is refused on its own.
          */
         post: operations["resolveFires"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/fires:resolve-expired": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Resolve the failures of expired tasks
+         * @description A failed task that reaches the end of its retention leaves a count in the health report. This sets the namespace's count to zero.
+         */
+        post: operations["resolveExpired"];
         delete?: never;
         options?: never;
         head?: never;
@@ -948,6 +968,46 @@ export interface paths {
          * @description Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end.
          */
         get: operations["forecast"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/health": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the health report
+         * @description Lists overdue work, open failures, and the problems of nodes, backups, channels and calendars, for all namespaces that the token may see. The response is 200 whatever was found: read `status`.
+         */
+        get: operations["healthReport"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/ledgers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List retired ledgers
+         * @description The ledgers of tasks that were deleted or have lost their `period`: of every namespace, unless the request or its token names one.
+         */
+        get: operations["listLedgers"];
         put?: never;
         post?: never;
         delete?: never;
@@ -1199,13 +1259,13 @@ export interface paths {
         get: operations["getTask"];
         /**
          * Create or replace a task
-         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer.
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. A body without `period` keeps the stored `period` and `needs`; `"period": null` removes both.
          */
         put: operations["putTask"];
         post?: never;
         /**
          * Delete a task
-         * @description After the response, no attempt starts. `fired` says whether the delete came before the callback. Repeating the request gives the same response until the task's retention ends.
+         * @description After the response, no attempt starts. `fired` says whether the delete came before the callback. Repeating the request gives the same response until the task's retention ends. A dry run lists the periods that would stay unfinished, and ignores `if_unsent`.
          */
         delete: operations["dropTask"];
         options?: never;
@@ -1317,6 +1377,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tasks/{id}/import-ledger": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Import a ledger
+         * @description Fills the task's unused ledger. If the id has no ledger, this one is kept as a retired ledger. A ledger in use is never changed.
+         */
+        post: operations["importLedger"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tasks/{id}/pause": {
         parameters: {
             query?: never;
@@ -1346,7 +1426,7 @@ export interface paths {
         };
         /**
          * List a task's periods
-         * @description Newest first: every period whose due time has come, or that a client has run.
+         * @description Newest first: every period whose due time has come, or that a client has run. It also works after the task was deleted or has lost its `period`.
          */
         get: operations["listPeriods"];
         put?: never;
@@ -1391,6 +1471,26 @@ export interface paths {
          * @description For imports: sets the next run, without replacing a later one as a touch would. It has no effect once the task has had a due time, or was touched.
          */
         post: operations["positionTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/purge-ledger": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Purge a retired ledger
+         * @description Discards the ledger with its unfinished periods. A later task with this id can then repeat its closed periods.
+         */
+        post: operations["purgeLedger"];
         delete?: never;
         options?: never;
         head?: never;
@@ -1914,6 +2014,8 @@ export interface components {
              * @example 1h30m
              */
             no_success_for?: string | null;
+            /** @description A run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`. */
+            overdue?: boolean | null;
             /**
              * @description A job or a request has been running for this long, from `1s` to `365d`.
              * @example 90s
@@ -2249,7 +2351,7 @@ export interface components {
              * @description The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before.
              */
             valid_until?: string | null;
-            /** @description Present from 30 days before `valid_until`. */
+            /** @description Present from 30 days before `valid_until`, or, without that field, before a year for which the holidays have run out. */
             warning?: string | null;
             /** @description The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`. */
             weekend?: string[] | null;
@@ -2709,6 +2811,12 @@ export interface components {
             namespace?: string | null;
             /** @description The tasks whose periods come first. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
+            /**
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @example 90s
+             * @example 1h30m
+             */
+            overdue_after?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
@@ -2748,6 +2856,12 @@ export interface components {
             namespace?: string | null;
             /** @description The tasks whose periods come first. Requires `period`. */
             needs?: components["schemas"]["NeedsPatch"] | null;
+            /**
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @example 90s
+             * @example 1h30m
+             */
+            overdue_after?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
@@ -2824,6 +2938,11 @@ export interface components {
              */
             to?: string | null;
         };
+        /** @description The result of closing the failures whose tasks have expired. */
+        ExpiredResolved: {
+            /** @description The number of failures that were closed. */
+            resolved: number;
+        };
         /** @description When a task runs, what it is waiting for, and how its latest runs ended. */
         Explanation: {
             /** @description In a dry run of a write to a task that exists: what would change. */
@@ -2850,6 +2969,8 @@ export interface components {
             first: string;
             /** @description The label of the first that no due time has reached. */
             next: string;
+            /** @description The first and the last due time of each series of runs that the task has made without `period`. */
+            ran_without_period?: string[][];
             /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished in a later round, `-` not opened. */
             states: string;
             /** @description If its next run was rescheduled: the new time, and the due time that it replaces. */
@@ -3020,6 +3141,16 @@ export interface components {
              */
             target?: string | null;
         };
+        /**
+         * @description What a finding is about. Later releases may add kinds.
+         * @enum {string}
+         */
+        FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "unknown";
+        /**
+         * @description `critical` and `warning` are faults of the cluster or its settings. `unfinished` is overdue or failed work. `unknown` is a part that could not be read. A `note` does not affect the status.
+         * @enum {string}
+         */
+        FindingSeverity: "critical" | "warning" | "unfinished" | "unknown" | "note";
         /** @description A past run with its attempts. */
         Fire: {
             /**
@@ -3226,6 +3357,58 @@ export interface components {
          * @enum {string}
          */
         Health: "scheduled" | "running" | "retrying" | "failing" | "paused" | "succeeded" | "failed" | "skipped";
+        /** @description One entry of the health report. */
+        HealthFinding: {
+            /** @description What holds up the oldest of these runs, such as `retrying`, `paused` or `parent`. */
+            cause?: string | null;
+            /** @description The command that fixes the problem, or that shows what to decide. */
+            command?: string | null;
+            /** @description The number of runs or periods. */
+            count?: number;
+            /** @description The `webhook-id` of the oldest of these runs. */
+            fire_id?: string | null;
+            /** @description What the finding is about. */
+            kind: components["schemas"]["FindingKind"];
+            /** @description The finding in English. The wording may change. */
+            message: string;
+            /** @description The name of the channel, calendar, flow or node. */
+            name?: string | null;
+            /** @description Omitted for a finding about the whole cluster. */
+            namespace?: string | null;
+            /** @description The labels of the 8 oldest of these periods. */
+            periods?: string[];
+            /** @description How the last attempt ended, such as `http_503`. For a channel, its latest error. */
+            reason?: string | null;
+            /** @description Whether the task is recurring. */
+            recurring?: boolean;
+            /** @description How urgent the finding is. */
+            severity: components["schemas"]["FindingSeverity"];
+            /**
+             * Format: date-time
+             * @description When the oldest of these runs was due. For a calendar, the last date that it covers, at midnight UTC.
+             */
+            since?: string | null;
+            /** @description The task's id. The work of tasks that are not listed one by one is counted in a finding without `task`. */
+            task?: string | null;
+        };
+        /** @description Unfinished work and other problems, as far as the token may see them. */
+        HealthReport: {
+            /** @description The most severe first. Recurring tasks come before one-shots. */
+            findings: components["schemas"]["HealthFinding"][];
+            /** @description The only namespace that the report covers. Omitted if it covers the whole cluster. */
+            namespace?: string | null;
+            /** @description The number of open failures, including those whose tasks have expired. */
+            open_failures: number;
+            /** @description The number of overdue runs and periods. */
+            overdue: number;
+            /** @description The verdict on all findings. */
+            status: components["schemas"]["HealthStatus"];
+        };
+        /**
+         * @description `ok` only if everything could be read and nothing but notes was found.
+         * @enum {string}
+         */
+        HealthStatus: "ok" | "warning" | "critical" | "unknown";
         /** @description How much run history a task keeps. */
         History: {
             /**
@@ -3270,6 +3453,42 @@ export interface components {
             batch_bytes: number | null;
             /** @description How many new connections of one node may wait for the target to accept them. */
             connect_limit: number;
+        };
+        /** @description A ledger as it moves to another cluster. */
+        LedgerContent: {
+            /** @description The state of each period. */
+            ledger: components["schemas"]["ExportedLedger"];
+            /** @description The length of its periods. */
+            unit: components["schemas"]["PeriodUnit"];
+        };
+        /** @description What a write means for the periods of a task. Each list has labels, oldest first, and is omitted if it is empty. */
+        LedgerEffect: {
+            /**
+             * Format: date-time
+             * @description An `end_at` with which the period after `last` would run too.
+             */
+            end_at_for_next?: string | null;
+            /** @description The periods whose work may be done already. They run only if you name them. */
+            in_doubt?: string[];
+            /** @description The last period that runs before `end_at`. */
+            last?: string | null;
+            /** @description The periods that stay unfinished after a delete or a removal of `period`. */
+            left_behind?: string[];
+            /** @description The past periods that will become `missed`, because they exceed `catch_up`. */
+            missed?: string[];
+            /** @description The first period that the task has not opened yet. */
+            next: string;
+            /** @description The periods that a later `first` closes without a run. */
+            skipped?: string[];
+            /** @description The past periods that will run, at the next due time or as soon as nothing holds them. */
+            would_run?: string[];
+        };
+        /** @description A page of retired ledgers. */
+        LedgerPage: {
+            /** @description The ledgers, in no particular order. */
+            ledgers: components["schemas"]["RetiredLedger"][];
+            /** @description Null on the last page. */
+            next_page_token: string | null;
         };
         /**
          * @description `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first. `name`: alphabetical, by the name or else the id.
@@ -3399,6 +3618,12 @@ export interface components {
             namespace?: string | null;
             /** @description The tasks whose periods come first. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
+            /**
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @example 90s
+             * @example 1h30m
+             */
+            overdue_after?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
@@ -3485,7 +3710,7 @@ export interface components {
             disk_reserve: boolean;
             /** @description Whether it is moving its replicas to other nodes. */
             draining: boolean;
-            /** @description How fit it is to lead groups: `healthy`, `busy`, `recovering`, `store_behind`, `disk_reserve` or `stalled`. */
+            /** @description How fit it is to lead groups: `healthy`, `busy`, `returning`, `recovering`, `store_behind`, `losing_leases`, `egress_blocked`, `disk_reserve` or `stalled`. */
             health: string;
             /** @description The node's id, in hexadecimal. */
             id: string;
@@ -3545,7 +3770,7 @@ export interface components {
             excerpt: string;
             /** @description The `webhook-id` of the run. Null for `no_success_for`, as are the next four fields. */
             fire_id: string | null;
-            /** @description `failed`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`. */
+            /** @description `failed`, `overdue`, `still_overdue`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`. */
             kind: string;
             /** @description The run in the dashboard. Null if the nodes have no `public_url`. */
             link: string | null;
@@ -3812,7 +4037,7 @@ export interface components {
         PeriodPolicy: {
             /** @description How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default: that of the first due time. */
+            /** @description The label of the first period that is owed, at most ten years back. It can be corrected until a period has been opened. Default: that of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier ones are closed. Default: `false`. */
             in_order?: boolean;
@@ -3828,7 +4053,7 @@ export interface components {
         PeriodPolicyPatch: {
             /** @description How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default: that of the first due time. */
+            /** @description The label of the first period that is owed, at most ten years back. It can be corrected until a period has been opened. Default: that of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier ones are closed. Default: `false`. */
             in_order?: boolean;
@@ -3861,12 +4086,17 @@ export interface components {
             fire_id?: string | null;
             /** @description Its work may have been done, in part or in full. */
             in_doubt?: boolean;
-            /** @description What the person wrote who has resolved it or run it. */
+            /** @description What the person wrote who has resolved it or run it, or why xcron has not run it. */
             note?: string;
             /** @description Its label, such as `2027-03-02`. */
             period: string;
             /** @description Why it has failed. */
             reason?: string | null;
+            /**
+             * Format: date-time
+             * @description The time of its next attempt, if the last one has failed.
+             */
+            retry_at?: string | null;
             /**
              * Format: date-time
              * @description When it begins.
@@ -3884,7 +4114,7 @@ export interface components {
         PeriodUnit: "day" | "business_day" | "week" | "month";
         /** @description What a period waits for. */
         PeriodWait: {
-            /** @description `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period) or `turn`. */
+            /** @description `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn`, or `definition` (the task is deleted or has no `period`). */
             cause: string;
             /** @description The period that is in the way. Omitted for a parent that is deleted, is unreachable or has no `period`. */
             period?: string | null;
@@ -3945,6 +4175,11 @@ export interface components {
             last_success?: string | null;
             /** @description How many of its `max_runs` it has had. */
             runs?: number | null;
+        };
+        /** @description A request to discard a retired ledger. */
+        PurgeLedger: {
+            /** @description Why it is no longer needed, for the audit log, in up to 256 characters. */
+            note: string;
         };
         /** @description A run that is waiting for its first attempt. */
         QueuedRun: {
@@ -4121,6 +4356,11 @@ export interface components {
             /** @description The rate limit per token, or per address without a token. Null means unlimited. */
             requests_per_second: number | null;
         };
+        /** @description A request to close the failures whose tasks have expired. */
+        ResolveExpired: {
+            /** @description Why their work needs no run, in up to 256 characters. The audit log keeps the note. */
+            note: string;
+        };
         /** @description A request to close a period without a run. */
         ResolvePeriod: {
             /** @description Why it needs no run, in up to 256 characters. */
@@ -4221,6 +4461,19 @@ export interface components {
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
+        };
+        /** @description The ledger of a task that was deleted, or whose `period` was removed. */
+        RetiredLedger: {
+            /** @description The id of the task. */
+            id: string;
+            /** @description The state of each period. */
+            ledger: components["schemas"]["ExportedLedger"];
+            /** @description The namespace of the task. */
+            namespace: string;
+            /** @description How many periods are not closed. The ledger does not expire while there are any. */
+            unfinished: number;
+            /** @description The length of its periods. */
+            unit: components["schemas"]["PeriodUnit"];
         };
         /** @description A retry policy with exponential backoff. */
         Retry: {
@@ -4747,8 +5000,18 @@ export interface components {
              * @description When the next run starts, if jitter delays it.
              */
             next_start_at?: string | null;
+            /** @description The number of the task's open failures. Omitted if there are none. */
+            open_failures?: number;
             /** @description The latest outcomes, oldest first. */
             outcomes: components["schemas"]["Outcome"][];
+            /** @description The number of the task's runs or periods that are overdue. Omitted if there are none. */
+            overdue?: number;
+            /**
+             * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
+             * @example 90s
+             * @example 1h30m
+             */
+            overdue_after?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
@@ -4795,10 +5058,14 @@ export interface components {
         };
         /** @description The response to a delete. */
         TaskDeleted: {
-            /** @description Always `true`. */
+            /** @description `true`, except in a dry run. */
             deleted: boolean;
             /** @description Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
             fired?: components["schemas"]["Fired"] | null;
+            /** @description In a dry run: the consequences of the write, in sentences. */
+            notes?: string[];
+            /** @description In a dry run for a task with a ledger: what the write means for its periods. */
+            periods?: components["schemas"]["LedgerEffect"] | null;
         };
         /** @description What is known of a deleted task until its id is free again. */
         TaskDeletion: {
@@ -4990,6 +5257,8 @@ export interface components {
             next?: components["schemas"]["ScheduledRun"][] | null;
             /** @description When the burst that the task has joined will end, if that takes a second or more. In a dry run, also how upcoming clock changes affect the schedule. */
             notes?: string[];
+            /** @description In a dry run for a task with a ledger: what the write means for its periods. */
+            periods?: components["schemas"]["LedgerEffect"] | null;
             /** @description In a dry run of a task with placeholders: the request of its next run. */
             request?: components["schemas"]["RenderedRequest"] | null;
             /** @description The task's revision. Absent in a dry run. */
@@ -7919,6 +8188,11 @@ export interface operations {
                  * @example default
                  */
                 namespace?: string;
+                /**
+                 * @description Let a filter also select the runs that are `in_doubt`, whose work may be done. Defaults to `false`.
+                 * @example true
+                 */
+                in_doubt?: boolean;
             };
             header?: {
                 /**
@@ -8021,6 +8295,78 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ResolveResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    resolveExpired: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ResolveExpired"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ExpiredResolved"];
                 };
             };
             400: components["responses"]["Problem400"];
@@ -8468,6 +8814,106 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Forecast"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    healthReport: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["HealthReport"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    listLedgers: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+                /**
+                 * @description The maximum number of entries on the page. Defaults to 50.
+                 * @example 2
+                 */
+                page_size?: number;
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LedgerPage"];
                 };
             };
             400: components["responses"]["Problem400"];
@@ -9758,6 +10204,11 @@ export interface operations {
                  * @example true
                  */
                 if_unsent?: boolean;
+                /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
             };
             header?: {
                 /**
@@ -10487,6 +10938,122 @@ export interface operations {
             };
         };
     };
+    importLedger: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["LedgerContent"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `period_conflict`: Conflict with the ledger */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     pauseTask: {
         parameters: {
             query?: {
@@ -10927,6 +11494,122 @@ export interface operations {
             };
             /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule */
             422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    purgeLedger: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PurgeLedger"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `period_conflict`: Conflict with the ledger */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
                 headers: {
                     [name: string]: unknown;
                 };

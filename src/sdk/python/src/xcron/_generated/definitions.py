@@ -148,6 +148,8 @@ class ExportedLedger(TypedDict):
     """The label of the first period that is owed."""
     next: str
     """The label of the first that no due time has reached."""
+    ran_without_period: NotRequired[Sequence[Sequence[str | datetime]]]
+    """The first and the last due time of each series of runs that the task has made without `period`."""
     states: str
     """A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a`
     unfinished in a later round, `-` not opened."""
@@ -227,8 +229,8 @@ class PeriodPolicy(TypedDict):
     catch_up: NotRequired[int | None]
     """How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31."""
     first: NotRequired[str | None]
-    """The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default:
-    that of the first due time."""
+    """The label of the first period that is owed, at most ten years back. It can be corrected until a period has
+    been opened. Default: that of the first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier ones are closed. Default: `false`."""
     offset: NotRequired[int | None]
@@ -244,8 +246,8 @@ class PeriodPolicyPatch(TypedDict):
     catch_up: NotRequired[int | None]
     """How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31."""
     first: NotRequired[str | None]
-    """The label of the first period that is owed, at most ten years back. Read only when the ledger begins. Default:
-    that of the first due time."""
+    """The label of the first period that is owed, at most ten years back. It can be corrected until a period has
+    been opened. Default: that of the first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier ones are closed. Default: `false`."""
     offset: NotRequired[int | None]
@@ -376,6 +378,9 @@ class Definition(TypedDict):
     """If given, it must be the request's namespace."""
     needs: NotRequired[Needs | None]
     """The tasks whose periods come first. Requires `period`."""
+    overdue_after: NotRequired[str | timedelta | None]
+    """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
+    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
@@ -421,6 +426,9 @@ class NewTask(TypedDict):
     """If given, it must match the `namespace` query parameter."""
     needs: NotRequired[Needs | None]
     """The tasks whose periods come first. Requires `period`."""
+    overdue_after: NotRequired[str | timedelta | None]
+    """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
+    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
@@ -466,6 +474,9 @@ class DefinitionPatch(TypedDict):
     """If given, it must match the `namespace` query parameter."""
     needs: NotRequired[NeedsPatch | None]
     """The tasks whose periods come first. Requires `period`."""
+    overdue_after: NotRequired[str | timedelta | None]
+    """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
+    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""

@@ -10,8 +10,8 @@ class PeriodWait(TypedDict):
     """What a period waits for."""
 
     cause: str
-    """`parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period) or
-    `turn`."""
+    """`parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn`,
+    or `definition` (the task is deleted or has no `period`)."""
     period: NotRequired[str | None]
     """The period that is in the way. Omitted for a parent that is deleted, is unreachable or has no `period`."""
     task: NotRequired[str | None]
@@ -56,11 +56,13 @@ class PeriodStatus(TypedDict):
     in_doubt: NotRequired[bool]
     """Its work may have been done, in part or in full."""
     note: NotRequired[str]
-    """What the person wrote who has resolved it or run it."""
+    """What the person wrote who has resolved it or run it, or why xcron has not run it."""
     period: str
     """Its label, such as `2027-03-02`."""
     reason: NotRequired[str | None]
     """Why it has failed."""
+    retry_at: NotRequired[str | None]
+    """The time of its next attempt, if the last one has failed."""
     start: NotRequired[str | None]
     """When it begins."""
     state: PeriodState

@@ -137,6 +137,8 @@ class AlertWhen(TypedDict):
     it."""
     no_success_for: NotRequired[str | timedelta | None]
     """A recurring task has had no delivered run for this long, from `1s` to `365d`."""
+    overdue: NotRequired[bool | None]
+    """A run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`."""
     running_longer_than: NotRequired[str | timedelta | None]
     """A job or a request has been running for this long, from `1s` to `365d`."""
     skipped: NotRequired[bool]
@@ -299,7 +301,8 @@ class Calendar(TypedDict):
     valid_until: NotRequired[str | None]
     """The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before."""
     warning: NotRequired[str | None]
-    """Present from 30 days before `valid_until`."""
+    """Present from 30 days before `valid_until`, or, without that field, before a year for which the holidays have
+    run out."""
     weekend: NotRequired[list[str] | None]
     """The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`."""
     workdays: list[str]

@@ -104,6 +104,30 @@ Health: TypeAlias = Literal["scheduled", "running", "retrying", "failing", "paus
 `succeeded`, `failed` or `skipped`, by its last run."""
 KindFilter: TypeAlias = Literal["periodic", "one_shot"]
 """The kind of schedule that a listed task must have."""
+
+
+class LedgerEffect(TypedDict):
+    """What a write means for the periods of a task. Each list has labels, oldest first, and is omitted if it is
+    empty."""
+
+    end_at_for_next: NotRequired[str | None]
+    """An `end_at` with which the period after `last` would run too."""
+    in_doubt: NotRequired[list[str]]
+    """The periods whose work may be done already. They run only if you name them."""
+    last: NotRequired[str | None]
+    """The last period that runs before `end_at`."""
+    left_behind: NotRequired[list[str]]
+    """The periods that stay unfinished after a delete or a removal of `period`."""
+    missed: NotRequired[list[str]]
+    """The past periods that will become `missed`, because they exceed `catch_up`."""
+    next: str
+    """The first period that the task has not opened yet."""
+    skipped: NotRequired[list[str]]
+    """The periods that a later `first` closes without a run."""
+    would_run: NotRequired[list[str]]
+    """The past periods that will run, at the next due time or as soon as nothing holds them."""
+
+
 ListOrder: TypeAlias = Literal["id", "due", "created", "name"]
 """`id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`:
 oldest first. `name`: alphabetical, by the name or else the id."""
@@ -207,16 +231,6 @@ class TouchRequest(TypedDict):
     """The new time."""
 
 
-class TaskDeleted(TypedDict):
-    """The response to a delete."""
-
-    deleted: bool
-    """Always `true`."""
-    fired: NotRequired[Fired | None]
-    """Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay
-    compatible with release 0.1.0: treat that as `maybe`."""
-
-
 class ExplainQuery(TypedDict):
     """The parameters of `GET /v1/tasks/{id}/explain`."""
 
@@ -244,6 +258,20 @@ class TaskDiff(TypedDict):
     """Empty if the write would change nothing. Secrets are compared too."""
     revision: int
     """The revision that it was compared with, for `If-Match`."""
+
+
+class TaskDeleted(TypedDict):
+    """The response to a delete."""
+
+    deleted: bool
+    """`true`, except in a dry run."""
+    fired: NotRequired[Fired | None]
+    """Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay
+    compatible with release 0.1.0: treat that as `maybe`."""
+    notes: NotRequired[list[str]]
+    """In a dry run: the consequences of the write, in sentences."""
+    periods: NotRequired[LedgerEffect | None]
+    """In a dry run for a task with a ledger: what the write means for its periods."""
 
 
 class QueuedRun(TypedDict):
@@ -474,8 +502,15 @@ class Task(TypedDict):
     """The next scheduled time that has had no attempt; null if there is none."""
     next_start_at: NotRequired[str | None]
     """When the next run starts, if jitter delays it."""
+    open_failures: NotRequired[int]
+    """The number of the task's open failures. Omitted if there are none."""
     outcomes: list[Outcome]
     """The latest outcomes, oldest first."""
+    overdue: NotRequired[int]
+    """The number of the task's runs or periods that are overdue. Omitted if there are none."""
+    overdue_after: NotRequired[str | None]
+    """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
+    is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
