@@ -19,6 +19,7 @@ use xcron_types::text::escaped_json;
 use xcron_types::tokens::IdentityInCluster;
 
 mod document;
+mod ended;
 mod execute;
 pub(super) mod export;
 mod limits;
@@ -174,7 +175,7 @@ impl Sources {
         let knows_periods = caller.cluster.is_some();
         let mut plan = planner::plan(&client, &items, options, knows_periods).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
-        needs::check_skipped_parents(&client, &plan).await?;
+        ended::check_skipped_parents(&client, &plan).await?;
         renames::check(&client, &items, options.prunes, &mut plan).await?;
         losses::add_notes(&client, &items, &mut plan).await?;
         planner::add_runs(&client, &mut plan, now).await?;

@@ -1,9 +1,8 @@
 //! The `needs` of the tasks in the files: refuses cycles and unknown parents, and puts parents before their children.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::apply::manifest::{Body, Item, Kind, refusal};
-use crate::apply::planner::{Action, Plan};
+use crate::apply::manifest::{Body, Item, refusal};
 use crate::resource::found;
 use xcron_client::Client;
 use xcron_core::features::periods::form;
@@ -51,20 +50,4 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
         }
     }
     Ok(ranks)
-}
-
-/// Refuses a new task whose parent the plan skips and the cluster lacks. The node would refuse it halfway through the apply.
-pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyhow::Result<()> {
-    let steps = plan.steps.iter().filter(|step| step.kind == Kind::TASK);
-    let mut present: BTreeSet<_> = steps.clone().map(|step| step.name.clone()).collect();
-    for step in steps.filter(|step| step.action == Action::Create) {
-        let Some(Body::Task(task)) = &step.body else { continue };
-        for parent in parents(task).unwrap_or_default() {
-            if present.insert(parent.clone()) && found(client.read_task(&parent).await)?.is_none() {
-                let why = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
-                return Err(refusal(&[format!("task {} needs {parent}, {why}", step.name)]));
-            }
-        }
-    }
-    Ok(())
 }

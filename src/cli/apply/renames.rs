@@ -6,6 +6,8 @@ use crate::apply::manifest::{Body, Item};
 use crate::apply::needs::parents;
 use crate::apply::planner::{Action, Plan};
 use xcron_client::{Client, Error};
+use xcron_types::json::RawJson;
+use xcron_types::json::merge::canonical;
 use xcron_types::ledgers::LedgerPreview;
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
@@ -24,12 +26,7 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
             .dropped
             .iter()
             .filter(|(old_id, old)| is_alike((old_id, &old.definition), (id, new)));
-        let likeness = |old: &TaskSpec| {
-            (
-                old.callback.url == new.callback.url,
-                old.callback.body == new.callback.body,
-            )
-        };
+        let likeness = |old: &TaskSpec| (old.callback.url == new.callback.url, body_of(old) == body_of(new));
         let Some((old_id, old)) = alike.max_by_key(|(_, old)| likeness(&old.definition)) else {
             continue;
         };
@@ -41,7 +38,7 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
         let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
         let mut harm = harm(&periods, first.as_deref(), is_needed);
         // Tasks that share a path but not a body, such as the jobs of one worker, need not continue each other.
-        if harm.is_none() && old.next_due_at.is_some() && old.definition.callback.body == new.callback.body {
+        if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
             harm = if prunes {
                 gap(client, old_id, first.as_deref()).await?
             } else {
@@ -66,6 +63,11 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
         }
     }
     Ok(())
+}
+
+/// The JSON body in a form that can be compared. A node stores `{}` for a task without one.
+fn body_of(task: &TaskSpec) -> String {
+    canonical(task.callback.body.as_ref().map_or("{}", RawJson::as_str))
 }
 
 /// Describes the periods that the old task has not opened, and that lie before the new task's `first`.

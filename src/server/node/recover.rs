@@ -239,7 +239,9 @@ impl Offline {
     ) -> Result<(), E> {
         let mut from = key::shard(0).to_vec();
         loop {
-            let rows = self.kv.scan(Table::State, &from, &END, PAGE).map_err(NodeError::from)?;
+            // The directory's row follows the last shard in this table.
+            let end = key::shard(xcron_types::id::GroupId::DIRECTORY.0);
+            let rows = self.kv.scan(Table::State, &from, &end, PAGE).map_err(NodeError::from)?;
             let Some((last, _)) = rows.last() else { return Ok(()) };
             from = [last.as_ref(), &[0]].concat();
             for (row, state) in rows {

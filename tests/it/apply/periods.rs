@@ -148,7 +148,12 @@ async fn a_rename_stops_until_it_repeats_no_period() {
     let (setup, sink) = (Setup::new(), Sink::start().await);
     let named = |id, patch| file(&[daily(id, &sink.url("/ok/?{{period}}"), &patch)]);
     let from = |first| json!({"period": {"first": first}});
-    setup.ends(APPLY, &named("old", from("2026-12-30")), 0, "will run: 2026-12-30");
+    setup.ends(
+        APPLY,
+        &named("old", from("2026-12-30")),
+        0,
+        "schedule): 2026-12-30, 2026-12-31.",
+    );
     setup.types("clock advance --by 2h", 0, "");
     let repeating = named("new", from("2026-12-30"));
     setup.ends("plan --owner o", &repeating, 0, "apply will stop");

@@ -1,0 +1,25 @@
+//! Checks that a plan can do without the ended tasks that it skips.
+
+use std::collections::BTreeSet;
+
+use crate::apply::manifest::{Body, Kind, refusal};
+use crate::apply::needs::parents;
+use crate::apply::planner::{Action, Plan};
+use crate::resource::found;
+use xcron_client::Client;
+
+/// Refuses a new task whose parent the plan skips and the cluster lacks. The node would refuse it halfway through the apply.
+pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyhow::Result<()> {
+    let steps = plan.steps.iter().filter(|step| step.kind == Kind::TASK);
+    let mut present: BTreeSet<_> = steps.clone().map(|step| step.name.clone()).collect();
+    for step in steps.filter(|step| step.action == Action::Create) {
+        let Some(Body::Task(task)) = &step.body else { continue };
+        for parent in parents(task).unwrap_or_default() {
+            if present.insert(parent.clone()) && found(client.read_task(&parent).await)?.is_none() {
+                let why = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
+                return Err(refusal(&[format!("task {} needs {parent}, {why}", step.name)]));
+            }
+        }
+    }
+    Ok(())
+}
