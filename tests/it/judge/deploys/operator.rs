@@ -143,6 +143,8 @@ impl Operator {
     }
 
     async fn replace_as_old_client(&mut self) {
+        // The file gets the same edit. Otherwise an import would rightly refuse the task as different from the applied one.
+        self.bank.lock().file.edits += 1;
         for id in [&self.file().clearing_id(), STATEMENT] {
             let path = format!("/v1/tasks/{id}");
             let Ok(before) = self.api.get(&path).await else {
@@ -152,7 +154,7 @@ impl Operator {
                 .into_iter()
                 .filter_map(|field| Some((field, before.get(field)?.clone())))
                 .collect();
-            task["labels"]["client"] = json!("old");
+            task["labels"]["edit"] = json!(self.file().edits.to_string());
             let response = self.api.call(Method::PUT, &path, &task).await;
             let after = self.api.get(&path).await.unwrap_or_default();
             if response.is_err() || ["period", "needs"].iter().any(|field| before[field] != after[field]) {
