@@ -74,9 +74,12 @@ impl Item {
     }
 
     pub fn redrive(&mut self, now: Timestamp) {
+        if matches!(self.state_at(now), State::Failed | State::Cancelled) {
+            (self.redrives, self.due[1]) = (self.redrives + 1, self.due[1].max(now));
+        }
+        // A job that has timed out goes on until its redrive arrives.
         if matches!(self.state, State::Failed | State::Cancelled) {
-            (self.state, self.due[1]) = (State::Redriven, self.due[1].max(now));
-            self.redrives += 1;
+            self.state = State::Redriven;
         }
     }
 
@@ -255,8 +258,8 @@ impl Work {
                 .parents(item)
                 .map(|day| day.due[1])
                 .fold(item.due[1], Timestamp::max);
-            // A child that was paused or skipped is late for a reason of its own.
-            let only_waits = controls.paused_until < item.due[0] && !controls.has_skipped;
+            // A child that was paused or skipped, or whose flow is paused, is late for a reason of its own.
+            let only_waits = controls.paused_until < item.due[0] && !controls.has_skipped && !controls.is_flow_paused;
             if only_waits && now < item.due[0] + PARENT_WAIT {
                 return Some(Verdict::Exempt("parent"));
             }
