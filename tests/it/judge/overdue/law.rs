@@ -270,7 +270,7 @@ impl Records {
                     Verdict::Failed => (unfinished, at_most) = (unfinished + 1, at_most + 1),
                     // A delete turns unfinished periods into open failures.
                     Verdict::Overdue if self.work.controls[task as usize].is_deleted => {
-                        (unfinished, at_most) = (unfinished + 1, at_most + 1)
+                        (unfinished, at_most) = (unfinished + 1, at_most + 1);
                     }
                     Verdict::Overdue => (unfinished, at_least, at_most) = (unfinished + 1, at_least + 1, at_most + 1),
                 }
