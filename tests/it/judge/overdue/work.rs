@@ -245,7 +245,8 @@ impl Work {
         }
         if is_recent(controls.timed_pause_end) {
             // The end of a pause does not start a cancelled period, and does not end a wait for a parent.
-            let will_start = state != State::Cancelled && !self.waits_for_parent(item);
+            // A pause does not hold a redrive at all.
+            let will_start = state != State::Cancelled && item.redrives == 0 && !self.waits_for_parent(item);
             let is_paused = now < controls.timed_pause_end;
             return Some(if will_start && is_paused {
                 Verdict::Exempt("pause")
