@@ -172,14 +172,15 @@ async fn at_most_once_fires_and_retries_use_new_connections() {
     let node = place.node().set("retry.first_delay_ms", 100).start().await;
     let mut client = node.client();
     let (url, seen) = target_that_resets_the_second().await;
-    let due = wall_secs() + 2;
+    // Read for each task, because sixty creates can take longer than the lead on a busy machine.
+    let due = || wall_secs() + 2;
     let ids = |prefix: &str| (0..30).map(|n| format!("{prefix}-{n}")).collect::<Vec<_>>();
     let (once, usual) = (ids("once"), ids("usual"));
     for (n, id) in (0_u64..).zip(&once) {
-        client.create(at_most_once(id, due + n % 3, &url)).await.done();
+        client.create(at_most_once(id, due() + n % 3, &url)).await.done();
     }
     for (n, id) in (0_u64..).zip(&usual) {
-        client.create(one_shot(id, due + n % 3, &url, "{}")).await.done();
+        client.create(one_shot(id, due() + n % 3, &url, "{}")).await.done();
     }
     for id in &once {
         assert_eq!(ended(&mut client, id).await["verdict"], "delivered", "{id}");

@@ -138,7 +138,12 @@ impl SurveyedTask {
     pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
         // Reads never wait, so without this a long step would delay the runs on its thread.
         tokio::task::coop::consume_budget().await;
-        match store.state(key)? {
+        let state = store.state(key)?;
+        // One ledger can cost as much as hundreds of timers.
+        if state.as_ref().is_some_and(|state| state.any_ledger().is_some()) {
+            tokio::task::yield_now().await;
+        }
+        match state {
             Some(state) if may_owe(&state, now_ms) || !state.failed.is_empty() => Ok(Some(Self {
                 task: store.task(key)?,
                 state,

@@ -152,7 +152,7 @@ async fn a_rename_stops_until_it_repeats_no_period() {
         APPLY,
         &named("old", from("2026-12-30")),
         0,
-        "schedule): 2026-12-30, 2026-12-31.",
+        "waiting): 2026-12-30, 2026-12-31.",
     );
     setup.types("clock advance --by 2h", 0, "");
     let repeating = named("new", from("2026-12-30"));

@@ -120,6 +120,11 @@ impl<'a> Assessment<'a> {
         overdue.map(|(item, _)| item)
     }
 
+    /// The number of owed runs and periods, which is a measure of what this assessment has cost.
+    pub fn owed_count(&self) -> usize {
+        self.owed.len()
+    }
+
     pub fn overdue_count(&self) -> u64 {
         self.overdue().count() as u64
     }

@@ -52,8 +52,13 @@ impl<'t> Dates<'t> {
         let (Some(calendar), day) = (self.calendar, Day(index.into())) else {
             return true;
         };
-        let was_business_day =
-            || index >= ledger.next && calendar.as_of(self.end_ms(index).max(self.created_ms + 1)).has(day);
+        // A new ledger judges its past by the calendar at its creation. A re-created task continues an older ledger.
+        let began_ms = if ledger.reserved_ms == 0 {
+            self.created_ms + 1
+        } else {
+            0
+        };
+        let was_business_day = || index >= ledger.next && calendar.as_of(self.end_ms(index).max(began_ms)).has(day);
         calendar.days.has(day) && (calendar.days.workdays.binary_search(&day).is_ok() || was_business_day())
     }
 
@@ -92,12 +97,22 @@ impl<'t> Dates<'t> {
 
     /// The period of a due time of the schedule.
     pub(crate) fn own(&self, due_ms: u64) -> u32 {
+        self.own_as_of(due_ms, u64::MAX)
+    }
+
+    /// The periods that runs with these due times may have done, by today's calendar or by the one that was in force then.
+    pub(super) fn reached_by(&self, (first_ms, last_ms): (u64, u64)) -> std::ops::RangeInclusive<u32> {
+        self.own(first_ms).min(self.own_as_of(first_ms, first_ms))
+            ..=self.own(last_ms).max(self.own_as_of(last_ms, last_ms))
+    }
+
+    fn own_as_of(&self, due_ms: u64, at_ms: u64) -> u32 {
         let unmoved = self
             .timetable
             .as_ref()
             .and_then(|table| table.business()?.unmoved_date(due_ms));
         let (date, PeriodRule { unit, lag, .. }) = (unmoved.unwrap_or_else(|| self.clock.day(due_ms)), self.rule);
-        match (self.calendar.map(|calendar| calendar.as_of(u64::MAX)), *lag) {
+        match (self.calendar.map(|calendar| calendar.as_of(at_ms)), *lag) {
             (Some(calendar), 0) => unit.index(calendar.shifted(Day(date.0 + 1), -1)),
             (Some(calendar), lag) => unit.index(calendar.shifted(date, -i64::from(lag))),
             (None, lag) => unit.index(date).saturating_sub(lag.into()),

@@ -83,7 +83,7 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
     let lists = [
         (
             if has_backlog { &effect.would_run[..] } else { &[] },
-            "Past periods that will run (not before the next due time, unless you resume the task or change its schedule)",
+            "Past periods that will run (at the next due time, or sooner if they were already waiting)",
         ),
         (&effect.missed, "Periods beyond `catch_up`, which will be missed"),
         (&effect.in_doubt, "Periods in doubt, which run only if you name them"),

@@ -13,46 +13,19 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     };
     let dates = task.and_then(Dates::of);
     let created_ms = task.map_or(0, |task| task.created_ms);
-    // A period from before the task's creation is owed only from the due time that opens it.
-    let scheduled_ms = |index| dates.as_ref()?.due_of(index).filter(|due_ms| *due_ms >= created_ms);
+    // A period from before the task's creation is owed only from the due time that opens it. Comparing the numbers first
+    // spares a long catch-up one search in the schedule for each period.
+    let at_creation = dates.as_ref().map_or(0, |dates| dates.own(created_ms));
+    let scheduled_ms = |index: u32| {
+        dates
+            .as_ref()
+            .filter(|_| index + 1 >= at_creation)?
+            .due_of(index)
+            .filter(|due_ms| *due_ms >= created_ms)
+    };
     let mut owed = Vec::new();
     if let Some(dates) = dates.as_ref().filter(|_| !ledger.is_imported) {
-        owed.extend(dates.overlooked(ledger).map(|index| {
-            let missed = unsent(ledger.first_round(index), Reason::Missed, now_ms);
-            Owed::new(missed.fire, dates.end_ms(index), late_workday(missed))
-        }));
-        let passed = dates.passed(ledger, state, now_ms);
-        for index in passed.filter(|index| dates.owes(ledger, *index) && ledger.mark(*index) == Mark::Unopened) {
-            let first_due_ms = || {
-                dates
-                    .timetable
-                    .as_ref()?
-                    .next_after(created_ms)
-                    .filter(|_| ledger.next == ledger.first && ledger.reserved_ms == 0)
-            };
-            let due_ms = scheduled_ms(index)
-                .or_else(first_due_ms)
-                .or_else(|| dates.due_of(index))
-                .unwrap_or_else(|| dates.end_ms(index));
-            let cause = match state.next_due_ms {
-                _ if state.pause.is_some() => Cause::Paused,
-                Some(next_ms) if next_ms <= now_ms => Cause::Queued,
-                _ => Cause::NotStarted,
-            };
-            let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
-            owed.push(Owed {
-                // A client has postponed the due time, which is like a pause with an end.
-                excused_until_ms: state
-                    .next_due_ms
-                    .filter(|_| state.is_touched && state.moved_from_ms != 0)
-                    .unwrap_or(0),
-                ..Owed::new(
-                    ledger.first_round(index).fire(due_ms, 0),
-                    not_before_ms.max(due_ms + state.delay_ms),
-                    cause,
-                )
-            });
-        }
+        owed = unopened(dates, (ledger, state), &scheduled_ms, (created_ms, now_ms));
     }
     let blocker = blocker(ledger, state);
     let has_parents = dates.as_ref().is_some_and(|dates| !dates.rule.needs.is_empty());
@@ -89,6 +62,52 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
         }
     }
     owed.sort_by_key(|item| item.fire.trigger);
+    owed
+}
+
+/// The periods that are owed although no due time has opened them.
+fn unopened(
+    dates: &Dates<'_>,
+    (ledger, state): (&PeriodLedger, &TaskState),
+    scheduled_ms: &dyn Fn(u32) -> Option<u64>,
+    (created_ms, now_ms): (u64, u64),
+) -> Vec<Owed> {
+    let mut owed = Vec::new();
+    owed.extend(dates.overlooked(ledger).map(|index| {
+        let missed = unsent(ledger.first_round(index), Reason::Missed, now_ms);
+        Owed::new(missed.fire, dates.end_ms(index), late_workday(missed))
+    }));
+    let passed = dates.passed(ledger, state, now_ms);
+    let is_new = !passed.is_empty() && ledger.next == ledger.first && ledger.reserved_ms == 0;
+    let first_due_ms = dates
+        .timetable
+        .as_ref()
+        .filter(|_| is_new)
+        .and_then(|table| table.next_after(created_ms));
+    for index in passed.filter(|index| dates.owes(ledger, *index) && ledger.mark(*index) == Mark::Unopened) {
+        let due_ms = scheduled_ms(index)
+            .or(first_due_ms)
+            .or_else(|| dates.due_of(index))
+            .unwrap_or_else(|| dates.end_ms(index));
+        let cause = match state.next_due_ms {
+            _ if state.pause.is_some() => Cause::Paused,
+            Some(next_ms) if next_ms <= now_ms => Cause::Queued,
+            _ => Cause::NotStarted,
+        };
+        let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
+        owed.push(Owed {
+            // A client has postponed the due time, which is like a pause with an end.
+            excused_until_ms: state
+                .next_due_ms
+                .filter(|_| state.is_touched && state.moved_from_ms != 0)
+                .unwrap_or(0),
+            ..Owed::new(
+                ledger.first_round(index).fire(due_ms, 0),
+                not_before_ms.max(due_ms + state.delay_ms),
+                cause,
+            )
+        });
+    }
     owed
 }
 

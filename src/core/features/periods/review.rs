@@ -19,12 +19,8 @@ pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_
             review.skipped.push(index);
         }
     }
-    for index in upkeep
-        .plain_runs_ms
-        .iter()
-        .flat_map(|(first_ms, last_ms)| dates.own(*first_ms)..=dates.own(*last_ms))
-    {
-        let is_known = review.in_doubt.last().is_some_and(|last| last.run.index == index);
+    for index in upkeep.plain_runs_ms.iter().flat_map(|series| dates.reached_by(*series)) {
+        let is_known = review.in_doubt.last().is_some_and(|last| last.run.index >= index);
         if is_known || ledger.is_closed(index) || (ledger.mark(index) == Mark::Unopened && !dates.owes(ledger, index)) {
             continue;
         }

@@ -28,6 +28,8 @@ use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
 /// The pause after a pass, in steps: this many for each step that the pass took, and at most [`PAUSE_STEPS_MAX`].
 const PAUSE_STEPS: u64 = 5;
 const PAUSE_STEPS_MAX: u64 = 30;
+/// The runs and periods that a step may assess for each task of its budget.
+const ITEMS_PER_TASK: usize = 32;
 /// A backlog is compared with its size this long ago, or up to twice as long.
 const TREND_MS: u64 = 5 * 60_000;
 /// The flows of a group whose backlog is measured.
@@ -90,6 +92,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             rules,
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
+            items: 0,
         };
         for (index, pass) in passes.iter_mut().filter(|(_, pass)| pass.first_step <= step) {
             search.advance(*index, pass, step, &mut reporter).await?;
@@ -100,6 +103,11 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         search.look_ahead(is_slow, &mut reporter).await?;
         reporter.propose().await;
         search.publish();
+        // Long ledgers use up the budget of several steps.
+        let spent = PAUSE_STEPS_MAX.min((reporter.items / (ITEMS_PER_TASK * search.limit())) as u64);
+        for _ in 0..spent {
+            tokio::time::sleep(STEP_INTERVAL).await;
+        }
     }
 }
 
@@ -246,6 +254,8 @@ struct Reporter<'g> {
     report: OverdueReport,
     /// A task can be in several indexes, but must be in a report only once.
     seen: BTreeSet<TaskKey>,
+    /// The runs and periods that were assessed.
+    items: usize,
 }
 
 impl Reporter<'_> {
@@ -262,6 +272,7 @@ impl Reporter<'_> {
             return Ok(Vec::new());
         };
         let assessment = task.assess(&self.around);
+        self.items += assessment.owed_count();
         if self.seen.insert(key) {
             assessment.report(key, &self.rules, &mut self.report);
         }
@@ -309,6 +320,7 @@ pub(crate) async fn report_now(
             rules: rules.clone(),
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
+            items: 0,
         };
         for key in keys {
             let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else {
