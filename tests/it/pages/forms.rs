@@ -50,12 +50,7 @@ async fn edit(browser: &mut Client, sink: &Sink) {
     let task = |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "delivery": "at_most_once"});
     call(browser, Method::PUT, "/v1/tasks/order", task("/fail")).await;
     shows(browser, "/failed", "/tasks/order").await;
-    shows(
-        browser,
-        "/?namespace=other",
-        "Callbacks are failing in namespace default",
-    )
-    .await;
+    shows(browser, "/?namespace=other", "Namespace default: A run of").await;
     let mut send = async |path, compared: &str| {
         let fields = [
             ("do", "save"),
