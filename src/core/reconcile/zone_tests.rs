@@ -10,7 +10,7 @@ fn zone(node: NodeId) -> &'static str {
 }
 
 fn safe_voters() -> impl Strategy<Value = Vec<NodeId>> {
-    (Just(Vec::from_iter(0..12)).prop_shuffle(), 1..=2_usize).prop_map(|(nodes, minority)| {
+    (Just((0..12).collect::<Vec<_>>()).prop_shuffle(), 1..=2_usize).prop_map(|(nodes, minority)| {
         let mut voters = Vec::new();
         for node in nodes {
             if voters.iter().filter(|other| zone(**other) == zone(node)).count() < minority {
