@@ -145,5 +145,5 @@ async fn play_together(scripts: &[&Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_deploy_repeats_or_drops_a_period() {
-    judge(draw, play, &FAULTS, WORTH_REACHING).await;
+    judge(draw, play, &FAULTS, WORTH_REACHING, &[]).await;
 }

@@ -91,6 +91,7 @@ pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
     play: impl AsyncFn(&[Script<Settings, Step>]) -> Vec<Option<Transcript>>,
     kinds_of_fault: &[&str],
     worth_reaching: &str,
+    regression_seeds: &[u64],
 ) {
     let play_all = async |scripts: Vec<Script<Settings, Step>>| -> Vec<_> {
         let nodes = stream::iter(scripts.chunks(SCRIPTS_PER_NODE)).map(|scripts| play(scripts));
@@ -101,7 +102,10 @@ pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
             .collect()
     };
     let (first, count) = (setting("XCRON_TEST_SEED", 1), setting("XCRON_TEST_JUDGE_SEEDS", SEEDS));
-    let mut played = play_all((first..first + count).map(draw).collect()).await;
+    let mut seeds: Vec<u64> = (first..first + count).collect();
+    seeds.extend(regression_seeds.iter().filter(|_| (first, count) == (1, SEEDS)));
+    let count = seeds.len();
+    let mut played = play_all(seeds.into_iter().map(draw).collect()).await;
     assert!(!played.is_empty(), "no script got all its responses");
     // Only then is the same reached in every run.
     let is_complete = first == 1 && (1..=SEEDS).all(|seed| played.iter().any(|(script, _)| script.seed == seed));

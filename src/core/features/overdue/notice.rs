@@ -10,7 +10,7 @@ use crate::features::overdue::findings::subject;
 use crate::features::overdue::item::{Cause, Owed, command};
 use crate::op::alert::OverdueReport;
 use crate::reason::Reason;
-use crate::task::{FireKey, Verdict};
+use crate::task::{FireKey, Outcome, Verdict};
 use xcron_types::id::TaskKey;
 
 const REMINDER_MS: u64 = 24 * 60 * 60_000;
@@ -87,18 +87,25 @@ impl Assessment<'_> {
     /// When the rule has reported this period as a failure, if it has.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &Owed) -> Option<u64> {
         let after = rule.when.failed_after?;
+        let alerted_ms = |outcome: &Outcome| {
+            let was_alerted = match outcome.reason {
+                Reason::Missed | Reason::Restored => true,
+                Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
+                _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= after,
+            };
+            was_alerted.then_some(outcome.at_ms)
+        };
         let at_ms = match &item.cause {
             Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.around.now_ms)?,
-            Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => {
-                let was_alerted = match outcome.reason {
-                    Reason::Missed | Reason::Restored => true,
-                    _ => {
-                        outcome.verdict == Verdict::Failed
-                            && !matches!(outcome.reason, Reason::Cancelled | Reason::Deleted | Reason::Updated)
-                            && self.state.consecutive_failures().max(1) >= after
-                    }
-                };
-                was_alerted.then_some(outcome.at_ms)?
+            Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => alerted_ms(outcome)?,
+            // A period that is being retried has another cause now, but its failure is still in the history.
+            _ if is_period(item) => {
+                let run = item.run(self.state);
+                self.state
+                    .outcomes
+                    .iter()
+                    .filter(|outcome| outcome.run() == run)
+                    .find_map(alerted_ms)?
             }
             _ => return None,
         };

@@ -95,6 +95,18 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
             }
         }
         let now = first.map_or(Parents::Met, |(due_ms, task, unmet)| {
+            // A parent's period that starts late gets a later due time, which must not make an overdue child look healthy.
+            if let Stage::Waiting(
+                old @ Parents::Unmet {
+                    task: parent,
+                    unmet: awaited,
+                    is_overdue: true,
+                },
+            ) = &entry.stage
+                && (parent, &awaited.period) == (task, &unmet.period)
+            {
+                return old.clone();
+            }
             let alert_ms = due_ms.max(entry.due_ms).max(entry.not_before_ms) + rule.alert_after_ms;
             judged.alert_ms = judged
                 .alert_ms
