@@ -82,7 +82,7 @@ named_enum! {
 }
 
 named_enum! {
-    /// What a finding is about. Later releases may add kinds.
+    /// The kind of problem that a finding reports. Later releases may add kinds.
     #[derive(PartialOrd, Ord)]
     #[non_exhaustive]
     pub enum FindingKind {

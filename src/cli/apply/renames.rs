@@ -92,7 +92,7 @@ fn is_alike((old_id, old): (&str, &TaskSpec), (new_id, new): (&str, &TaskSpec)) 
     old_unit == new_unit && (old_path == new_path || old_path.replace(old_id, new_id) == new_path)
 }
 
-/// What goes wrong if a task that begins with `first` replaces one with these periods. Labels of one unit sort by date.
+/// Describes the harm if a task that begins with `first` replaces one with these periods. Labels of one unit sort by date.
 fn harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool) -> Option<String> {
     let Some(first) = first else {
         return (!periods.is_empty()).then(|| "its first period cannot be determined in advance".to_owned());

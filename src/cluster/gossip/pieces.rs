@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::gossip::seal::{DATAGRAM_BYTES_MAX, SEAL_BYTES};
 
-/// What fits into an MTU of 1,280 after the headers of IPv6 and UDP, and the seal.
+/// The largest payload that fits into an MTU of 1,280 bytes after the headers of IPv6 and UDP, and the seal.
 pub(super) const UNSPLIT_BYTES_MAX: usize = 1_280 - 40 - 8 - SEAL_BYTES;
 const EMPTY_ACK: [u8; 5] = [0x53, 0xb0, 0, 2, 0];
 const ID_BYTES: usize = 8;

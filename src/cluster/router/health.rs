@@ -41,7 +41,7 @@ pub trait HealthCalls: Send + Sync + 'static {
     /// Closes the namespace's failures whose tasks have expired, and returns their number.
     fn resolve_expired<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<u64>>;
 
-    /// What this node knows for judging a single task.
+    /// The cluster state, as this node knows it, that decides whether a single task is overdue.
     fn surroundings(&self, now_ms: u64) -> Option<Surroundings>;
 }
 

@@ -161,7 +161,7 @@ impl SurveyedTask {
     }
 }
 
-/// What the leader's passes have found in one group.
+/// The results of the leader's search for overdue work in one group.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct GroupSurvey {

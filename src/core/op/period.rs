@@ -31,7 +31,7 @@ pub(crate) enum Change {
     Review(Review),
 }
 
-/// What follows for an upgraded ledger from an edit, a resume, a calendar change or the end of the schedule.
+/// The changes to an upgraded ledger after an edit, a resume, a calendar change or the end of the schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Review {
     /// The periods that a later `first` closes.

@@ -1,4 +1,4 @@
-//! What a task remembers so that each overdue run or period is reported only once. Stored: frozen.
+//! The marks that a task keeps so that each overdue run or period is reported only once. Their stored format must not change.
 
 use std::ops::RangeInclusive;
 

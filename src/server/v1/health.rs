@@ -115,7 +115,7 @@ async fn report(
     Ok(Json(HealthReport::new(only.map(str::to_owned), findings)))
 }
 
-/// What each node has said about itself. A live node that has not responded is added to `unread`.
+/// The findings from each node's report about itself. A live node that has not responded is added to `unread`.
 fn of_nodes(
     status: &ClusterStatus,
     mut nodes: BTreeMap<String, Vec<HealthFinding>>,

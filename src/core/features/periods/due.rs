@@ -28,8 +28,8 @@ impl RestoredLedgers {
     }
 }
 
-/// What does not wait for a due time: the doubts after a restore or an import, new business days, the end of a hold,
-/// and what `review.rs` computes.
+/// The ledger changes that need no due time: the doubts after a restore or an import, new business days, the end of a hold,
+/// and the changes that `review.rs` computes.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
     let change = if ledger.is_imported || ledger.epoch < restored.epoch {

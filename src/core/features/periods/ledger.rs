@@ -54,7 +54,7 @@ pub struct PeriodLedger {
     pub(crate) upkeep: Option<Upkeep>,
 }
 
-/// What an upgraded ledger remembers for its leader's next review. Replicas cannot act on it themselves, because that needs time zones.
+/// The state that an upgraded ledger keeps for its leader's next review. Replicas cannot do the review, because that needs time zones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Upkeep {
     /// When an operation has asked for a review.

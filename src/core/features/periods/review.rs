@@ -7,7 +7,7 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
-/// What follows for a ledger that a new definition has continued. The changes are also made in `ledger`, which is a copy.
+/// Computes the changes to a ledger that a new definition has continued. They are also made in `ledger`, which is a copy.
 pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
     let Some(upkeep) = ledger.upkeep.clone().filter(|upkeep| upkeep.review_ms.is_some()) else {

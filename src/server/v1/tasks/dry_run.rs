@@ -140,7 +140,7 @@ async fn describe(
     Ok(Tagged(0, Upserted { body, location: None }))
 }
 
-/// What a delete would leave behind.
+/// The dry run of a delete, which reports the work that the delete would leave behind.
 pub(super) async fn delete(
     api: &ApiState,
     limit: Option<Duration>,

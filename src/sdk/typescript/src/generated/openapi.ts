@@ -3142,7 +3142,7 @@ export interface components {
             target?: string | null;
         };
         /**
-         * @description What a finding is about. Later releases may add kinds.
+         * @description The kind of problem that a finding reports. Later releases may add kinds.
          * @enum {string}
          */
         FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "unknown";
