@@ -53,20 +53,27 @@ def test_the_unsigned_test_header_does_not_lose_a_run(world, name):
     assert world.events(name) == []
 
 
-def batched(world, orders, **options):
-    callback = {"url": world.url + "/xcron/work", "sign_with": "shop", "batch": {}, "timeout": "4s"}
-    task = {"schedule": {"at": datetime.now(UTC) + timedelta(seconds=2)}, **options}
-    world.client.batch(task | {"id": order["name"], "callback": callback | {"body": order}} for order in orders)
+def batched(world, orders, timeout, **options):
+    callback = {"url": world.url + "/xcron/work", "sign_with": "shop", "batch": {}, "timeout": timeout}
+    tasks = [{"id": order["name"], "callback": callback | {"body": order}, **options} for order in orders]
+    while tasks:
+        schedule = {"at": datetime.now(UTC) + timedelta(seconds=2)}
+        results = world.client.batch(task | {"schedule": schedule} for task in tasks)
+        # On a busy machine, the instant can pass before a node reads the request.
+        assert {result["problem"]["code"] for result in results if result.get("problem")} <= {"past"}
+        tasks = [task for task, result in zip(tasks, results, strict=True) if result.get("problem")]
     return [world.outcome(order["name"]) for order in orders]
 
 
 def test_only_the_failed_runs_of_a_batch_fail(world, name):
     orders = [{"name": f"{name}-{number}", "fail": fail} for number, fail in enumerate(["raise", "respond", None] * 4)]
-    assert [run["verdict"] for run in batched(world, orders, retry="none")] == ["failed", "failed", "delivered"] * 4
+    # A receiver also lists the runs that it had no time to start, so the timeout must be out of reach.
+    runs = batched(world, orders, "10m", retry="none")
+    assert [run["verdict"] for run in runs] == ["failed", "failed", "delivered"] * 4
 
 
 def test_a_batch_that_outlasts_its_timeout_is_done_in_parts(world, name):
     orders = [{"name": f"{name}-{number}", "ms": 300} for number in range(48)]
-    runs = batched(world, orders, retry={"max_attempts": 20, "initial_delay": "1s", "factor": 1})
+    runs = batched(world, orders, "4s", retry={"max_attempts": 20, "initial_delay": "1s", "factor": 1})
     assert [world.events(order["name"]) for order in orders] == [["began", "done"]] * 48
     assert {attempt["reason"] for run in runs for attempt in run["log"]} == {"rejected", "http_200"}
