@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs tests/conformance on the applications that scripts/check.sh has built.
-# Usage: scripts/conformance.sh PROGRAM [full | bench | APP-DATABASE...]
+# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | burst | bench] [STACK-DATABASE...]
 set -euo pipefail
-XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [full | bench | APP-DATABASE...]}")
+XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | burst | bench] [STACK-DATABASE...]}")
 shift
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -11,31 +11,25 @@ export PYTHONPYCACHEPREFIX=$CARGO_TARGET_DIR/sdk-python/cache PATH=$PATH:/usr/sb
 unset XCRON_API XCRON_TOKEN XCRON_NAMESPACE
 
 at_once=$(($(nproc) * 3 / 2)) arguments=(-m pytest -q -p no:cacheprovider --tb=short tests/conformance)
-case ${1:-gate} in
-gate) set -- java-mariadb django-postgresql flask-mariadb typescript-postgresql fastapi-sqlite rust-sqlite ;;
-full) export CONFORMANCE_ORDERS=2000 && set -- {java,django,flask,fastapi,typescript}-{postgresql,mariadb,sqlite} rust-sqlite ;;
-bench) at_once=1 arguments=(tests/conformance/bench.py) && set -- {fastapi,typescript,java}-{postgresql,mariadb} ;;
+export CONFORMANCE_MODE=gate
+case ${1:-} in gate | full | drills | burst | bench) CONFORMANCE_MODE=$1 && shift ;; esac
+case $CONFORMANCE_MODE in
+full | drills) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-500} ;;
+burst) at_once=1 ;;
+bench)
+    at_once=1 arguments=(tests/conformance/bench.py)
+    [ $# -gt 0 ] || set -- {fastapi,typescript,java}-{postgresql,mariadb}
+    ;;
 esac
 
-is_ready() {
-    case $1 in
-    java | typescript) [ -d "$CARGO_TARGET_DIR/sdk-$1/conformance" ] ;;
-    rust) [ -x "$CARGO_TARGET_DIR/debug/examples/conformance" ] ;;
-    postgresql) command -v initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' ;;
-    mariadb | mysql) command -v "$1d" ;;
-    *) [ -d "$CARGO_TARGET_DIR/sdk-python/site" ] ;;
-    esac >/dev/null
-}
-
-pairs=()
-for pair; do
-    if is_ready python && is_ready "${pair%-*}" && is_ready "${pair#*-}"; then
-        pairs+=("$pair")
-    else
-        echo "NOT RUN: the conformance of $pair needs its database's server, and what scripts/check.sh builds"
-    fi
-done
+if [ ! -d "$CARGO_TARGET_DIR/sdk-python/site" ]; then
+    echo 'NOT RUN: the conformance suite needs the Python SDK, which scripts/sdk-python.sh builds'
+    exit
+fi
+python=$CARGO_TARGET_DIR/sdk-python/venv/bin/python
+plan=$("$python" tests/conformance/matrix.py "$CONFORMANCE_MODE" "$@")
+sed -n '/^NOT RUN/p' <<<"$plan"
 # shellcheck disable=SC2016 # The inner shell expands these.
-printf '%s\n' "${pairs[@]}" | xargs -r -P "$at_once" -I {} env CONFORMANCE={} \
+sed '/^NOT RUN/d' <<<"$plan" | xargs -r -P "$at_once" -I {} env CONFORMANCE={} \
     bash -c 'output=$("$@" 2>&1); status=$?; echo "$CONFORMANCE: $output"; exit $((status > 0))' - \
-    timeout -s INT 1200 "$CARGO_TARGET_DIR/sdk-python/venv/bin/python" "${arguments[@]}"
+    timeout -s INT 1200 "$python" "${arguments[@]}"

@@ -1,12 +1,36 @@
+import os
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from world import APP, World
+from world import STACK, World
 
-# The Rust SDK has no database.
-collect_ignore = ["test_store.py", "test_timers.py", "test_trial.py"] if APP == "rust" else []
+RECEIVER = {"callbacks", "failover", "jobs"}
+DATABASE = {"protocol", "store", "timers", "trial"}
+DRILLS = {"stuck", "trial"}
+
+
+def pytest_ignore_collect(collection_path):
+    suite, drills = (RECEIVER | DATABASE, DRILLS) if STACK.has_timers else (RECEIVER, set())
+    if STACK.drills_only:
+        suite = drills
+    modes = {"gate": suite, "full": suite | drills, "drills": drills, "burst": {"burst"}}
+    topic = collection_path.stem.removeprefix("test_")
+    return (
+        topic in RECEIVER | DATABASE | DRILLS | {"burst"} and topic not in modes[os.environ["CONFORMANCE_MODE"]]
+    ) or None
+
+
+@pytest.fixture
+def record(capsys):
+    """Prints a measurement, even if the test passes."""
+
+    def record(text):
+        with capsys.disabled():
+            print(f"\n{os.environ['CONFORMANCE']}: {text}")
+
+    return record
 
 
 @pytest.fixture(scope="session")

@@ -1,6 +1,5 @@
 """Real database servers, each with its own folder and port."""
 
-import glob
 import os
 import re
 import shutil
@@ -13,12 +12,9 @@ from pathlib import Path
 from support import eventually, reserved_address
 
 from apps.drivers import connect
+from matrix import tool
 
 MANUAL = (Path(__file__).parents[2] / "doc/timers.md").read_text()
-
-
-def tool(name):
-    return shutil.which(name, path=os.pathsep.join([os.environ["PATH"], *glob.glob("/usr/lib/postgresql/*/bin")]))
 
 
 class Database:

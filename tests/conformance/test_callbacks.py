@@ -41,7 +41,9 @@ def test_a_run_in_progress_is_not_acknowledged(world, name, gate, pool):
 
 
 def test_an_older_generation_is_fenced(world, name):
-    assert [send(world, name, id=f"{name}{number}", generation=number) for number in (2, 1, 3)] == [200, 409, 200]
+    # A stalled node began its attempt before the new leader's arrived.
+    statuses = [send(world, name, id=f"{name}{number}", generation=number, age=60) for number in (2, 1, 3)]
+    assert statuses == [200, 409, 200]
 
 
 def test_a_test_call_runs_nothing(world, name):

@@ -30,7 +30,7 @@ def test_a_lease_lasts_as_long_as_its_process(world, name, gate, pool):
 def test_a_process_that_has_lost_its_lease_commits_nothing(world, name, gate, pool):
     first = pool.submit(credit, world, 0, name, gate=str(gate))
     eventually(lambda: world.events(name))
-    world.sql(f"DELETE FROM xcron_runs WHERE id = '{name}'")
+    world.sql(f"DELETE FROM xcron_runs WHERE id IN ('{name}', 'lease:{name}')")
     assert credit(world, 1, name) == 200
     gate.touch()
     assert (first.result(), world.sql.effects(name)) == (500, ["credited"])

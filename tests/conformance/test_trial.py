@@ -11,7 +11,7 @@ from contextlib import suppress
 import httpx
 from support import PATIENCE, eventually
 
-from world import APP, DATABASE
+from world import DATABASE
 
 ORDERS = int(os.environ.get("CONFORMANCE_ORDERS", "150"))
 
@@ -41,11 +41,11 @@ class Customers:
                 self.post("/pay", name=name, ms=dice.choice(delays), fail=dice.choice([None] * 9 + ["raise"]))
 
     def go_on(self):
-        goal = len(self.placed) + ORDERS / 6
+        goal = len(self.placed) + ORDERS / 7
         eventually(lambda: len(self.placed) >= goal)
 
 
-def test_each_order_is_paid_or_released_once(world, capsys):
+def test_each_order_is_paid_or_released_once(world, record):
     customers, backup = Customers(world), world.folder / "backup"
     with ThreadPoolExecutor(count := max(4, ORDERS // 100)) as pool:
         threads = [pool.submit(customers.shop, seed) for seed in range(count)]
@@ -58,9 +58,12 @@ def test_each_order_is_paid_or_released_once(world, capsys):
                 world.start_apps()
             with world.outage():
                 customers.go_on()
-            world.apps[0].process.terminate()
-            customers.go_on()
-            world.apps[0].process.wait(PATIENCE)
+            # A rolling deploy.
+            for app in world.apps:
+                world.start_apps()
+                app.process.terminate()
+                customers.go_on()
+                app.process.wait(PATIENCE)
             world.restore(backup)
             customers.go_on()
         finally:
@@ -73,8 +76,7 @@ def test_each_order_is_paid_or_released_once(world, capsys):
     for name, what in world.sql("SELECT name, what FROM effects WHERE name LIKE 'trial-%' ORDER BY what"):
         effects[name].append(what)
     fates = Counter(" ".join(fate) for fate in effects.values())
-    with capsys.disabled():
-        print(f"\n{APP} on {DATABASE}: {dict(fates)}; {len(customers.rolled_back)} rolled back")
+    record(f"{len(effects)} orders: {dict(fates)}; {len(customers.rolled_back)} rolled back")
     assert fates.keys() == {"paid placed", "placed released"}
     assert customers.placed <= effects.keys()
     assert not customers.rolled_back & effects.keys()

@@ -1,6 +1,7 @@
 """The instances of an application, and what is around them."""
 
 import itertools
+import json
 import os
 import select
 import shutil
@@ -10,32 +11,23 @@ import socketserver
 import subprocess
 import sys
 import threading
+import uuid
 from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 import httpx
 import xcron
-from support import PATIENCE, cluster, eventually, program, reserved_address
+from support import PATIENCE, cluster, eventually, program, reserved_address, signed
+from xcron.testing import DevNode
 
 import databases
+from matrix import STACKS, TARGET
 
 APPS = Path(__file__).parent / "apps"
 APP, DATABASE = os.environ["CONFORMANCE"].split("-")
+STACK = STACKS[APP]
 HTTP = httpx.Client(trust_env=False, timeout=PATIENCE, limits=httpx.Limits(max_keepalive_connections=0))
-
-
-def command(port):
-    built = Path(os.environ["CARGO_TARGET_DIR"])
-    gunicorn = [sys.executable, "-m", "gunicorn", "--preload", "-w2", "--threads=8", f"--bind=127.0.0.1:{port}"]
-    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", built / "sdk-java/conformance/*"]
-    return {
-        "flask": [*gunicorn, "on_flask:app"],
-        "django": [*gunicorn, "on_django:app"],
-        "fastapi": [sys.executable, "-m", "uvicorn", "--no-access-log", "--port", port, "on_fastapi:app"],
-        "typescript": ["node", built / "sdk-typescript/conformance/node.cjs"],
-        "java": [*java, "conformance.App"],
-        "rust": [built / "debug/examples/conformance"],
-    }[APP]
 
 
 class Proxy(socketserver.ThreadingTCPServer):
@@ -82,14 +74,17 @@ class Instance:
     def start(self):
         if not self.process or self.process.poll() is not None:
             port = str(httpx.URL(self.url).port)
+            values = {"port": port, "python": sys.executable, "target": TARGET}
+            command = [part.format(**values) for part in STACK.command]
+            own = {name: value.format(**values) for name, value in STACK.env.items()}
             with self.log.open("a") as log:
-                options = {"cwd": APPS, "env": self.environment | {"PORT": port}, "stdout": log, "stderr": log}
-                self.process = subprocess.Popen(command(port), start_new_session=True, **options)
+                options = {"cwd": APPS, "env": self.environment | own | {"PORT": port}, "stdout": log, "stderr": log}
+                self.process = subprocess.Popen(command, start_new_session=True, **options)
 
     def responds(self):
         assert self.process.poll() is None, self.log.read_text()[-4000:]
         with suppress(httpx.TransportError):
-            return HTTP.post(self.url + "/xcron/work").status_code == 401
+            return HTTP.post(self.url + ("/xcron/timers" if STACK.has_timers else "/xcron/work")).status_code == 401
 
     def signal(self, number):
         os.killpg(self.process.pid, number)
@@ -101,22 +96,26 @@ class Instance:
 
 
 class World(ExitStack):
-    def open(self, folder, proxied=True):
+    def open(self, folder, proxied=True, instances=2, on_test_clock=False, **variables):
         self.folder, self.lost = folder, set()
         (folder / "events").touch()
         self.sql = self.enter_context(databases.serve(DATABASE))
-        self.nodes = self.enter_context(cluster(folder, 3))
+        if on_test_clock:
+            self.nodes, instances = [self.enter_context(DevNode(datetime.now(UTC).replace(microsecond=0)))], 1
+        else:
+            self.nodes = self.enter_context(cluster(folder, 3))
         apis = [node.url for node in self.nodes]
         self.client = self.enter_context(xcron.Client(apis, retries=10))
         (self.secret,) = self.client.get_secrets("shop")
-        urls = [f"http://{self.enter_context(reserved_address())}" for _ in range(2)]
-        self.url = self.enter_context(Proxy(urls)).url
+        urls = [f"http://{self.enter_context(reserved_address())}" for _ in range(instances)]
+        self.url = self.enter_context(Proxy(urls)).url if instances > 1 else urls[0]
         environment = os.environ | {
             "APP_URL": self.url,
             "XCRON_API": ",".join(self.enter_context(Proxy([api], self.lost)).url if proxied else api for api in apis),
             "WEBHOOK_SECRET": self.secret,
             "DATABASE_URL": self.sql.url,
             "EVENTS": str(folder / "events"),
+            **variables,
         }
         self.apps = [Instance(url, environment, folder / "app.log") for url in urls]
         for app in self.apps:
@@ -131,6 +130,15 @@ class World(ExitStack):
 
     def post(self, path, **body):
         return HTTP.post(self.url + path, json=body)
+
+    def call_timers(self, **call):
+        """Sends a signed callback to the route of the timers, as a node would."""
+        options = {"id": uuid.uuid4().hex, "secret": self.secret, "extra": {"content-type": "application/json"}}
+        headers, body = signed(json.dumps(call).encode(), **options)
+        return HTTP.post(self.url + "/xcron/timers", headers=headers, content=body)
+
+    def reconcile(self):
+        eventually(lambda: self.call_timers(reconcile="now").is_success)
 
     def events(self, name):
         lines = (self.folder / "events").read_text().splitlines()

@@ -61,7 +61,8 @@ class Shop:
         return self.client.create_task(**task)["id"]
 
     def place(self, order):
-        name, options = order["name"], {"body": order.get("then"), "flow": order.get("flow")}
+        name = order["name"]
+        options = {"body": order.get("then"), "flow": order.get("flow"), "retry": order.get("retry")}
         with self.loose() if order.get("loose") else self.begin() as tx:
             self.effect(tx, name, "placed")
             if "at" in order:

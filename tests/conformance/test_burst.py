@@ -1,0 +1,72 @@
+"""Checkouts go on while many timers come due together, in one instance with a pool of five connections."""
+
+import json
+import os
+import time
+import uuid
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from pathlib import Path
+from statistics import median
+
+from support import PATIENCE, eventually
+
+from world import World
+
+TIMERS = int(os.environ.get("CONFORMANCE_TIMERS", "10000"))
+HANDLER_MS = 10
+
+
+def store_timers(world: World) -> float:
+    """Copies the row and the task of one real order, which is cheaper than placing them all. Returns the due time."""
+    world.post("/place", name="model", at="2100-01-01T00:00:00Z", then={"name": "burst", "ms": HANDLER_MS})
+    model = eventually(lambda: next(world.client.list_tasks(search="model"), None))
+    ((definition,),) = world.sql("SELECT definition FROM xcron_timers")
+    assert json.loads(definition)["body"]["ms"] == HANDLER_MS
+    due = int(time.time()) + 10 + TIMERS // 500
+    shared = {"flow": model.get("flow"), "schedule": {"at": datetime.fromtimestamp(due, UTC)}}
+    for start in range(0, TIMERS, 1000):
+        rows, tasks = [], []
+        for number in range(start, min(start + 1000, TIMERS)):
+            key, token = f"burst-{number}", uuid.uuid4().hex
+            rows.append(str((key, token, definition, due * 1000, 0, (due + 30) * 1000)))
+            callback = model["callback"] | {"body": {"key": key, "token": token}}
+            tasks.append(shared | {"id": f"timer-{token}-0", "name": key, "callback": callback})
+        world.sql(f"INSERT INTO xcron_timers (id, token, definition, due_ms, arms, check_ms) VALUES {', '.join(rows)}")
+        assert not any(result.get("problem") for result in world.client.batch(tasks))
+    return due
+
+
+def check_out(world: World) -> tuple[bool, float]:
+    began = time.monotonic()
+    return world.post("/place", name=uuid.uuid4().hex, after_ms=3_600_000).is_success, time.monotonic() - began
+
+
+def test_no_checkout_is_refused_during_a_burst(
+    tmp_path: Path, pool: ThreadPoolExecutor, record: Callable[[str], None]
+) -> None:
+    with World() as world:
+        world.open(tmp_path, proxied=False, instances=1, POOL_SIZE="5", RECONCILE_SECS="30").start_apps()
+        due = store_timers(world)
+        time.sleep(max(0, due - time.time()))
+        checkouts, left, progress_at = [], TIMERS, time.monotonic()
+        while left:
+            for _ in range(5):
+                checkouts.append(pool.submit(check_out, world))
+                time.sleep(0.2)
+            ((count,),) = world.sql("SELECT COUNT(*) FROM xcron_timers WHERE id LIKE 'burst-%'")
+            if count < left:
+                left, progress_at = count, time.monotonic()
+            assert time.monotonic() < progress_at + PATIENCE, f"{left} timers are stuck"
+        drained = time.time() - due
+        accepted, waits = zip(*(checkout.result() for checkout in checkouts), strict=True)
+        tasks = world.client.list_tasks(id_prefix="timer-", search="burst-", outcomes=1)
+        attempts = [run["attempts"] for task in tasks for run in task["outcomes"]]
+        retried = sum(count > 1 for count in attempts)
+        record(
+            f"{TIMERS} timers drained in {drained:.0f} s, {retried} retried; {accepted.count(False)} of {len(waits)} "
+            f"checkouts refused, median {median(waits) * 1000:.0f} ms, slowest {max(waits) * 1000:.0f} ms"
+        )
+        released = world.sql("SELECT COUNT(*), COUNT(DISTINCT name) FROM effects WHERE what = 'released'")
+        assert (all(accepted), released, list(world.client.list_failed())) == (True, [(TIMERS, TIMERS)], [])
