@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from world import STACK, World
+from world import APP, STACK, World
 
 RECEIVER = {"callbacks", "failover", "jobs"}
 DATABASE = {"protocol", "store", "timers", "trial"}
@@ -12,6 +12,9 @@ DRILLS = {"stuck", "trial"}
 
 
 def pytest_ignore_collect(collection_path):
+    if collection_path.stem == "test_python_sql":
+        # These tests need a database but no application, so they run with one stack only.
+        return APP != "django" or os.environ["CONFORMANCE_MODE"] not in ("gate", "full")
     suite, drills = (RECEIVER | DATABASE, DRILLS) if STACK.has_timers else (RECEIVER, set())
     if STACK.drills_only:
         suite = drills

@@ -11,13 +11,15 @@ from django.db import connection, transaction
 from django.http import HttpResponse
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
-from shop import URL, Shop
+from shop import POOL_SIZE, URL, Shop
 from xcron.django import callback, database, long_job
 
 pymysql.install_as_MySQLdb()
 url = urlsplit(URL)
 default = {"NAME": url.path[1:], "USER": "root", "HOST": url.hostname, "PORT": url.port, "CONN_MAX_AGE": 60}
 default |= {"ENGINE": "django.db.backends." + url.scheme.replace("sqlite", "sqlite3"), "ATOMIC_REQUESTS": True}
+if POOL_SIZE:
+    default |= {"CONN_MAX_AGE": 0, "OPTIONS": {"pool": {"max_size": POOL_SIZE, "timeout": 2}}}
 settings.configure(
     ROOT_URLCONF=__name__,
     ALLOWED_HOSTS=["127.0.0.1"],

@@ -1,12 +1,14 @@
 """FastAPI, with the sessions of SQLAlchemy."""
 
 from fastapi import FastAPI, Response
-from shop import URL, Shop
+from shop import ADD_EFFECT, ENGINE_OPTIONS, URL, Shop
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import sessionmaker
 from xcron.fastapi import callback, lifespan, long_job
 
-engine = create_engine(URL.replace("mysql:", "mysql+pymysql:").replace("postgresql:", "postgresql+psycopg:"))
+engine = create_engine(
+    URL.replace("mysql:", "mysql+pymysql:").replace("postgresql:", "postgresql+psycopg:"), **ENGINE_OPTIONS
+)
 
 
 class AlchemyShop(Shop):
@@ -14,7 +16,7 @@ class AlchemyShop(Shop):
     loose = engine.execution_options(isolation_level="AUTOCOMMIT").connect
 
     def effect(self, tx, name, what):
-        tx.execute(text("INSERT INTO effects VALUES (:name, :what)"), {"name": name, "what": what})
+        tx.execute(text(ADD_EFFECT), {"name": name, "what": what})
 
     def unavailable(self):
         return Response(status_code=503)

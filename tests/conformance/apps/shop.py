@@ -1,12 +1,37 @@
-"""What the three Python applications share."""
+"""What the Python applications share."""
 
 import os
 import time
 from datetime import datetime, timedelta
+from typing import Any
 
 import xcron
+from readme import EXAMPLES
 
 URL, SHORT = os.environ["DATABASE_URL"], timedelta(seconds=3)
+EVERY = timedelta(seconds=int(os.environ.get("RECONCILE_SECS", "3")))
+POOL_SIZE = int(os.environ.get("POOL_SIZE", "0"))
+ENGINE_OPTIONS = {"pool_size": POOL_SIZE, "max_overflow": 0, "pool_timeout": 2} if POOL_SIZE else {}
+ADD_EFFECT = "INSERT INTO effects VALUES (:name, :what)"
+
+
+def recipe(heading: str, drivers: dict[str, str], edits: dict[str, str]) -> dict[str, Any]:
+    """Runs a recipe of the SDK's README with the suite's settings. The suite registers its own `release`."""
+    scheme, _, rest = URL.partition(":")
+    os.environ["DATABASE_URL"] = f"{scheme}+{drivers[scheme]}:{rest}"
+    source, names = EXAMPLES[heading], {"__name__": __name__, "EVERY": EVERY}
+    for old, new in (edits | {"sign_with=": "reconcile_every=EVERY, sign_with=", '"release"': '"unused"'}).items():
+        assert old in source
+        source = source.replace(old, new)
+    exec(source, names)
+    return names
+
+
+def timer_options(order: dict[str, Any]) -> dict[str, Any] | None:
+    options = {"body": order.get("then"), "flow": order.get("flow"), "retry": order.get("retry")}
+    if "at" in order:
+        return options | {"at": datetime.fromisoformat(order["at"])}
+    return options | {"after": timedelta(milliseconds=order["after_ms"])} if "after_ms" in order else None
 
 
 def note(event, order):
@@ -17,13 +42,15 @@ def note(event, order):
 class Shop:
     """A subclass has `database`, `begin`, `loose`, `effect` and `unavailable`."""
 
-    def __init__(self):
+    def __init__(self, timers=None):
         self.client, self.store = xcron.Client(), xcron.SqlStore(self.database, lease=SHORT)
         # This leaves a connection open, before gunicorn forks.
         self.client.list_calendars()
         self.receiver = xcron.Receiver(os.environ["WEBHOOK_SECRET"], origins=os.environ["XCRON_API"], store=self.store)
         url = os.environ["APP_URL"] + "/xcron/timers"
-        self.timers = xcron.Timers(self.client, self.database, url=url, sign_with="shop", reconcile_every=SHORT)
+        self.timers = timers or xcron.Timers(
+            self.client, self.database, url=url, sign_with="shop", reconcile_every=EVERY
+        )
         self.timers.handler("release")(self.release)
         self.callbacks = {"work": self.handle, "credit": self.credit, "timers": self.timers.receive}
 
@@ -61,18 +88,15 @@ class Shop:
         return self.client.create_task(**task)["id"]
 
     def place(self, order):
-        name = order["name"]
-        options = {"body": order.get("then"), "flow": order.get("flow"), "retry": order.get("retry")}
         with self.loose() if order.get("loose") else self.begin() as tx:
-            self.effect(tx, name, "placed")
-            if "at" in order:
-                self.timers.schedule(tx, name, "release", at=datetime.fromisoformat(order["at"]), **options)
-            if "after_ms" in order:
-                self.timers.schedule(tx, name, "release", after=timedelta(milliseconds=order["after_ms"]), **options)
+            self.effect(tx, order["name"], "placed")
+            if options := timer_options(order):
+                self.timers.schedule(tx, order["name"], "release", **options)
             self.work(order)
 
     def pay(self, order):
         with self.begin() as tx:
+            # A real shop lets the order's state decide. Here that would hide a wrong result of `cancel`.
             if self.timers.cancel(tx, order["name"]):
                 self.effect(tx, order["name"], "paid")
             self.work(order)

@@ -2,6 +2,8 @@
 
 import json
 import logging
+import os
+import socket
 import sys
 import threading
 from datetime import UTC, datetime
@@ -11,6 +13,8 @@ import pytest
 from support import PATIENCE, SECRET, TEST_ID, eventually, problem, signed
 
 import xcron
+
+INSTANCE = f"Instance: {socket.gethostname()} (pid {os.getpid()})"
 
 
 class Nodes:
@@ -225,7 +229,7 @@ def test_a_cancel_stops_the_handler():
 
     nodes = Nodes(cancel)
     nodes.start(handler)
-    assert nodes.outcome() == {"status": "failed", "message": "cancelled"}
+    assert nodes.outcome() == {"status": "failed", "message": "cancelled", "output": INSTANCE}
 
 
 def test_the_final_report_is_repeated_until_it_is_accepted():
@@ -337,3 +341,40 @@ def test_a_job_can_be_constructed_for_a_unit_test(job):
 def test_progress_is_a_fraction(job, fraction):
     with pytest.raises(ValueError, match="from 0 to 1"):
         job.progress(fraction)
+
+
+def test_a_failure_has_its_cause_its_instance_and_a_bounded_trace() -> None:
+    def clear(_: xcron.Job) -> None:
+        raise RuntimeError("长" * 20_000) from OSError("the ledger is locked")
+
+    nodes = Nodes()
+    nodes.start(clear)
+    outcome = nodes.outcome()
+    assert outcome["message"].endswith("(caused by OSError: the ledger is locked)")
+    assert "in clear" in outcome["output"]
+    assert outcome["output"].endswith(INSTANCE)
+    assert len(outcome["output"].encode()) <= 8192
+
+
+def test_with_require_progress_a_job_that_hangs_goes_silent() -> None:
+    def handler(job: xcron.Job) -> None:
+        job.progress(0.5)
+        eventually(lambda: any("progress" in report for _, report in nodes.reports))
+        job.sleep(1.5)
+
+    nodes = Nodes(require_progress=True)
+    nodes.start(handler)
+    nodes.outcome()
+    assert [report["status"] for _, report in nodes.reports if "progress" in report] == ["running", "succeeded"]
+
+
+def test_require_progress_spares_a_quiet_job_and_a_heartbeat_block() -> None:
+    def handler(job: xcron.Job) -> None:
+        eventually(lambda: len(nodes.reports) >= 2)
+        job.progress(0.5)
+        with job.heartbeat():
+            eventually(lambda: len(nodes.reports) >= 6)
+
+    nodes = Nodes(require_progress=True)
+    nodes.start(handler)
+    assert nodes.outcome()["status"] == "succeeded"

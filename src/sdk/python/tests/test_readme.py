@@ -1,20 +1,14 @@
 """Runs the README's examples, among them the three stories on the test clock."""
 
-import re
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock, call
 
 import pytest
 from order_faults import OrderFaults, failing
+from readme import EXAMPLES, README
 from support import eventually
 
-README = (Path(__file__).parent.parent / "README.md").read_text(encoding="utf-8")
-EXAMPLES = {
-    section.partition("\n")[0]: code
-    for section in re.split(r"^#+ ", README, flags=re.MULTILINE)
-    for code in re.findall(r"```python\n(.*?)```", section, re.DOTALL)
-}
 # The examples name days of this year, so they work when they are pasted before it.
 pytestmark = pytest.mark.xcron(clock="2100-01-01T00:00:00Z")
 
@@ -35,7 +29,8 @@ def shop(xcron_node, monkeypatch, tmp_path):
 
 
 def test_every_example_has_a_test():
-    assert len(EXAMPLES) == README.count("```python") == Path(__file__).read_text().count("EXAMPLES" + "[")
+    tests = "".join(path.read_text(encoding="utf-8") for path in Path(__file__).parent.glob("test_re*.py"))
+    assert len(EXAMPLES) == README.count("```python") == tests.count("EXAMPLES" + "[")
 
 
 def test_the_first_example(node, namespace, sink, monkeypatch, capsys):

@@ -1,6 +1,7 @@
 """The SDK for xcron, an HTTP timer service: `Client` and `AsyncClient` manage tasks, and `Receiver` takes callbacks."""
 
 from . import types
+from ._async_timers import AsyncTimers
 from ._calls import TaskWritten
 from ._client import AsyncClient, Client
 from ._errors import (
@@ -28,6 +29,7 @@ from ._timers import Timer, Timers
 __all__ = [
     "UNSIGNED",
     "AsyncClient",
+    "AsyncTimers",
     "Claim",
     "Client",
     "DatabaseSetupError",

@@ -106,6 +106,7 @@ class _BaseClient(Generic[Transport]):
             retries=retries,
             max_response_bytes=max_response_bytes,
         )
+        self._ca_file, self._has_own_transport = ca_file, transport is not None
         endpoints, default = self._settings.endpoints, self._default_transport
         self._transports: PerProcess[Transport] = per_process(
             transport, lambda: default(tls_context(endpoints, ca_file))
@@ -196,6 +197,14 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
     """An asyncio client, with the methods of `Client`. Use it on one event loop."""
 
     _sharing: PerProcess[Sharing] | None = None
+
+    def _blocking(self) -> Client:
+        """A client with the same settings, for threads that must work before the event loop has started."""
+        if self._has_own_transport:
+            raise TypeError("timers call xcron from threads, so pass a blocking Client with your transport")
+        client = Client(self._settings.endpoints, ca_file=self._ca_file)
+        client._settings = self._settings
+        return client
 
     def with_shared_requests(self) -> Self:
         """A client on the same connections, whose concurrent creates and deletes travel in batches."""

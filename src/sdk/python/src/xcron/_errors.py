@@ -78,4 +78,4 @@ class JobCancelledError(XcronError):
 
 
 class DatabaseSetupError(XcronError):
-    """A table is missing, or a connection has no transaction. The message has the remedy."""
+    """A table is missing, or a connection has no transaction or is for another database. The message has the remedy."""

@@ -25,6 +25,10 @@ class ErrorResponse(XcronError):
     """A handler has returned its failure instead of raising it."""
 
 
+class BusyError(XcronError):
+    """Another transaction holds what the run needs. Nothing has failed, and xcron should try again."""
+
+
 def respond(status: int, detail: str) -> Response:
     return Response(status, json.dumps({"detail": detail}).encode())
 

@@ -1,7 +1,10 @@
 """A long job as its handler sees it: heartbeats, progress and cancellation."""
 
+import os
 import re
+import socket
 import threading
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -13,6 +16,8 @@ from .types import ReportRequest
 
 MESSAGE_BYTES_MAX = 1 << 10
 OUTPUT_BYTES_MAX = 16 << 10
+# A long stack trace keeps this much of its start and of its end.
+TRACE_END_BYTES = 4000
 # A cancellation arrives only in the response to a heartbeat.
 INTERVAL_MAX = 10.0
 # A node stores one heartbeat a second.
@@ -25,10 +30,31 @@ def clip(text: str, size: int, *, keep_end: bool = False) -> str:
     return (data[-size:] if keep_end else data[:size]).decode(errors="ignore")
 
 
+def instance() -> str:
+    return f"Instance: {socket.gethostname()} (pid {os.getpid()})"
+
+
+def failure_report(reason: str | BaseException) -> ReportRequest:
+    """The final report of a failed job. The instance comes last, because alerts quote the end of the output."""
+    if isinstance(reason, str):
+        return {"status": "failed", "message": reason, "output": instance()}
+    message = f"{type(reason).__name__}: {reason}"
+    root = error = traceback.TracebackException.from_exception(reason)
+    while cause := root.__cause__ or (None if root.__suppress_context__ else root.__context__):
+        root = cause
+    if root is not error:
+        message = f"{clip(message, MESSAGE_BYTES_MAX // 2)} (caused by {''.join(root.format_exception_only()).strip()})"
+    trace = "".join(error.format())
+    if len(trace.encode(errors="replace")) > 2 * TRACE_END_BYTES:
+        trace = f"{clip(trace, TRACE_END_BYTES)}\n...\n{clip(trace, TRACE_END_BYTES, keep_end=True)}"
+    output = clip(trace + instance(), OUTPUT_BYTES_MAX)
+    return {"status": "failed", "message": clip(message, MESSAGE_BYTES_MAX), "output": output}
+
+
 class Pulse:
     """Sends a job's heartbeats from a thread, so that they go on while its handler blocks."""
 
-    def __init__(self, reporter: Reporter | None = None, limit: str = "") -> None:
+    def __init__(self, reporter: Reporter | None = None, limit: str = "", require_progress: bool = False) -> None:
         """`limit` is the header with the longest time between two reports."""
         self.reporter = reporter
         self.cancelled = threading.Event()
@@ -40,9 +66,17 @@ class Pulse:
         self._interval = min(int(limit) / 3, INTERVAL_MAX) if re.fullmatch(r"[1-9][0-9]{0,8}", limit) else INTERVAL_MAX
         self._changed = threading.Condition()
         self._has_news = self._has_ended = self._is_abandoned = False
+        self._require_progress, self.has_progressed = require_progress, False
+        # The number of open `with job.heartbeat()` blocks.
+        self._blocks = 0
 
-    def update(self, news: ReportRequest) -> None:
+    def running_report(self) -> ReportRequest:
+        """Names the instance until the job has a message of its own, because a killed job sends no final report."""
+        return {"message": instance(), **self.latest}
+
+    def update(self, news: ReportRequest, blocks: int = 0) -> None:
         with self._changed:
+            self._blocks += blocks
             self.latest = self.latest | news
             self._has_news = True
             self._changed.notify()
@@ -64,7 +98,10 @@ class Pulse:
                 self._changed.wait_for(lambda: self._has_ended or self._has_news, self._interval - shortest)
                 if self._has_ended:
                     break
-                report, self._has_news = self.latest, False
+                must_progress = self._require_progress and self.has_progressed and not self._blocks
+                if must_progress and not self._has_news and not self.cancelled.is_set():
+                    continue
+                report, self._has_news = self.running_report(), False
             response = self.reporter.heartbeat(report, self._interval)
             if response is None:
                 # It is repeated early.
@@ -75,7 +112,7 @@ class Pulse:
                 self.fence = response.get("fence", self.fence)
         if self._is_abandoned:
             message = "the receiver shut down while the job was running"
-            self.reporter.deliver({"status": "failed", "in_doubt": True, "message": message}, self.cancelled)
+            self.reporter.deliver(failure_report(message) | {"in_doubt": True}, self.cancelled)
         self.silent.set()
 
 
@@ -87,9 +124,13 @@ class Job(Run):
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:
-        """Not needed, because heartbeats are automatic. It raises if the job is already cancelled."""
+        """Keeps heartbeats going in a step that cannot call `progress`. Only `require_progress` makes it necessary."""
         self.raise_if_cancelled()
-        yield
+        self._pulse.update({"status": "running"}, blocks=1)
+        try:
+            yield
+        finally:
+            self._pulse.update({"status": "running"}, blocks=-1)
 
     def progress(self, fraction: float | None = None, message: str | None = None) -> None:
         """Reports how much is done, from 0 to 1, in the background. Raises `JobCancelledError` after a cancel."""
@@ -101,6 +142,7 @@ class Job(Run):
         if message is not None:
             news["message"] = clip(message, MESSAGE_BYTES_MAX)
         self.raise_if_cancelled()
+        self._pulse.has_progressed = True
         self._pulse.update(news)
 
     @property

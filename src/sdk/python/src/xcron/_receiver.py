@@ -18,11 +18,12 @@ from typing import Final, Self, TypeAlias
 import httpx
 
 from ._batch import Arrivals, run_batch
+from ._bridge import loop_context
 from ._drivers import per_process, tls_context
 from ._errors import DatabaseSetupError, JobCancelledError, SignatureError, XcronError
 from ._exchange import parse_endpoints
-from ._handlers import ErrorResponse, Loop, Response, resolve, respond
-from ._job import MESSAGE_BYTES_MAX, OUTPUT_BYTES_MAX, Job, Pulse, clip
+from ._handlers import BusyError, ErrorResponse, Loop, Response, resolve, respond
+from ._job import OUTPUT_BYTES_MAX, Job, Pulse, clip, failure_report
 from ._process import PerProcess
 from ._reports import Origins, Reporter, report_path
 from ._run import TEST_ID_PREFIX, Run, read_runs
@@ -76,14 +77,14 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
         output = resolve(handler(job), loop, lambda: job.cancelled)
         if job._pulse.saw_cancel:
             # It may have returned early, and a late success would close the run's failure.
-            return {"status": "failed", "message": "returned after it was cancelled"}
+            return failure_report("returned after it was cancelled")
         if isinstance(output, str):
             return {"status": "succeeded", "output": clip(output, OUTPUT_BYTES_MAX, keep_end=True)}
     except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
-        return {"status": "failed", "message": "cancelled"}
+        return failure_report("cancelled")
     except BaseException as error:  # Even `sys.exit()` must be reported.
         log.exception("run %s of task %s failed", job.id, job.task)
-        return {"status": "failed", "message": clip(f"{type(error).__name__}: {error}", MESSAGE_BYTES_MAX)}
+        return failure_report(error)
     return {"status": "succeeded"}
 
 
@@ -102,11 +103,13 @@ class Receiver:
         batch_concurrency: int | None = None,
         ca_file: str | os.PathLike[str] | None = None,
         transport: httpx.BaseTransport | None = None,
+        require_progress: bool = False,
     ) -> None:
         """`secret` is the output of `xcron secret NAME`. `origins` are the nodes that long jobs report to.
 
         `max_threads` limits the callbacks that `handle_async` handles at once. `ca_file` and `transport` are for
         reports. With `batch_concurrency`, the runs of a batch leave the request's thread for this many others.
+        With `require_progress`, a job that has called `progress` must keep calling it, so that xcron notices a hang.
         """
         if max_jobs < 1 or (batch_concurrency is not None and batch_concurrency < 1) or tolerance <= timedelta(0):
             raise ValueError("max_jobs, batch_concurrency and tolerance must be positive")
@@ -117,7 +120,7 @@ class Receiver:
             transports = per_process(transport, lambda: httpx.HTTPTransport(verify=tls_context(urls, ca_file)))
             self._origins = Origins(urls, transports)
         self._store = MemoryStore() if store is None else store
-        self._tolerance, self._max_jobs = tolerance, max_jobs
+        self._tolerance, self._max_jobs, self._require_progress = tolerance, max_jobs, require_progress
         # Its own pool: in the loop's, threads that wait for handlers could starve those that the handlers wait for.
         self._pool = PerProcess(lambda: futures.ThreadPoolExecutor(max_threads, "xcron-callback"))
         self._batch_concurrency, self._arrivals = batch_concurrency, Arrivals()
@@ -200,7 +203,7 @@ class Receiver:
 
     async def _in_thread(self, work: Callable[[], Response]) -> Response:
         # A thread cannot be cancelled, so a dropped connection never leaves a run claimed.
-        return await asyncio.wrap_future(self._pool.get().submit(contextvars.copy_context().run, work))
+        return await asyncio.wrap_future(self._pool.get().submit(loop_context().run, work))
 
     def _read(self, headers: Mapping[str, str], body: bytes) -> list[Run] | Response:
         if len(body) > BODY_BYTES_MAX:
@@ -252,6 +255,8 @@ class Receiver:
                 succeeded = True
             finally:
                 self._finish(run, succeeded)
+        except BusyError as error:
+            return respond(409, str(error))
         except Exception as error:
             log.exception("run %s of task %s failed", run.id, run.task)
             return _failure(error)
@@ -280,7 +285,8 @@ class Receiver:
             return respond(400, str(error))
         if run.is_test:
             return self._run(lambda run: handler(Job(**vars(run))), run, loop, test_calls)
-        pulse = Pulse(Reporter(origins, run.id, path), run.headers.get("xcron-job-heartbeat", ""))
+        limit = run.headers.get("xcron-job-heartbeat", "")
+        pulse = Pulse(Reporter(origins, run.id, path), limit, self._require_progress)
         job = Job(**vars(run), _pulse=pulse)
         response: futures.Future[Response] = futures.Future()
         if known := self._admit(run, path, pulse, lambda: self._execute(handler, job, loop, response)):
@@ -334,14 +340,14 @@ class Receiver:
         outcome: ReportRequest | None = None
         try:
             try:
-                claim = pulse.reporter.deliver({"status": "running"}, self._give_up)
+                claim = pulse.reporter.deliver(pulse.running_report(), self._give_up)
                 if claim and not claim["cancel"]:
                     pulse.has_won, pulse.fence = True, claim.get("fence")
                     response.set_result(_ACCEPTED)
                     outcome = _work(handler, job, loop)
                 elif not claim and self._give_up.is_set():
                     # The claim may have won, and xcron would wait for the job until its timeout.
-                    outcome = {"status": "failed", "message": "the receiver closed before the job started"}
+                    outcome = failure_report("the receiver closed before the job started")
             finally:
                 # Before the report, which may cause a rerun at once.
                 with self._changed:

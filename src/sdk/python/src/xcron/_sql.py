@@ -1,27 +1,19 @@
-"""The statements of doc/timers.md, on a connection of DB-API, SQLAlchemy or Django. It imports no driver."""
+"""The tables and statements of doc/timers.md."""
 
-import inspect
 import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias
+from typing import Any
 
+from ._connection import Connection, Dialect, Row
 from ._errors import DatabaseSetupError
 
-Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
-Row: TypeAlias = tuple[Any, ...]
-Database: TypeAlias = Callable[[], Any]
-"""Returns a new DB-API connection, or a context manager of a transaction, as SQLAlchemy's `engine.begin` does."""
-
-# By the module of the connection's class.
-_DIALECTS: dict[str, Dialect] = {
-    "sqlite3": "sqlite",
-    "psycopg": "postgresql",
-    "psycopg2": "postgresql",
-    "pymysql": "mysql",
-    "MySQLdb": "mysql",
-    "mysql": "mysql",
+# The advisory lock that every SDK takes to create a table in PostgreSQL.
+_CREATE_LOCK = 517097549678
+_FIND_TABLE = {
+    "postgresql": "SELECT 1 FROM pg_class WHERE relname = '{table}' AND pg_table_is_visible(oid)",
+    "mysql": "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '{table}'",
+    "sqlite": "SELECT 1 FROM sqlite_master WHERE name = '{table}'",
 }
 
 
@@ -48,68 +40,35 @@ class Table:
         return [f"{create})", f"CREATE INDEX IF NOT EXISTS {self.name}_check ON {self.name} (check_ms)"]
 
 
-def _modules(value: object) -> list[str]:
-    return [kind.__module__.partition(".")[0] for kind in type(value).__mro__]
+TIMERS = Table("xcron_timers", ("token VARCHAR(32)", "definition TEXT", "due_ms BIGINT", "arms INTEGER"))
+RUNS = Table("xcron_runs", ("holder VARCHAR(32)", "generation BIGINT"))
 
 
 class Rows:
     """A table within the transaction of `tx`."""
 
     def __init__(self, tx: Any, table: Table) -> None:
-        self.tx, self._table, self._columns = tx, table, ", ".join(table.columns)
-        self._connection = self._driver = tx
-        if inspect.iscoroutinefunction(getattr(tx, "commit", None)):
-            raise TypeError("timers need a blocking connection; in asyncio, run the transaction in a thread")
-        if "sqlalchemy" in _modules(tx) and hasattr(tx, "connection"):
-            self._connection = tx if hasattr(tx, "exec_driver_sql") else tx.connection()
-            self._driver = self._connection.connection.driver_connection
-        elif "django" in _modules(tx):
-            tx.ensure_connection()
-            self._driver = tx.connection
-        dialect = next((_DIALECTS[module] for module in _modules(self._driver) if module in _DIALECTS), None)
-        if dialect is None or not hasattr(self._driver, "cursor"):
-            raise TypeError(
-                f"pass a connection of {', '.join(_DIALECTS)}, SQLAlchemy or Django, not {type(self._driver).__name__}"
-            )
-        self.dialect = dialect
-        self._marker = "?" if dialect == "sqlite" and "django" not in _modules(tx) else "%s"
+        self.connection, self._table, self._columns = Connection(tx), table, ", ".join(table.columns)
+        self.dialect = self.connection.dialect
 
     def run(self, statement: str, *values: object) -> list[Row]:
         name = self._table.name
-        statement = statement.format(table=name).replace("?", self._marker)
         try:
-            if hasattr(self._connection, "exec_driver_sql"):
-                result = self._connection.exec_driver_sql(statement, values)
-                return [tuple(row) for row in result] if result.returns_rows else []
-            with closing(self._connection.cursor()) as cursor:
-                cursor.execute(statement, values)
-                rows = cursor.fetchall() if cursor.description else []
-                return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
+            return self.connection.run(statement.format(table=name), *values)
         except Exception as error:
             if re.search(rf"no such table: {name}|{name}['\"] does(n't| not) exist", str(error)):
                 schema = ";\n".join(self._table.schema(self.dialect))
                 raise DatabaseSetupError(f"the table {name} is missing. Create it with:\n{schema};") from error
             raise
 
-    def is_transactional(self) -> bool:
-        """Whether a write would wait for a commit."""
-        driver = self._driver
-        if self.dialect == "sqlite":
-            begins_itself = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
-            return bool(driver.in_transaction or begins_itself)
-        if self.dialect == "postgresql":
-            return not driver.autocommit or driver.info.transaction_status != 0
-        if not (driver.get_autocommit() if hasattr(driver, "get_autocommit") else driver.autocommit):
-            return True
-        # Not every driver knows of a BEGIN. Without one, a savepoint is gone at once.
-        self.run("SAVEPOINT xcron")
-        try:
-            self.run("RELEASE SAVEPOINT xcron")
-        except Exception:
-            return False
-        return True
-
     def create(self) -> None:
+        # Even with IF NOT EXISTS, CREATE INDEX waits for every open order, and all new orders wait behind it.
+        if self.run(_FIND_TABLE[self.dialect]):
+            return
+        if self.dialect == "postgresql":
+            self.run(f"SELECT 1 FROM pg_advisory_xact_lock({_CREATE_LOCK})")
+            if self.run(_FIND_TABLE[self.dialect]):
+                return
         for statement in self._table.schema(self.dialect):
             self.run(statement)
 
@@ -122,6 +81,23 @@ class Rows:
         self.run(f"{insert} ON DUPLICATE KEY UPDATE check_ms = check_ms", *row)
         # A plain SELECT would read the transaction's snapshot.
         return self.run(f"SELECT {self._columns} FROM {{table}} WHERE id = ? FOR UPDATE", row[0])[0]
+
+    def lock_quickly(self, row: Row) -> Row:
+        """Like `lock`, but fails after a second. SQLite has no row locks, and keeps its busy timeout."""
+        if self.dialect == "postgresql":
+            ((before, _),) = self.run("SELECT current_setting('lock_timeout'), set_config('lock_timeout', '1s', true)")
+            # After an error, the rollback restores the setting.
+            locked = self.lock(row)
+            self.run("SELECT set_config('lock_timeout', ?, true)", before)
+            return locked
+        if self.dialect == "sqlite":
+            return self.lock(row)
+        ((before,),) = self.run("SELECT @@innodb_lock_wait_timeout")
+        self.run("SET SESSION innodb_lock_wait_timeout = 1")
+        try:
+            return self.lock(row)
+        finally:
+            self.run(f"SET SESSION innodb_lock_wait_timeout = {int(before)}")
 
     def read(self, ids: Sequence[str], suffix: str = "") -> list[Row]:
         select = f"SELECT {self._columns} FROM {{table}} WHERE id IN ({', '.join('?' * len(ids))})"
@@ -145,37 +121,3 @@ class Rows:
 
     def delete(self, id: str) -> None:
         self.run("DELETE FROM {table} WHERE id = ?", id)
-
-
-def join(tx: Any, table: Table) -> Rows:
-    """Takes part in the caller's transaction."""
-    rows = Rows(tx, table)
-    if not rows.is_transactional():
-        raise DatabaseSetupError(
-            "the connection has no transaction, so this would not commit with your writes: "
-            "begin one, or turn autocommit off. In Django, use transaction.atomic()"
-        )
-    return rows
-
-
-@contextmanager
-def transaction(database: Database, table: Table) -> Iterator[Rows]:
-    """Commits at the end of the block, unless it raises."""
-    opened = database()
-    with ExitStack() as stack:
-        # The `with` of a connection differs from driver to driver. Closing one always rolls back.
-        is_connection = hasattr(opened, "commit") and (hasattr(opened, "cursor") or hasattr(opened, "execute"))
-        tx = stack.enter_context(closing(opened) if is_connection else opened)
-        rows = Rows(tx, table)
-        if is_autocommit := not rows.is_transactional():
-            rows.run("BEGIN")
-        try:
-            yield rows
-        except BaseException:
-            if is_autocommit:
-                rows.run("ROLLBACK")
-            raise
-        if is_autocommit:
-            rows.run("COMMIT")
-        elif is_connection:
-            tx.commit()

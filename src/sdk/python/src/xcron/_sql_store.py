@@ -1,27 +1,38 @@
-"""A store in the application's database, which all its processes share."""
+"""A store in the application's database, which all its processes share.
+
+A run has two rows. The row `lease:ID` says who is working on it, and is renewed meanwhile. The row `ID` says whether it
+is done. Nothing writes that row while the handler works, or `mark_done` would fail under snapshot isolation.
+"""
 
 import logging
 import threading
 import time
 import uuid
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from functools import partial
 from typing import Any, NamedTuple
 
 from ._errors import XcronError
 from ._process import PerProcess
 from ._run import Run
-from ._sql import Database, Table, join, transaction
+from ._sql import RUNS, Rows
 from ._store import Claim
+from ._transactions import Database, Transactions
 
 log = logging.getLogger("xcron")
 
 DONE = "done"
 PAGE_ROWS = 250
+LEASE = "lease:"
+# Processes of release 0.3.0 know only the run's own row, which keeps them out for this long.
+OLD_RELEASE_HOLD = timedelta(minutes=5)
+# Allowance for clock skew, and for the time that a replaced leader needs to notice.
+FENCE_MARGIN = timedelta(seconds=10)
 
 
 class Entry(NamedTuple):
-    """A run with its holder, or `namespace/task` with its highest generation. It expires at `check_ms`."""
+    """A run or lease with its holder, or `namespace/task` with its generation. The row expires at `check_ms`."""
 
     id: str
     holder: str
@@ -41,6 +52,24 @@ def _in(delay: timedelta = timedelta(0)) -> int:
     return int((time.time() + delay.total_seconds()) * 1000)
 
 
+def _lock(rows: Rows, id: str) -> Entry:
+    return Entry(*rows.lock(Entry(id, "", 0, 0)))
+
+
+def _sweep(rows: Rows) -> bool:
+    """Removes a page of expired rows, and returns whether there may be more."""
+    # A lease that has just lapsed may yet be renewed.
+    before = _in(-timedelta(hours=1))
+    ids = [row[0] for row in rows.due(before, PAGE_ROWS)]
+    leases = map(Entry._make, rows.read([LEASE + id for id in ids]))
+    running = {lease.id.removeprefix(LEASE) for lease in leases if lease.check_ms >= before}
+    expired = rows.try_lock([id for id in ids if id not in running])
+    for entry in map(Entry._make, expired):
+        if entry.check_ms < before:
+            rows.delete(entry.id)
+    return bool(expired) and len(ids) == PAGE_ROWS
+
+
 class SqlStore:
     """Remembers runs in PostgreSQL, MySQL or SQLite. A dead process loses its runs after `lease`."""
 
@@ -54,31 +83,21 @@ class SqlStore:
     ) -> None:
         if min(lease, retention) < timedelta(seconds=1):
             raise ValueError("lease and retention must be at least a second")
-        self._database, self._lease, self._retention = database, lease, retention
-        self._table = Table(table, ("holder VARCHAR(32)", "generation BIGINT"))
+        self._database = Transactions(database, replace(RUNS, name=table))
+        self._lease, self._retention = lease, retention
         self._leases = PerProcess(_Leases)
 
     def create_table(self) -> None:
         """Creates the table unless it exists."""
-        with transaction(self._database, self._table) as rows:
-            rows.create()
+        self._database.keep_books(Rows.create)
 
     def claim(self, run: Run) -> Claim:
         leases = self._leases.get()
         if run.id in leases.runs:
             return "running"
-        with transaction(self._database, self._table) as rows:
-            known = Entry(*rows.lock(Entry(run.id, "", 0, 0)))
-            if known.holder == DONE:
-                return "done"
-            if known.check_ms > _in():
-                return "running"
-            task = Entry(f"{run.namespace}/{run.task}", "", run.generation, _in(self._retention))
-            if (stored := Entry(*rows.lock(task))).generation > run.generation:
-                return "stale"
-            if stored != task:
-                rows.update(task)
-            rows.update(Entry(run.id, leases.holder, 0, _in(self._lease)))
+        claim: Claim = self._database.keep_books(lambda rows: self._claim(rows, run, leases.holder))
+        if claim != "new":
+            return claim
         with leases.lock:
             if not leases.is_renewing:
                 threading.Thread(target=self._renew, args=[leases], name="xcron-leases", daemon=True).start()
@@ -91,23 +110,59 @@ class SqlStore:
 
         Raises if another process has done the run meanwhile. The transaction must then roll back.
         """
-        rows = join(tx, self._table)
-        if Entry(*rows.lock(Entry(run.id, "", 0, 0))).holder == DONE:
+        rows = self._database.join(tx)
+        if _lock(rows, run.id).holder == DONE:
             raise XcronError(f"run {run.id} is already done")
         rows.update(Entry(run.id, DONE, 0, _in(self._retention)))
 
     def finish(self, run: Run, succeeded: bool) -> None:
         leases = self._leases.get()
         try:
-            with transaction(self._database, self._table) as rows:
-                holder = Entry(*rows.lock(Entry(run.id, "", 0, 0))).holder
-                if succeeded and holder != DONE:
-                    rows.update(Entry(run.id, DONE, 0, _in(self._retention)))
-                elif holder == leases.holder:
-                    rows.delete(run.id)
+            self._database.keep_books(lambda rows: self._finish(rows, run, leases.holder, succeeded))
         finally:
             with leases.lock:
                 leases.runs.discard(run.id)
+
+    def _claim(self, rows: Rows, run: Run, holder: str) -> Claim:
+        lease = _lock(rows, LEASE + run.id)
+        if lease.check_ms > _in():
+            return "running"
+        known = _lock(rows, run.id)
+        if known.holder == DONE:
+            return "done"
+        if known.holder != lease.holder and known.check_ms > _in():
+            # The holder is a process of release 0.3.0, which renews the run's own row.
+            return "running"
+        task = Entry(f"{run.namespace}/{run.task}", "", run.generation, _in(self._retention))
+        if self._is_stale(run, stored := Entry(*rows.lock(task))):
+            return "stale"
+        if stored != task:
+            rows.update(task)
+        rows.update(Entry(lease.id, holder, 0, _in(self._lease)))
+        rows.update(Entry(run.id, holder, 0, _in(max(self._lease, OLD_RELEASE_HOLD))))
+        return "new"
+
+    def _is_stale(self, run: Run, task: Entry) -> bool:
+        """A replaced leader starts no attempts, so a lower generation that was sent later comes from a new cluster."""
+        sent = run.headers.get("webhook-timestamp", "")
+        fenced_until = task.check_ms / 1000 + (FENCE_MARGIN - self._retention).total_seconds()
+        return run.generation < task.generation and not (sent.isdecimal() and float(sent) > fenced_until)
+
+    def _finish(self, rows: Rows, run: Run, holder: str, succeeded: bool) -> None:
+        if _lock(rows, LEASE + run.id).holder in (holder, ""):
+            rows.delete(LEASE + run.id)
+        elif not succeeded:
+            return
+        known = _lock(rows, run.id)
+        if succeeded and known.holder != DONE:
+            rows.update(Entry(run.id, DONE, 0, _in(self._retention)))
+        elif known.holder == holder:
+            rows.delete(run.id)
+
+    def _extend(self, rows: Rows, runs: list[str], holder: str) -> None:
+        for lease in map(Entry._make, rows.try_lock([LEASE + id for id in runs])):
+            if lease.holder == holder:
+                rows.update(lease._replace(check_ms=_in(self._lease)))
 
     def _renew(self, leases: _Leases) -> None:
         """Renews the leases and removes what has expired, for as long as there is either."""
@@ -117,17 +172,9 @@ class SqlStore:
             with leases.lock:
                 held = list(leases.runs)
             try:
-                with transaction(self._database, self._table) as rows:
-                    for entry in map(Entry._make, rows.try_lock(held)):
-                        if entry.holder == leases.holder:
-                            rows.update(entry._replace(check_ms=_in(self._lease)))
-                    # A lease that has just lapsed may yet be renewed.
-                    before = _in(-timedelta(hours=1))
-                    expired = rows.try_lock([row[0] for row in rows.due(before, PAGE_ROWS)])
-                    for entry in map(Entry._make, expired):
-                        if entry.check_ms < before:
-                            rows.delete(entry.id)
-                has_expired = len(expired) == PAGE_ROWS
+                if held:
+                    self._database.keep_books(partial(self._extend, runs=held, holder=leases.holder))
+                has_expired = self._database.keep_books(_sweep)
             except Exception:
                 has_expired = False
                 log.exception("the leases of runs were not renewed")

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import logging
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -10,8 +11,12 @@ from typing import Any, NamedTuple
 
 from ._client import Client
 from ._errors import RejectedError
-from .types import Problem
+from .types import FireRef, Problem, Task
 
+log = logging.getLogger("xcron")
+
+# Three handlers and `reconcile` leave a connection to the shop even in a pool of five.
+DEFAULT_CONCURRENCY = 3
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -26,7 +31,7 @@ def to_ms(duration: timedelta) -> int:
 
 class TimerRow(NamedTuple):
     id: str
-    # Empty in a row that only holds the lock of its id.
+    # Empty in a row that only holds the lock of its id, or marks the transaction of a handler.
     token: str = ""
     definition: str = ""
     due_ms: int = 0
@@ -45,6 +50,11 @@ class TimerTasks:
     url: Callable[[], str]
     sign_with: str
 
+    @property
+    def flow(self) -> str:
+        """The flow of the timers that name none."""
+        return f"timers-{self._url_hash()}"
+
     def create(self, timers: Sequence[TimerRow]) -> list[Problem | None]:
         """Returns for each timer why xcron does not have its task."""
         problems = self._create([self._task(timer) for timer in timers])
@@ -59,47 +69,66 @@ class TimerTasks:
         if timers:
             self.client.batch({"delete": timer.task_id} for timer in timers)
 
-    def paused(self, timers: Sequence[TimerRow]) -> set[str]:
-        """The keys of the timers whose tasks someone has paused."""
-        count = self.client.request("GET", "/v1/tasks:count", params={"status": "paused", "id_prefix": "timer-"})
-        return {timer.id for timer in timers if (count["total"] or count["more"]) and self._is_paused(timer)}
+    def get(self, timer: TimerRow) -> Task | None:
+        try:
+            return self.client.get_task(timer.task_id)
+        except RejectedError as error:
+            if error.status != 404:
+                raise
+            return None
+
+    def unfinished_run(self, task: Task) -> list[FireRef]:
+        """The run that waits for its next attempt, or else the open failure. Empty if the run has ended meanwhile."""
+        runs: list[Any] = [outcome for outcome in task["outcomes"] if outcome.get("open")]
+        if task["retrying"]:
+            runs = self.client.request("GET", f"/v1/tasks/{task['id']}/fires").get("in_progress", [])
+        return [{"task": task["id"], "fire_id": run["fire_id"]} for run in runs[-1:]]
+
+    def redrive(self, runs: list[FireRef]) -> None:
+        for refused in self.client.redrive(fires=runs).get("refused", []) if runs else []:
+            log.info("the task %s was not retried now: %s", refused["task"], refused["detail"])
+
+    def limit_flow(self, concurrency: int | None) -> None:
+        """Without `concurrency`, a limit that an operator has set stays. So does any flow of `xcron apply`."""
+        flow = self.client.get_flow(self.flow)
+        wanted = concurrency or flow["concurrency"] or DEFAULT_CONCURRENCY
+        if wanted != flow["concurrency"] and not flow.get("owner"):
+            self.client.put_flow(self.flow, concurrency=wanted, rate=flow["rate"])
 
     def put_reconciler(self, every: timedelta) -> None:
-        # On the test clock it would add thousands of callbacks to each day.
-        if self.client.request("GET", "/v1/clock")["frozen"]:
-            return
         url = self.url()
         # With this placeholder, a run that succeeds closes the failures before it.
         body = {"reconcile": "{{last_success}}"}
         self.client.put_task(
-            f"timers-reconcile-{hashlib.sha256(url.encode()).hexdigest()[:16]}",
+            f"timers-reconcile-{self._url_hash()}",
             revive=True,
             schedule={"every": every},
             callback={"url": url, "sign_with": self.sign_with, "template": True, "body": body, "timeout": "1m"},
-            retry="quick",
+            # While the application is down, one run keeps retrying and alerts once, instead of every run failing.
+            overlap="skip",
+            retry={"max_attempts": 1000, "initial_delay": every, "factor": 1, "max_delay": "7d"},
         )
 
-    def _is_paused(self, timer: TimerRow) -> bool:
-        try:
-            return bool(self.client.get_task(timer.task_id)["paused"])
-        except RejectedError as error:
-            if error.status != 404:
-                raise
-            return False
+    def _url_hash(self) -> str:
+        return hashlib.sha256(self.url().encode()).hexdigest()[:16]
 
     def _create(self, tasks: list[Any]) -> list[Problem | None]:
         return [result.get("problem") for result in self.client.batch(tasks)] if tasks else []
 
     def _task(self, timer: TimerRow) -> dict[str, Any]:
         definition = json.loads(timer.definition)
-        schedule: dict[str, object] = {"at": EPOCH + timedelta(milliseconds=timer.due_ms)}
+        due = EPOCH + timedelta(milliseconds=timer.due_ms)
+        # A task cannot be due in the past, so the name of a late replacement keeps the original time for alerts.
+        is_late = timer.arms and timer.due_ms < now_ms()
+        schedule: dict[str, object] = {"at": due}
         if "after_ms" in definition:
             schedule = {"after": f"{max(0, timer.due_ms - now_ms()) if timer.arms else definition['after_ms']}ms"}
         body = {"key": timer.id, "token": timer.token}
         return {
-            **{name: definition.get(name) for name in ("retry", "flow", "labels")},
+            **{name: definition.get(name) for name in ("retry", "labels")},
+            "flow": definition.get("flow") or self.flow,
             "id": timer.task_id,
-            "name": timer.id[:128],
+            "name": f"{timer.id[:100]} (due {due:%Y-%m-%dT%H:%M:%SZ})" if is_late else timer.id[:128],
             "schedule": schedule,
             "callback": {"url": self.url(), "sign_with": self.sign_with, "body": body},
         }

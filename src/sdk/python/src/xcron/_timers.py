@@ -1,5 +1,6 @@
 """Timers that commit with the application's own writes. doc/timers.md has the protocol."""
 
+import inspect
 import json
 import logging
 import re
@@ -10,23 +11,26 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, Self, TypeVar
 
 from ._client import Client
+from ._connection import LOCK_TIMEOUT, SERIALIZATION_FAILURE, error_codes
 from ._errors import RejectedError, XcronError
 from ._exchange import encode
-from ._handlers import resolve
+from ._handlers import BusyError, resolve
 from ._process import PerProcess
+from ._reconcile import PAGE_ROWS, Reconciliation
 from ._run import Run
-from ._sql import Database, Table, join, transaction
-from ._timer_tasks import EPOCH, TimerRow, TimerTasks, now_ms, to_ms
+from ._sql import TIMERS, Rows
+from ._timer_tasks import DEFAULT_CONCURRENCY, EPOCH, TimerRow, TimerTasks, now_ms, to_ms
+from ._transactions import Adapter, Database, Transactions
 
 log = logging.getLogger("xcron")
 
-# A page of the largest definitions fits into one batch.
-PAGE_ROWS, DEFINITION_BYTES_MAX = 250, 16_000
-RECONCILE_SECS_MAX = 15
-BACKOFF_MS_MAX = 3_600_000
+DEFINITION_BYTES_MAX = 16_000
+# After this time, `reconcile` removes a marker that a handler has committed.
+MARKER_MS = 86_400_000
 # Beyond these, a task is not deleted, which costs one callback.
 OBSOLETE_MAX, COMMIT_WAIT_SECS_MAX = 10_000, 30
 _KEY = re.compile(r"[^\x00-\x1f\x7f-\x9f]{1,255}(?<! )")
@@ -50,6 +54,7 @@ class _Upkeep:
     started: threading.Lock = field(default_factory=threading.Lock)
     closed: threading.Event = field(default_factory=threading.Event)
     is_down: bool = False
+    has_warned_of_limit: bool = False
     obsolete: deque[tuple[TimerRow, float]] = field(default_factory=lambda: deque(maxlen=OBSOLETE_MAX))
 
 
@@ -73,24 +78,35 @@ class Timers:
         timeout: float = 0.5,
         reconcile_every: timedelta = timedelta(seconds=30),
         table: str = "xcron_timers",
+        concurrency: int | None = None,
     ) -> None:
-        """`timeout` is how many seconds `schedule` waits for each node."""
+        """`timeout` is how many seconds `schedule` waits for each node.
+
+        `concurrency` is how many handlers run at once, in all processes together. By default the timers' flow keeps
+        its limit, or gets a limit of 3.
+        """
         if not isinstance(client, Client) or not callable(database):
-            raise TypeError("pass a blocking Client, and a function that connects, such as `engine.begin`")
+            raise TypeError(
+                "pass a blocking Client, and a function that connects, such as `engine.begin`; or use AsyncTimers"
+            )
         if not timeout > 0 or reconcile_every < timedelta(seconds=1):
             raise ValueError("timeout must be positive, and reconcile_every at least a second")
+        if concurrency is not None and concurrency < 1:
+            raise ValueError("concurrency must be at least 1")
         self._tasks = TimerTasks(client._with(timeout=5, retries=1), url if callable(url) else lambda: url, sign_with)
         self._quick = replace(self._tasks, client=client._with(timeout=timeout, retries=0))
-        self._database, self._every = database, reconcile_every
-        self._table = Table(table, ("token VARCHAR(32)", "definition TEXT", "due_ms BIGINT", "arms INTEGER"))
+        self._database = Transactions(database, replace(TIMERS, name=table))
+        self._every, self._concurrency = reconcile_every, concurrency
+        self._has_adapter = isinstance(database, Adapter)
+        # Set by `xcron.testing.offline`.
+        self._is_offline = False
         self._handlers: dict[str, Callable[[Any, Timer], object]] = {}
         self._upkeeps = PerProcess(_Upkeep)
         self._upkeep()
 
     def create_table(self) -> None:
         """Creates the table unless it exists."""
-        with transaction(self._database, self._table) as rows:
-            rows.create()
+        self._database.keep_books(Rows.create)
 
     def handler(self, name: str) -> Callable[[H], H]:
         """Registers `handler(tx, timer)`. It must write through `tx`, and neither commit nor roll back."""
@@ -98,6 +114,12 @@ class Timers:
         def register(handler: H) -> H:
             if self._handlers.setdefault(name, handler) is not handler:
                 raise ValueError(f"there is already a handler {name!r}")
+            if inspect.iscoroutinefunction(handler) and not self._has_adapter:
+                log.warning(
+                    "the handler %r is async, but its transaction is not: only writes through `tx` commit exactly "
+                    "once. For SQLAlchemy's asyncio, use xcron.AsyncTimers",
+                    name,
+                )
             return handler
 
         return register
@@ -131,9 +153,10 @@ class Timers:
         if len(text) > DEFINITION_BYTES_MAX:
             raise ValueError(f"a timer's body and options have at most {DEFINITION_BYTES_MAX} bytes")
 
-        rows, upkeep = join(tx, self._table), self._upkeep()
+        rows, upkeep = self._database.join(tx), self._upkeep()
         timer = TimerRow(_checked(key), uuid.uuid4().hex, text.decode(), due_ms)
-        timer = timer if upkeep.is_down else self._armed(timer)
+        if not (upkeep.is_down or self._is_offline):
+            timer = timer._replace(check_ms=max(due_ms, now_ms()) + to_ms(self._every))
         # The row comes first, so that an early callback waits for this transaction.
         stored = TimerRow(*rows.lock(timer))
         try:
@@ -152,9 +175,10 @@ class Timers:
     def cancel(self, tx: Any, key: str) -> bool:
         """Removes the timer of `key`, if `tx` commits. Returns false if there is none, as after its handler has run.
 
-        Call it before you lock what the handler writes, or the two can deadlock.
+        Call it before you lock what the handler writes, or the two can deadlock. Let the order's own state decide
+        whether a payment counts, because an order may never have had a timer.
         """
-        rows = join(tx, self._table)
+        rows = self._database.join(tx)
         stored = TimerRow(*rows.lock(TimerRow(_checked(key))))
         rows.delete(key)
         self._discard(stored)
@@ -165,52 +189,18 @@ class Timers:
         self._upkeep()
         if "reconcile" in (call := run.json()):
             self.reconcile()
-            return
-        with transaction(self._database, self._table) as rows:
-            stored = TimerRow(*rows.lock(TimerRow(_checked(call["key"]))))
-            if stored.token in ("", call["token"]):
-                rows.delete(stored.id)
-            if not stored.token or stored.token != call["token"]:
-                return
-            definition = json.loads(stored.definition)
-            resolve(self._handler(definition["handler"])(rows.tx, Timer(stored.id, definition.get("body"))))
-            if rows.dialect == "postgresql":
-                # After an error that the handler has swallowed, a commit would roll back without a word.
-                rows.run("SELECT 1")
+        else:
+            self._fire(call["key"], call["token"])
 
     # The row decides, so a receiver need not ask its store.
     vars(receive)["xcron_deduplicates"] = True
 
     def reconcile(self) -> int:
-        """Creates the tasks that xcron never got or has lost, and returns their number. xcron calls it by itself."""
-        began, deadline, count = now_ms(), time.monotonic() + RECONCILE_SECS_MAX, 0
-        failure = None
-        while time.monotonic() < deadline:
-            with transaction(self._database, self._table) as rows:
-                page = [TimerRow(*row) for row in rows.due(began, PAGE_ROWS)]
-            if not page:
-                break
-            paused = self._tasks.paused(page)
-            renewed = [timer._replace(arms=timer.arms + 1) for timer in page if timer.id not in paused]
-            # The rows that get no task go to the back of the queue, and are tried again by the next call.
-            changes = {timer.id: timer._replace(check_ms=now_ms()) for timer in page}
-            for timer, problem in zip(renewed, self._tasks.create(renewed), strict=True):
-                if problem:
-                    failure = f"xcron has refused the timer {timer.id!r}: {problem['detail']}"
-                else:
-                    changes[timer.id] = self._armed(timer)
-            with transaction(self._database, self._table) as rows:
-                unchanged = set(page).intersection(map(TimerRow._make, rows.try_lock(list(changes))))
-                for timer in unchanged:
-                    rows.update(changes[timer.id])
-            replaced = [timer for timer in page if changes[timer.id].arms > timer.arms]
-            self._tasks.delete(replaced)
-            count += len(replaced)
-            if len(page) < PAGE_ROWS or not unchanged:
-                break
-        if failure:
-            raise XcronError(failure)
-        return count
+        """Replaces the lost tasks of overdue timers, and retries failed ones. xcron calls this by itself.
+
+        Returns the number of tasks that were created.
+        """
+        return Reconciliation(self._database, self._tasks, to_ms(self._every)).run()
 
     def close(self) -> None:
         """Stops the background thread. Nothing is lost without this call."""
@@ -227,9 +217,43 @@ class Timers:
             raise ValueError(f"there is no handler {name!r}; there are: {', '.join(self._handlers)}")
         return self._handlers[name]
 
-    def _armed(self, timer: TimerRow) -> TimerRow:
-        patience = min(to_ms(self._every) << min(timer.arms, 20), BACKOFF_MS_MAX)
-        return timer._replace(check_ms=max(timer.due_ms, now_ms()) + patience)
+    def _fire(self, key: str, token: str | None = None) -> bool:
+        """Runs the handler if `key` has a timer with this token, or with any for `None`. Returns whether it ran."""
+
+        def fire(tx: Any, rows: Rows) -> bool:
+            try:
+                stored = TimerRow(*rows.lock_quickly(TimerRow(_checked(key))))
+            except Exception as error:
+                if error_codes(error) & (LOCK_TIMEOUT | SERIALIZATION_FAILURE):
+                    raise BusyError("another transaction holds the timer's key") from error
+                raise
+            if not stored.token:
+                rows.delete(key)
+            if is_current := bool(stored.token) and token in (None, stored.token):
+                self._run_handler(tx, rows, stored)
+            return is_current
+
+        return self._database.run(fire)
+
+    def _run_handler(self, tx: Any, rows: Rows, timer: TimerRow) -> None:
+        # The row becomes a marker that only this transaction can have written. A missing key would prove nothing:
+        # after a deadlock has rolled this transaction back, the payment that won deletes the key too.
+        marker = f"xcron-running-{uuid.uuid4().hex}"
+        rename = "UPDATE {table} SET id = ?, token = '', check_ms = ? WHERE id = ?"
+        rows.run(rename, marker, now_ms() + MARKER_MS, timer.id)
+        definition = json.loads(timer.definition)
+        result = self._handler(definition["handler"])(tx, Timer(timer.id, definition.get("body")))
+        resolve(self._database.adapter.complete(result) if inspect.isawaitable(result) else result)
+        ended = f"the transaction of the timer {timer.id!r} ended inside its handler, which may have swallowed an error"
+        try:
+            # A session has another connection after a commit or a rollback.
+            rows = self._database.rows(tx)
+            is_alive = bool(rows.read([marker]))
+        except Exception as error:
+            raise XcronError(ended) from error
+        if not is_alive:
+            raise XcronError(ended)
+        rows.delete(marker)
 
     def _create(self, timer: TimerRow, upkeep: _Upkeep) -> bool:
         try:
@@ -244,7 +268,7 @@ class Timers:
         return True
 
     def _discard(self, timer: TimerRow) -> None:
-        if timer.token:
+        if timer.token and not self._is_offline:
             self._upkeep().obsolete.append((timer._replace(definition=""), time.monotonic() + COMMIT_WAIT_SECS_MAX))
 
     def _upkeep(self) -> _Upkeep:
@@ -256,6 +280,8 @@ class Timers:
     def _keep_up(self, upkeep: _Upkeep) -> None:
         next_put, is_failing = 0.0, False
         while not upkeep.closed.wait(1):
+            if self._is_offline:
+                continue
             try:
                 if upkeep.is_down or time.monotonic() > next_put:
                     self._put_reconciler(upkeep)
@@ -268,19 +294,31 @@ class Timers:
 
     def _put_reconciler(self, upkeep: _Upkeep) -> None:
         try:
-            self._tasks.put_reconciler(self._every)
+            # On the test clock, the reconciler would add thousands of callbacks to each day.
+            if not self._tasks.client.request("GET", "/v1/clock")["frozen"]:
+                self._limit_flow(upkeep)
+                self._tasks.put_reconciler(self._every)
         except RejectedError as error:
             # No timer would ever run, so `schedule` must meet this error too.
             upkeep.is_down &= error.problem["retry"] != "never"
             raise
         upkeep.is_down = False
 
+    def _limit_flow(self, upkeep: _Upkeep) -> None:
+        try:
+            self._tasks.limit_flow(self._concurrency)
+        except RejectedError as error:
+            if not upkeep.has_warned_of_limit:
+                remedy = f"xcron flow set {self._tasks.flow} --concurrency {self._concurrency or DEFAULT_CONCURRENCY}"
+                log.warning("the concurrency of timers could not be limited (%s). Run: %s", error, remedy)
+            upkeep.has_warned_of_limit = True
+
     def _delete_obsolete(self, upkeep: _Upkeep) -> None:
         """DB-API has no hook for a commit, so this looks which rows are gone."""
         queue = [upkeep.obsolete.popleft() for _ in range(len(upkeep.obsolete))]
         for start in range(0, len(queue), PAGE_ROWS):
             page = queue[start : start + PAGE_ROWS]
-            with transaction(self._database, self._table) as rows:
-                live = {TimerRow(*row).token for row in rows.read([timer.id for timer, _ in page])}
+            stored = self._database.keep_books(partial(Rows.read, ids=[timer.id for timer, _ in page]))
+            live = {TimerRow(*row).token for row in stored}
             upkeep.obsolete.extend(item for item in page if item[0].token in live and item[1] > time.monotonic())
             self._tasks.delete([timer for timer, _ in page if timer.token not in live])

@@ -1,17 +1,23 @@
 """Turns handlers into Flask views. Put the decorator below that of the route."""
 
+import logging
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial, wraps
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
-from flask import Response, current_app, request
+from flask import Flask, Response, current_app, request
 
 from . import _handlers
 from ._job import Job
 from ._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
+from ._run import Run
+from ._transactions import Adapter, Database
 
-__all__ = ["callback", "long_job"]
+__all__ = ["callback", "database", "long_job"]
+
+log = logging.getLogger("xcron")
 
 View: TypeAlias = Callable[..., Response]
 
@@ -20,7 +26,18 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
     """The handler gets a `Run`, and the response waits for it. A test call reaches it only with `test_calls`."""
 
     def decorate(handler: Handler) -> View:
-        work = wraps(handler)(lambda run: _as_response(_handlers.resolve(handler(run))))
+        @wraps(handler)
+        def work(run: Run) -> object:
+            # `database` gives a timer's handler a session of its own, so nothing should begin that of the request.
+            is_watched = hasattr(handler, "xcron_deduplicates") and not _has_open_session()
+            result = _as_response(_handlers.resolve(handler(run)))
+            if is_watched and _has_open_session():
+                log.warning(
+                    "a timer's handler used db.session outside the timer's transaction, and its uncommitted writes "
+                    "are lost. Pass xcron.flask.database(app, db) to Timers"
+                )
+            return result
+
         return _view(handler, partial(receiver.handle, work, test_calls=test_calls))
 
     return decorate
@@ -44,6 +61,32 @@ def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHa
         return _view(handler, start)
 
     return decorate
+
+
+def database(app: Flask, db: Any, *, bind_key: str | None = None) -> Database:
+    """For `Timers` and `SqlStore` with Flask-SQLAlchemy. Their `tx` is `db.session`, which handlers may use too.
+
+    `bind_key` selects the database that has the orders and xcron's tables.
+    """
+
+    @contextmanager
+    def begin() -> Iterator[Any]:
+        # Each application context has its own session, and rolls it back when the context ends.
+        with app.app_context():
+            yield db.session
+            db.session.commit()
+
+    def connection(tx: Any) -> Any:
+        if bind_key is None or not hasattr(tx, "get_bind"):
+            return tx
+        return tx.connection(bind_arguments={"bind": db.engines[bind_key]})
+
+    return Adapter(begin, connection)
+
+
+def _has_open_session() -> bool:
+    session = getattr(current_app.extensions.get("sqlalchemy"), "session", None)
+    return callable(session) and bool(session().in_transaction())
 
 
 def _as_response(result: object) -> object:

@@ -19,12 +19,14 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 import httpx
 
+from ._async_timers import AsyncTimers
 from ._client import Client
 from ._drivers import tls_context
 from ._errors import NoResponseError, XcronError
 from ._exchange import encode, rejection
+from ._timers import Timers
 
-__all__ = ["ClockAttempt", "DevNode", "serve"]
+__all__ = ["ClockAttempt", "DevNode", "offline", "serve"]
 
 DEFAULT_CLOCK = "2027-01-01T00:00:00Z"
 _START_SECS = 60
@@ -128,6 +130,21 @@ class DevNode:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+@contextmanager
+def offline(timers: Timers | AsyncTimers) -> Iterator[Callable[[str], Any]]:
+    """Keeps timers in the database only, for a test without a node, or one that never commits.
+
+    Yields `fire(key)`, which runs that timer's handler now, and returns whether there was a timer.
+    For `AsyncTimers`, await its result.
+    """
+    blocking = timers._timers if isinstance(timers, AsyncTimers) else timers
+    before, blocking._is_offline = blocking._is_offline, True
+    try:
+        yield timers._fire
+    finally:
+        blocking._is_offline = before
 
 
 def _environment() -> dict[str, str]:

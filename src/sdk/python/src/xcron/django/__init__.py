@@ -1,8 +1,9 @@
 """Turns handlers into Django views, and gives timers and the SQL store Django's connections."""
 
 import inspect
+import logging
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import wraps
 from typing import Any, TypeAlias
@@ -12,13 +13,16 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.csrf import csrf_exempt
 
-from ._handlers import Response, resolve
-from ._job import Job
-from ._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
-from ._run import Run
-from ._sql import Database
+from .._errors import DatabaseSetupError
+from .._handlers import Response, resolve
+from .._job import Job
+from .._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
+from .._run import Run
+from .._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
+
+log = logging.getLogger("xcron")
 
 View: TypeAlias = Callable[..., HttpResponse]
 
@@ -58,15 +62,43 @@ def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHa
     return decorate
 
 
-def database(using: str = DEFAULT_DB_ALIAS) -> Database:
-    """For `Timers` and `SqlStore`. Their `tx` is `django.db.connection`, inside `transaction.atomic()`."""
+def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) -> Database:
+    """For `Timers` and `SqlStore`. Their `tx` is `django.db.connections[using]`, inside `transaction.atomic(using)`.
+
+    The connection of a database with another name is refused, unless its alias is in `same_as`.
+    """
+
+    def checked(tx: Any) -> Any:
+        alias = getattr(tx, "alias", using)
+        if alias == using or alias in same_as:
+            return tx
+        theirs, ours = tx.settings_dict, connections[using].settings_dict
+        message = (
+            f"xcron's rows belong in the database {using!r}, but this connection is for {alias!r}. "
+            f"Pass connections[{using!r}]; or, if both are one database, use database({using!r}, same_as=[{alias!r}])"
+        )
+        if str(theirs["NAME"]) != str(ours["NAME"]):
+            raise DatabaseSetupError(message)
+        # Two hosts can lead to one database, as with a connection pooler.
+        if any(theirs[setting] != ours[setting] for setting in ("HOST", "PORT", "OPTIONS")):
+            log.warning(message)
+        return tx
 
     @contextmanager
     def begin() -> Iterator[Any]:
         with _own_connections(), _atomic(using):
             yield connections[using]
 
-    return begin
+    return Adapter(begin, checked, _complete)
+
+
+def _complete(handler: Awaitable[object]) -> object:
+    """Through `async_to_sync`, the handler's ORM calls come back to this thread, which has the transaction."""
+
+    async def run() -> object:
+        return await handler
+
+    return async_to_sync(run)()
 
 
 @contextmanager

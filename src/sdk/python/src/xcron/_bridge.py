@@ -1,0 +1,75 @@
+"""Lets the blocking code of timers and the SQL store use an asyncio connection, so that the protocol exists once.
+
+`drive` runs the blocking code in a thread. That code passes each awaitable to `wait`, and the task that called `drive`
+awaits it. The connection therefore never leaves its task, and the event loop never blocks.
+"""
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+APP_LOOP: contextvars.ContextVar[asyncio.AbstractEventLoop | None] = contextvars.ContextVar("xcron", default=None)
+"""The event loop for which the current thread works."""
+
+_thread = threading.local()
+
+
+def loop_context() -> contextvars.Context:
+    """The context for a thread that works for the running event loop."""
+    context = contextvars.copy_context()
+    context.run(APP_LOOP.set, asyncio.get_running_loop())
+    return context
+
+
+def is_driven() -> bool:
+    return hasattr(_thread, "submit")
+
+
+def wait(value: Any) -> Any:
+    """Returns the result of an awaitable, which needs a thread of `drive`. Any other value is returned as it is."""
+    if not inspect.isawaitable(value):
+        return value
+    result: Future[object] = Future()
+    _thread.submit((value, result))
+    return result.result()
+
+
+async def drive(work: Callable[[], T]) -> T:
+    """Runs `work` in a new thread. In a pool, calls that wait for a row's lock could starve the lock's holder."""
+    loop = asyncio.get_running_loop()
+    requests: asyncio.Queue[tuple[Awaitable[object], Future[object]] | None] = asyncio.Queue()
+    outcome: Future[T] = Future()
+
+    def run() -> None:
+        _thread.submit = lambda request: loop.call_soon_threadsafe(requests.put_nowait, request)
+        try:
+            outcome.set_result(work())
+        except BaseException as error:
+            outcome.set_exception(error)
+        _thread.submit(None)
+
+    threading.Thread(target=loop_context().run, args=[run], name="xcron-bridge", daemon=True).start()
+    cancelled = None
+    while True:
+        try:
+            request = await requests.get()
+        except asyncio.CancelledError as error:
+            # A thread cannot be interrupted, and needs this task to end its transaction.
+            cancelled = error
+            continue
+        if request is None:
+            break
+        awaitable, result = request
+        try:
+            result.set_result(await awaitable)
+        except BaseException as error:
+            result.set_exception(error)
+    if cancelled:
+        raise cancelled
+    return outcome.result()

@@ -1,0 +1,124 @@
+"""One interface to the connections of DB-API, SQLAlchemy and Django. This module imports none of them."""
+
+import inspect
+import itertools
+import re
+from contextlib import closing
+from typing import Any, Literal, TypeAlias
+
+from ._bridge import is_driven, wait
+
+Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
+Row: TypeAlias = tuple[Any, ...]
+
+# By the module of a connection's class, or by the name that SQLAlchemy gives the database.
+_DIALECTS: dict[str, Dialect] = {
+    "sqlite": "sqlite",
+    "sqlite3": "sqlite",
+    "postgresql": "postgresql",
+    "psycopg": "postgresql",
+    "psycopg2": "postgresql",
+    "pymysql": "mysql",
+    "MySQLdb": "mysql",
+    "mysql": "mysql",
+    "mariadb": "mysql",
+}
+_NESTING_MAX = 8
+
+# These sets hold SQLSTATEs of PostgreSQL, error numbers of MySQL, and error names of SQLite.
+LOCK_TIMEOUT = {"55P03", "1205", "SQLITE_BUSY"}
+SERIALIZATION_FAILURE = {"40001", "40P01", "1213", "1020", "SQLITE_BUSY_SNAPSHOT"}
+
+
+def error_codes(error: BaseException) -> set[str]:
+    """The database's codes for an error, which a framework may have wrapped in its own."""
+    codes: list[object] = []
+    for _ in range(_NESTING_MAX):
+        codes += [getattr(error, name, None) for name in ("sqlstate", "pgcode", "sqlite_errorname")]
+        codes += error.args[:1]
+        error = error.__cause__ or error
+    return {str(code) for code in codes}
+
+
+def is_async(tx: object) -> bool:
+    return inspect.iscoroutinefunction(getattr(tx, "commit", None))
+
+
+def _modules(value: object) -> list[str]:
+    # The proxies of tracing libraries pass `__class__` through.
+    return [kind.__module__.partition(".")[0] for kind in (*type(value).__mro__, *value.__class__.__mro__)]
+
+
+def _unwrap(connection: Any) -> tuple[Any, Dialect]:
+    """Finds the driver's connection inside the wrappers of pools and instrumentation."""
+    inner = connection
+    for _ in range(_NESTING_MAX):
+        if not hasattr(inner, "cursor") or is_async(inner):
+            break
+        if dialect := next((_DIALECTS[module] for module in _modules(inner) if module in _DIALECTS), None):
+            return inner, dialect
+        if hasattr(inner, "__wrapped__"):
+            inner = inner.__wrapped__
+        elif hasattr(cursor := inner.cursor(), "close"):
+            with closing(cursor):
+                inner = getattr(cursor, "connection", None)
+    raise TypeError(
+        "pass a connection of SQLAlchemy or Django, or a blocking one of sqlite3, psycopg, psycopg2, pymysql or "
+        f"MySQLdb, not {type(connection).__name__}. A wrapper of your own can name its connection in `__wrapped__`"
+    )
+
+
+class Connection:
+    """Runs statements through the outermost wrapper of `tx`, so that instrumentation sees them."""
+
+    def __init__(self, tx: Any) -> None:
+        if is_async(tx) and not is_driven():
+            raise TypeError(
+                "this call blocks. With SQLAlchemy's asyncio, use xcron.AsyncTimers, "
+                "and `await tx.run_sync(store.mark_done, run)`"
+            )
+        if hasattr(tx, "get_bind"):
+            tx = wait(tx.connection())
+        self._outer = tx
+        if hasattr(tx, "exec_driver_sql"):
+            pooled = wait(tx.get_raw_connection()) if is_async(tx) else tx.connection
+            # asyncpg has no autocommit setting, so SQLAlchemy's adapter keeps one.
+            self._driver = pooled.dbapi_connection if tx.dialect.driver == "asyncpg" else pooled.driver_connection
+            self.dialect = _DIALECTS.get(tx.dialect.name) or _unwrap(self._driver)[1]
+            self._style = tx.dialect.paramstyle
+        elif "django" in _modules(tx):
+            tx.ensure_connection()
+            (self._driver, self.dialect), self._style = _unwrap(tx.connection), "format"
+        else:
+            self._driver, self.dialect = _unwrap(tx)
+            self._style = "qmark" if self.dialect == "sqlite" else "format"
+
+    def run(self, statement: str, *values: object) -> list[Row]:
+        """Each `?` in the statement stands for a value."""
+        marker, numbers = {"qmark": "?", "numeric_dollar": "${}"}.get(self._style, "%s"), itertools.count(1)
+        statement = re.sub(r"\?", lambda _: marker.format(next(numbers)), statement)
+        if hasattr(self._outer, "exec_driver_sql"):
+            result = wait(self._outer.exec_driver_sql(statement, values))
+            return [tuple(row) for row in result] if result.returns_rows else []
+        with closing(self._outer.cursor()) as cursor:
+            cursor.execute(statement, values)
+            rows = cursor.fetchall() if cursor.description else []
+            return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
+
+    def is_transactional(self) -> bool:
+        """Whether a write would wait for a commit."""
+        driver = self._driver
+        if self.dialect == "sqlite":
+            begins_itself = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
+            return bool(driver.in_transaction or begins_itself)
+        if not (driver.get_autocommit() if hasattr(driver, "get_autocommit") else driver.autocommit):
+            return True
+        if self.dialect == "postgresql" and hasattr(driver, "info"):
+            return bool(driver.info.transaction_status != 0)
+        # Not every driver knows of a BEGIN. Without one, a savepoint is refused, or gone at once.
+        try:
+            self.run("SAVEPOINT xcron")
+            self.run("RELEASE SAVEPOINT xcron")
+        except Exception:
+            return False
+        return True

@@ -1,0 +1,135 @@
+"""Begins transactions in the application's database, and joins those of the application."""
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, TypeAlias, TypeVar, cast
+
+from ._bridge import APP_LOOP, drive, is_driven, wait
+from ._connection import SERIALIZATION_FAILURE, error_codes
+from ._errors import DatabaseSetupError
+from ._handlers import Loop, resolve
+from ._sql import Rows, Table
+
+T = TypeVar("T")
+Database: TypeAlias = Callable[[], Any]
+"""Returns a new DB-API connection, or a context manager of a transaction, as SQLAlchemy's `engine.begin` does."""
+
+RETRIES_MAX = 5
+# PostgreSQL's error for SET TRANSACTION after the transaction's first query.
+ACTIVE_TRANSACTION = "25001"
+
+
+@dataclass(frozen=True)
+class Adapter:
+    """A `Database` that knows a framework's transactions."""
+
+    begin: Database
+    connection: Callable[[Any], Any] = lambda tx: tx
+    """Returns the connection of `tx` that has the tables. Raises if `tx` belongs to another database."""
+    complete: Callable[[Any], object] = resolve
+    """Runs the coroutine of an `async` handler inside the transaction."""
+
+    def __call__(self) -> Any:
+        return self.begin()
+
+
+class Transactions:
+    """The transactions on one table."""
+
+    def __init__(self, database: Database, table: Table) -> None:
+        self.adapter = database if isinstance(database, Adapter) else Adapter(database)
+        self._table = table
+        # An asyncio pool belongs to one event loop, which background threads must use too.
+        self._loop: Loop = None
+        self._can_set_isolation = True
+
+    def rows(self, tx: Any) -> Rows:
+        self._loop = APP_LOOP.get() or self._loop
+        return Rows(self.adapter.connection(tx), self._table)
+
+    def join(self, tx: Any) -> Rows:
+        """Takes part in the caller's transaction."""
+        rows = self.rows(tx)
+        if not rows.connection.is_transactional():
+            raise DatabaseSetupError(
+                "the connection has no transaction, so this would not commit with your writes: "
+                "begin one, or turn autocommit off. In Django, use transaction.atomic()"
+            )
+        return rows
+
+    def run(self, work: Callable[[Any, Rows], T]) -> T:
+        """Calls `work(tx, rows)` in a new transaction, and commits unless it raises."""
+        opened = self.adapter.begin()
+
+        def run() -> T:
+            with self._transaction(opened) as (tx, rows):
+                return work(tx, rows)
+
+        if hasattr(opened, "__enter__") or not isinstance(opened, AbstractAsyncContextManager) or is_driven():
+            return run()
+        if not (loop := APP_LOOP.get() or self._loop) or _runs_loop():
+            raise DatabaseSetupError(
+                "this call cannot use an asyncio database. Use xcron.AsyncTimers and an asyncio receiver, "
+                "and create the tables through xcron.sqlalchemy.add_tables"
+            )
+        return cast(T, resolve(drive(run), loop))
+
+    def keep_books(self, work: Callable[[Rows], T]) -> T:
+        """Like `run`, for work that touches only this table. A serialization failure repeats the work."""
+
+        def run(_: object, rows: Rows) -> T:
+            if rows.dialect == "postgresql" and self._can_set_isolation:
+                # At SERIALIZABLE, even the reads of this transaction could abort that of a handler.
+                rows.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            return work(rows)
+
+        for retry in range(RETRIES_MAX):
+            try:
+                return self.run(run)
+            except Exception as error:
+                if ACTIVE_TRANSACTION in error_codes(error):
+                    self._can_set_isolation = False
+                elif not error_codes(error) & SERIALIZATION_FAILURE:
+                    raise
+            time.sleep(random.uniform(0, 0.01 * 2**retry))
+        return self.run(run)
+
+    @contextmanager
+    def _transaction(self, opened: Any) -> Iterator[tuple[Any, Rows]]:
+        with ExitStack() as stack:
+            is_connection = hasattr(opened, "commit") and (hasattr(opened, "cursor") or hasattr(opened, "execute"))
+            if is_driven() and isinstance(opened, AbstractAsyncContextManager):
+                tx = wait(opened.__aenter__())
+                stack.push(lambda *error: wait(opened.__aexit__(*error)))
+            else:
+                # The `with` of a connection differs from driver to driver.
+                tx = stack.enter_context(closing(opened) if is_connection else opened)
+            rows = self.rows(tx)
+            if is_autocommit := not rows.connection.is_transactional():
+                rows.run("BEGIN")
+            try:
+                yield tx, rows
+            except BaseException:
+                # A failed rollback must not hide the error that has caused it.
+                with suppress(Exception):
+                    if is_autocommit:
+                        rows.run("ROLLBACK")
+                    elif is_connection:
+                        # Closing a pooled connection may return it with its transaction still open.
+                        wait(tx.rollback())
+                raise
+            if is_autocommit:
+                rows.run("COMMIT")
+            elif is_connection:
+                wait(tx.commit())
+
+
+def _runs_loop() -> bool:
+    """Whether this thread runs an event loop, and would deadlock by waiting for it."""
+    with suppress(RuntimeError):
+        return bool(asyncio.get_running_loop())
+    return False

@@ -1,0 +1,61 @@
+"""More tests of the README's Django project. test_recipes.py copies this file there."""
+
+import json
+from contextlib import suppress
+from datetime import timedelta
+
+from django.db import IntegrityError, connection, connections
+from django.test import TestCase
+from shop.models import Order
+from shop.orders import pay, place, timers
+from support import signed
+
+import xcron
+from xcron.django import database
+from xcron.testing import offline
+
+HOUR = timedelta(hours=1)
+
+
+class Cases(TestCase):
+    databases = "__all__"
+
+    def setUp(self) -> None:
+        self.fire = self.enterContext(offline(timers))
+        self.second = self.enterContext(xcron.Timers(xcron.Client(), database("orders"), url="", sign_with="shop"))
+        self.fire_second = self.enterContext(offline(self.second))
+
+    def test_a_callback_releases_the_order(self) -> None:
+        order = place()
+        key, token = connection.cursor().execute("SELECT id, token FROM xcron_timers").fetchone()
+        headers, body = signed(json.dumps({"key": key, "token": token}).encode())
+        response = self.client.post("/xcron/timers", body, "application/json", headers=headers)
+        assert (response.status_code, pay(order)) == (200, False)
+
+    def test_the_writes_of_a_failed_async_handler_roll_back(self) -> None:
+        @timers.handler("restock")
+        async def restock(*_: object) -> None:
+            await Order.objects.acreate()
+            raise TimeoutError("the warehouse")
+
+        timers.schedule(connection, "key", "restock", after=HOUR)
+        self.assertRaisesMessage(TimeoutError, "the warehouse", self.fire, "key")
+        assert not Order.objects.exists()
+
+    def test_a_swallowed_error_is_a_failure(self) -> None:
+        @timers.handler("swallow")
+        def swallow(*_: object) -> None:
+            with suppress(IntegrityError):
+                Order.objects.create(state=None)
+
+        timers.schedule(connection, "key", "swallow", after=HOUR)
+        self.assertRaisesMessage(xcron.XcronError, "swallowed", self.fire, "key")
+
+    def test_a_second_database_has_its_own_timers(self) -> None:
+        self.second.handler("release")(print)
+        self.second.schedule(connections["orders"], "key", "release", after=HOUR)
+        assert (self.fire("key"), self.fire_second("key")) == (False, True)
+
+    def test_the_connection_of_another_database_is_refused(self) -> None:
+        with self.assertRaisesMessage(xcron.DatabaseSetupError, "connections['orders']"):
+            self.second.schedule(connection, "key", "release", after=HOUR)

@@ -1,0 +1,172 @@
+"""Runs the README's recipes for Django, Flask-SQLAlchemy and async SQLAlchemy, on SQLite."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import httpx
+import pytest
+from readme import EXAMPLES
+from sqlalchemy import create_engine, text
+from support import PATIENCE, SECRET, reserved_address, signed
+
+import xcron
+import xcron.flask
+from xcron.testing import DevNode, offline
+
+HOUR = timedelta(hours=1)
+
+
+@pytest.fixture(autouse=True)
+def environment(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    with reserved_address() as nobody:
+        monkeypatch.setenv("XCRON_API", f"http://{nobody}")
+        monkeypatch.setenv("APP_URL", f"http://{nobody}")
+        monkeypatch.setenv("WEBHOOK_SECRET", SECRET)
+        yield
+
+
+def load(source: str) -> SimpleNamespace:
+    """A test learns the application's URL only after it has started, so the recipe reads the URL late."""
+    names = {"__name__": __name__}
+    exec(source.replace('os.environ["APP_URL"]', 'lambda: os.environ["APP_URL"]'), names)
+    return SimpleNamespace(**names)
+
+
+@pytest.fixture
+def flask_shop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimpleNamespace]:
+    monkeypatch.setenv("DATABASE_URL", f"sqlite:///{tmp_path}/db")
+    shop = load(EXAMPLES["Flask-SQLAlchemy"])
+    with shop.timers, shop.app.app_context():
+        shop.db.create_all()
+        shop.app.post("/place")(lambda: str(shop.place()))
+        shop.app.post("/pay/<int:id>", endpoint="pay")(lambda id: str(shop.pay(id)).lower())
+        shop.app.post("/reconcile", endpoint="reconcile")(lambda: str(shop.timers.reconcile()))
+        yield shop
+
+
+@pytest.fixture
+def async_shop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimpleNamespace]:
+    monkeypatch.setenv("DATABASE_URL", f"sqlite+aiosqlite:///{tmp_path}/db")
+    shop = load(EXAMPLES["FastAPI with async SQLAlchemy"])
+    shop.Base.metadata.create_all(create_engine(f"sqlite:///{tmp_path}/db"))
+    for path, view in ("/place", shop.place), ("/pay/{id}", shop.pay), ("/reconcile", shop.timers.reconcile):
+        shop.app.post(path)(view)
+    with shop.timers:
+        yield shop
+    asyncio.run(shop.engine.dispose())
+
+
+@pytest.mark.parametrize("recipe", ["flask_shop", "async_shop"])
+def test_only_the_unpaid_order_is_released(
+    recipe: str, xcron_node: DevNode, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    monkeypatch.setenv("XCRON_API", xcron_node.url)
+    monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
+    monkeypatch.setenv("APP_URL", xcron_node.serve(request.getfixturevalue(recipe).app))
+    with httpx.Client(base_url=os.environ["APP_URL"], trust_env=False, timeout=PATIENCE) as http:
+        assert [http.post(path).json() for path in ("/place", "/place", "/pay/1")] == [1, 2, True]
+        # On a busy machine, `schedule` may have given up on the node.
+        http.post("/reconcile").raise_for_status()
+        xcron_node.advance("1h")
+        assert [http.post(path).json() for path in ("/pay/1", "/pay/2")] == [True, False]
+
+
+def test_an_order_without_a_timer_can_be_paid(flask_shop: SimpleNamespace) -> None:
+    flask_shop.db.session.add(flask_shop.Order(id=7))
+    assert flask_shop.pay(7)
+
+
+def test_a_flask_handler_that_rolls_back_has_failed(flask_shop: SimpleNamespace) -> None:
+    timers, session = flask_shop.timers, flask_shop.db.session
+    timers.handler("undo")(lambda *_: session.rollback())
+    with offline(timers) as fire:
+        timers.schedule(session, "key", "undo", after=HOUR)
+        session.commit()
+        with pytest.raises(xcron.XcronError, match="ended inside its handler"):
+            fire("key")
+
+
+def test_flask_warns_of_a_session_outside_the_transaction(
+    flask_shop: SimpleNamespace, caplog: pytest.LogCaptureFixture
+) -> None:
+    db, app = flask_shop.db, flask_shop.app
+    with xcron.Timers(xcron.Client(), db.engine.begin, url="", sign_with="shop") as timers, offline(timers):
+        timers.handler("release")(lambda *_: db.session.add(flask_shop.Order()))
+        app.post("/old", endpoint="old")(xcron.flask.callback(xcron.Receiver(SECRET))(timers.receive))
+        with db.engine.begin() as tx:
+            timers.schedule(tx, "key", "release", after=HOUR)
+            tx.execute(text("UPDATE xcron_timers SET token = 'a'"))
+        headers, body = signed(b'{"key": "key", "token": "a"}')
+        app.test_client().post("/old", headers=headers, data=body)
+    assert "xcron.flask.database" in caplog.text
+
+
+def test_a_bind_key_selects_the_database(flask_shop: SimpleNamespace, tmp_path: Path) -> None:
+    app = flask_shop.Flask("shop")
+    app.config["SQLALCHEMY_BINDS"] = {"orders": f"sqlite:///{tmp_path}/orders"}
+    db = flask_shop.SQLAlchemy(app)
+    flask_shop.add_tables(db.metadatas["orders"])
+    timers = xcron.Timers(xcron.Client(), xcron.flask.database(app, db, bind_key="orders"), url="", sign_with="shop")
+    timers.handler("release")(print)
+    with timers, offline(timers) as fire, app.app_context():
+        db.create_all("orders")
+        timers.schedule(db.session, "key", "release", after=HOUR)
+        db.session.commit()
+        assert [fire("key"), fire("key")] == [True, False]
+
+
+def test_a_cancelled_async_handler_keeps_its_timer(async_shop: SimpleNamespace) -> None:
+    timers, began = async_shop.timers, asyncio.Event()
+
+    @timers.handler("hang")
+    async def hang(*_: object) -> None:
+        began.set()
+        await asyncio.sleep(PATIENCE)
+
+    async def scenario(fire: Any) -> bool:
+        async with async_shop.engine.begin() as tx:
+            await timers.schedule(tx, "key", "hang", after=HOUR)
+        firing = asyncio.create_task(fire("key"))
+        await began.wait()
+        firing.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await firing
+        async with async_shop.engine.begin() as tx:
+            return await timers.cancel(tx, "key")
+
+    with offline(timers) as fire:
+        assert asyncio.run(scenario(fire))
+
+
+def test_async_timers_refuse_a_blocking_handler(async_shop: SimpleNamespace) -> None:
+    with pytest.raises(TypeError, match="must be `async`"):
+        async_shop.timers.handler("blocking")(print)
+
+
+def test_the_django_recipe(tmp_path: Path) -> None:
+    files = {
+        "shop/__init__.py": "",
+        "shop/models.py": EXAMPLES["shop/models.py"],
+        "shop/orders.py": EXAMPLES["shop/orders.py"],
+        "shop/tests.py": EXAMPLES["shop/tests.py"],
+        "shop/test_more.py": (Path(__file__).parent / "django_cases.py").read_text(),
+        "support.py": (Path(__file__).parent / "support.py").read_text(),
+        "urls.py": EXAMPLES["urls.py"],
+        "settings.py": """
+SECRET_KEY, ROOT_URLCONF, INSTALLED_APPS = "test", "urls", ["xcron.django", "shop"]
+DATABASES = {name: {"ENGINE": "django.db.backends.sqlite3", "NAME": name} for name in ("default", "orders")}
+""",
+    }
+    (tmp_path / "shop").mkdir()
+    for name, source in files.items():
+        (tmp_path / name).write_text(source)
+    command = [sys.executable, "-m", "django", "test", "--settings=settings"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert (result.returncode, "Ran 6 tests" in result.stderr) == (0, True), result.stderr
