@@ -2,10 +2,12 @@
 # Checks the Java SDK: Checkstyle, javac's lints and its tests. Then it tests the README's shop against the installed jars,
 # outside the checkout, builds the application of the conformance suite, and tests the shop of each release's README.
 # Usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]. Maven's repository is in the target folder.
+# With INSTALL_ONLY=1, it only downloads the packages.
 set -euo pipefail
 XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]}")
-export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
+export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-BytecodeVerificationRemote'
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+export CHECKOUT=$PWD
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/sdk-java")
 command -v mvn >/dev/null || { echo 'NOT RUN: the Java SDK needs a JDK, 17 or newer, and Maven' && exit; }
 work=$(mktemp -d) releases=$PWD/tests/releases
@@ -14,7 +16,7 @@ trap 'rm -rf "$work"' EXIT
 maven() {
     timeout 600 mvn -B -ntp -Dmaven.repo.local="$tools/repository" -DargLine="$MAVEN_OPTS" "$@" >"$work/log" 2>&1 ||
         { grep -vP '^\tat ' "$work/log" | tail -80 && exit 1; }
-    grep -a 'Tests run:.* in ' "$work/log"
+    [ -n "${INSTALL_ONLY:-}" ] || grep -a 'Tests run:.* in ' "$work/log"
 }
 
 # Writes the examples of ../README.md into the current folder. Each example names its file in its first line.
@@ -26,6 +28,14 @@ write_examples() {
 tar -C src/sdk/java --exclude target -c . | tar -C "$work" -x
 cp -r tests/conformance/apps/java "$work/app"
 cd "$work"
+if [ -n "${INSTALL_ONLY:-}" ]; then
+    wanted=$(cat pom.xml ./*/pom.xml | cksum)
+    [ "$(cat "$tools/installed" 2>/dev/null)" != "$wanted" ] || exit 0
+    sed -i 's|</modules>|<module>app</module>&|' pom.xml
+    maven -Plint -Dmaven.main.skip -Dmaven.test.skip -Dmaven.install.skip -Dcheckstyle.skip install dependency:resolve
+    echo "$wanted" >"$tools/installed"
+    exit
+fi
 maven -Plint install
 
 cd app

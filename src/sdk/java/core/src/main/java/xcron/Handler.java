@@ -9,4 +9,12 @@ public interface Handler {
     default boolean deduplicates() {
         return false;
     }
+
+    /**
+     * Whether all the handler's work is in one transaction that ends with {@link SqlStore#markDone}. A shutdown can
+     * then roll a long job back, so its outcome is not in doubt.
+     */
+    default boolean isTransactional() {
+        return false;
+    }
 }

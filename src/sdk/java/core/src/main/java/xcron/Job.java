@@ -3,6 +3,8 @@ package xcron;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.lang.System.Logger.Level;
+import java.net.InetAddress;
+import java.net.UnknownHostException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Map;
@@ -22,6 +24,8 @@ final class Job {
     private static final Duration TIMEOUT = Duration.ofSeconds(4);
     /** A report URL lasts for the job's timeout, at most a week, and a week more. */
     private static final Duration REPEAT_MAX = Duration.ofDays(14);
+    private static final String INSTANCE = "Instance: " + hostName() + " (pid " + ProcessHandle.current().pid() + ")";
+    private static final String ROLLED_BACK = "the receiver shut down, and rolled the job's transaction back";
 
     /** Completes with whether a node has responded to the claim. */
     final CompletableFuture<Boolean> claimed = new CompletableFuture<>();
@@ -33,6 +37,9 @@ final class Job {
     private final Sender sender;
     private final Run run;
     private volatile String path;
+    /** The thread that is inside a transactional handler, or null. Guarded by this job's monitor. */
+    private Thread transactionThread;
+    private volatile boolean isRolledBack;
 
     Job(Sender sender, Run run) {
         this.sender = sender;
@@ -84,11 +91,24 @@ final class Job {
         givenUp.complete(null);
     }
 
+    /** Ensures that a cancelled transactional job never commits, and interrupts its handler. */
+    synchronized void rollBack() {
+        if (transactionThread != null && run.pulse().forbidCommit()) {
+            isRolledBack = true;
+            transactionThread.interrupt();
+        }
+    }
+
+    private synchronized void setTransactionThread(Thread thread) {
+        transactionThread = thread;
+    }
+
     /** Reports a job that does not stop. If it ends before its process does, its own report follows. */
     void abandon() {
         if (ended.complete(null)) {
             Background.daemon(() -> {
-                deliver(failure("the receiver shut down while the job was running").put("in_doubt", true));
+                deliver(isRolledBack ? failure(ROLLED_BACK)
+                        : failure("the receiver shut down while the job was running").put("in_doubt", true));
                 reported.complete(null);
             }).start();
         }
@@ -98,20 +118,31 @@ final class Job {
         try {
             if (!run.isCancelled()) {
                 Background.daemon(this::beat).start();
+                setTransactionThread(handler.isTransactional() ? Thread.currentThread() : null);
                 handler.handle(run);
             }
             return run.pulse().sawCancel() ? failure("cancelled") : Json.object().put("status", "succeeded");
         } catch (Throwable e) {
             Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed", e);
-            return failure(e.toString());
+            return failure(isRolledBack ? ROLLED_BACK : Errors.summary(e)).put("output", Errors.trace(e) + INSTANCE);
         } finally {
+            setTransactionThread(null);
             // An interrupt that the handler has left behind would abort the report.
             Thread.interrupted();
         }
     }
 
     private static ObjectNode failure(String message) {
-        return Json.object().put("status", "failed").put("message", Texts.clip(message, Pulse.MESSAGE_BYTES_MAX));
+        return Json.object().put("status", "failed").put("message", Texts.clip(message, Pulse.MESSAGE_BYTES_MAX))
+                .put("output", INSTANCE);
+    }
+
+    private static String hostName() {
+        try {
+            return InetAddress.getLocalHost().getHostName();
+        } catch (UnknownHostException e) {
+            return System.getenv().getOrDefault("HOSTNAME", "unknown");
+        }
     }
 
     private void beat() {
@@ -158,6 +189,10 @@ final class Job {
 
     private JsonNode send(String to, ObjectNode report, Duration timeout) {
         ObjectNode body = report.deepCopy().put("claimant", claimant);
+        // A killed job sends no final report, so its heartbeats name the instance.
+        if (body.path("status").asText().equals("running") && !body.hasNonNull("message")) {
+            body.put("message", INSTANCE);
+        }
         // As a read, it fails with its own cause rather than with an unknown outcome.
         JsonNode response = sender.with(timeout, 0).send("POST", to, body, Sender.Effect.READ, Map.of()).json();
         // Another server's 200 must not start a job.

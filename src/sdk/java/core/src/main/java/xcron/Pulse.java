@@ -11,6 +11,7 @@ final class Pulse {
     private volatile long fence;
     private volatile boolean isCancelled;
     private volatile boolean sawCancel;
+    private boolean isCommitting;
 
     ObjectNode heartbeat() {
         return heartbeat;
@@ -49,6 +50,17 @@ final class Pulse {
             sawCancel = true;
         }
         return sawCancel;
+    }
+
+    /** Returns whether the job's transaction may commit. If so, {@link #forbidCommit} fails from now on. */
+    synchronized boolean beginCommit() {
+        isCommitting = !sawCancel;
+        return isCommitting;
+    }
+
+    /** Makes {@link #beginCommit} fail for a cancelled job. Returns false if it is too late for that. */
+    synchronized boolean forbidCommit() {
+        return !isCommitting && look();
     }
 
     boolean sawCancel() {

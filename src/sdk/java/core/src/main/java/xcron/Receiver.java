@@ -23,6 +23,8 @@ public final class Receiver {
     private static final Duration CLAIM_WAIT = Duration.ofSeconds(1);
     /** At shutdown: how long a cancelled handler may take to stop, and then its report. */
     private static final Duration STOP_MAX = Duration.ofSeconds(5);
+    /** At shutdown: how long an interrupted handler may take to end. Its run is then free for a rerun at once. */
+    private static final Duration ROLLBACK_MAX = Duration.ofSeconds(1);
 
     /** What to respond. The body is JSON. */
     public record Reply(int status, String body) { }
@@ -89,6 +91,8 @@ public final class Receiver {
         awaitJobs(job -> job.reported, grace);
         jobs.forEach(Job::cancel);
         awaitJobs(job -> job.ended, STOP_MAX);
+        jobs.forEach(Job::rollBack);
+        awaitJobs(job -> job.ended, ROLLBACK_MAX);
         jobs.forEach(Job::abandon);
         awaitJobs(job -> job.reported, STOP_MAX);
     }
@@ -112,6 +116,8 @@ public final class Receiver {
                         ? reply(202, "accepted") : reply(409, "the run is still in progress");
                 case NEW -> job == null ? call(handler, run) : start(handler, run, job);
             };
+        } catch (XcronException.KeyLocked e) {
+            return reply(409, e.getMessage());
         } catch (Throwable e) {
             Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed", e);
             // The text of any other exception may hold secrets, and is in the log.

@@ -18,17 +18,36 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /**
- * Keeps the tasks that an application declares in its code. Old and new instances may run side by side: it never
- * deletes a task, and never puts back a definition that was replaced.
+ * Keeps the tasks that an application declares in its code, while old and new instances run side by side. No task is
+ * ever deleted.
+ *
+ * <p>A task's label {@code declared} lists the digests of its last definitions, newest first. In each round, an
+ * instance looks for its own digest there:
+ * <ul>
+ * <li>Absent: the code is new, so the instance stores its definition at once.
+ * <li>First: the stored definition is its own. The instance removes any challenge, to show that this code still runs.
+ * <li>Later: either a deploy is replacing this instance, or a deploy was rolled back. To find out, the instance adds a
+ * challenge to the label. If nobody removes the challenge, the instance stores its definition again.
+ * </ul>
+ * For example, a deploy changes the label from "a" to "b.a". After the rollback it becomes "b.a.?", and then "a.b".
  */
 public final class Schedules implements AutoCloseable {
-    /** How many digests fit into one label. */
-    private static final int HISTORY_MAX = 7;
+    /** How many digests fit into one label, beside a challenge. */
+    private static final int HISTORY_MAX = 6;
+    private static final String CHALLENGE = ".?";
+    private static final Duration ROUND = Duration.ofSeconds(10);
+    /** Rounds that other instances have to remove a challenge. */
+    private static final int CHALLENGE_ROUNDS = 3;
+    /** Rounds between a task's last change and the next challenge, so that a long deploy causes few writes. */
+    private static final int QUIET_ROUNDS = 6;
+
+    /** A task's revision, and for how many rounds this instance has seen no other. */
+    private record Observation(long revision, int rounds) { }
 
     private final Xcron client;
     private final String owner;
     private final Map<String, Definition> tasks;
-    private final Set<String> superseded = ConcurrentHashMap.newKeySet();
+    private final Map<String, Observation> observations = new ConcurrentHashMap<>();
     private final Set<String> ended = ConcurrentHashMap.newKeySet();
     private final ExecutorService upkeep;
 
@@ -42,11 +61,23 @@ public final class Schedules implements AutoCloseable {
         } catch (XcronException e) {
             Background.LOG.log(Level.WARNING, "schedules are declared once xcron responds: " + e.getMessage());
         }
-        upkeep = Background.repeat("declaring schedules", Duration.ofSeconds(30), this::declareAll);
+        upkeep = Background.repeat("declaring schedules", ROUND, this::declareAll);
     }
 
-    /** A task may need another, so those that are rejected get a new turn for as long as any succeeds. */
-    private Void declareAll() {
+    /** Runs one round. */
+    Void declareAll() {
+        try {
+            declareInAnyOrder();
+            return null;
+        } catch (XcronException e) {
+            // During an outage, the other instances cannot remove a challenge either.
+            observations.clear();
+            throw e;
+        }
+    }
+
+    /** A task may need another, so rejected tasks are tried again for as long as any task succeeds. */
+    private void declareInAnyOrder() {
         List<String> left = new ArrayList<>(tasks.keySet());
         List<String> reasons = new ArrayList<>();
         do {
@@ -55,7 +86,6 @@ public final class Schedules implements AutoCloseable {
         if (!left.isEmpty()) {
             throw new IllegalStateException("cannot declare the task " + String.join("; ", reasons));
         }
-        return null;
     }
 
     private Optional<String> refusal(String id) {
@@ -90,23 +120,52 @@ public final class Schedules implements AutoCloseable {
 
     private void declare(String id, JsonNode stored) {
         String digest = Texts.sha256(canonical(tasks.get(id))).substring(0, 8);
-        List<String> history = List.of(stored.at("/labels/declared").asText().split("\\."));
-        if (history.indexOf(digest) > 0 && superseded.add(id)) {
-            Background.LOG.log(Level.WARNING, "the task " + id + " keeps the definition that has replaced this "
-                    + "instance's. To go back to this one, raise its `version`");
+        String label = stored.at("/labels/declared").asText();
+        String digests = label.replace(CHALLENGE, "");
+        boolean isChallenged = !label.equals(digests);
+        List<String> history = List.of(digests.split("\\."));
+        boolean isFirstRound = !observations.containsKey(id);
+        int rounds = observe(id, stored);
+        if (history.indexOf(digest) == 0) {
+            if (isChallenged) {
+                relabel(id, stored, digests);
+            }
+        } else if (!history.contains(digest) || isChallenged && rounds >= CHALLENGE_ROUNDS) {
+            replace(id, stored, label(Stream.concat(Stream.of(digest), history.stream())));
+        } else if (!isChallenged && (isFirstRound || rounds >= QUIET_ROUNDS)) {
+            Background.LOG.log(Level.INFO, "the task " + id + " has the definition of another deploy. This instance's "
+                    + "definition returns once no instance of that deploy is running");
+            relabel(id, stored, label(history.stream()) + CHALLENGE);
         }
-        if (history.contains(digest)) {
-            return;
-        }
-        String label = Stream.concat(Stream.of(digest), history.stream()).filter(text -> !text.isEmpty())
-                .limit(HISTORY_MAX).collect(Collectors.joining("."));
+    }
+
+    /** Returns for how many rounds the task has been unchanged. */
+    private int observe(String id, JsonNode task) {
+        return observations.merge(id, new Observation(task.path("revision").asLong(), 0), (last, now) ->
+                last.revision == now.revision ? new Observation(now.revision, last.rounds + 1) : now).rounds;
+    }
+
+    private static String label(Stream<String> digests) {
+        return digests.filter(text -> !text.isEmpty()).distinct().limit(HISTORY_MAX).collect(Collectors.joining("."));
+    }
+
+    private static Map<String, String> ifUnchanged(JsonNode stored) {
+        return stored.isEmpty()
+                ? Map.of("if-none-match", "*") : Map.of("if-match", "\"" + stored.path("revision") + "\"");
+    }
+
+    private void relabel(String id, JsonNode stored, String label) {
+        var patch = Map.of("labels", Map.of("declared", label));
+        observe(id, client.call("PATCH", Xcron.path("tasks", id), patch, ifUnchanged(stored)).json());
+    }
+
+    private void replace(String id, JsonNode stored, String label) {
         Definition task = tasks.get(id).with("/owner", owner).with("/labels/declared", label);
         if (stored.has("period") && !task.fields().has("period")) {
             task = task.with("/period", null);
         }
-        Map<String, String> condition = stored.isEmpty()
-                ? Map.of("if-none-match", "*") : Map.of("if-match", "\"" + stored.path("revision") + "\"");
-        var written = client.call("PUT", Xcron.path("tasks", id) + "?revive=true", task.fields(), condition).json();
+        String target = Xcron.path("tasks", id) + "?revive=true";
+        JsonNode written = client.call("PUT", target, task.fields(), ifUnchanged(stored)).json();
         Background.LOG.log(Level.INFO, "declared the task " + id);
         written.path("notes").forEach(note -> Background.LOG.log(Level.WARNING, id + ": " + note.asText()));
     }

@@ -1,6 +1,7 @@
 package xcron;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import java.lang.System.Logger.Level;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -8,6 +9,7 @@ import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.charset.StandardCharsets;
+import java.security.cert.CertificateException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -15,6 +17,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import javax.net.ssl.SSLHandshakeException;
 
 /** Sends a request until it succeeds or must not be repeated. {@code current} is the node that is tried first. */
@@ -22,6 +25,8 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
     private static final long BACKOFF_MS_MAX = 2_000;
     /** A longer Retry-After is left to the caller. */
     private static final long RETRY_AFTER_MS_MAX = 30_000;
+    /** The minute in which an untrusted certificate was last logged. */
+    private static final AtomicLong UNTRUSTED_MINUTE = new AtomicLong();
 
     /** Decides whether a request is sent again after a node may have received it. */
     enum Effect { READ, IDEMPOTENT, UNREPEATABLE }
@@ -96,9 +101,21 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
             return read(pending.join());
         } catch (CompletionException e) {
             Throwable cause = e.getCause();
+            logIfUntrusted(node, cause);
             boolean neverLeft = cause instanceof ConnectException || cause instanceof HttpConnectTimeoutException
                     || cause instanceof SSLHandshakeException;
             return new Failure(new XcronException(node + ": " + cause, cause), !neverLeft, false, true, 0);
+        }
+    }
+
+    /** Callers treat this failure as an outage and carry on, but it lasts until a person acts, so the log repeats. */
+    private static void logIfUntrusted(String node, Throwable error) {
+        long minute = System.currentTimeMillis() / 60_000;
+        if (Errors.causes(error).stream().anyMatch(CertificateException.class::isInstance)
+                && UNTRUSTED_MINUTE.getAndSet(minute) != minute) {
+            Background.LOG.log(Level.ERROR, "configuration error: the certificate of " + node + " is not trusted, so "
+                    + "no timer, schedule or report reaches that node. For a private CA, set xcron.ca-file (without "
+                    + "Spring, pass an HttpClient). Cause: " + error.getMessage());
         }
     }
 

@@ -3,18 +3,30 @@ package xcron;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 
-/** Remembers runs for 30 days in the application's database, which all its processes share. */
+/**
+ * Remembers runs for 30 days in the application's database, which all its processes share.
+ *
+ * <p>A claimed run has two rows. Only its lease row is renewed. Nobody writes the run's own row while the handler
+ * works, because under snapshot isolation {@link #markDone} could then never commit.
+ */
 public final class SqlStore implements RunStore, AutoCloseable {
     private static final String DONE = "done";
     private static final Duration RETENTION = Duration.ofDays(30);
+    private static final String LEASE_PREFIX = "lease:";
+    /** How long a claim keeps out processes of release 0.3.0, which do not read lease rows. */
+    private static final Duration OLD_RELEASE_LEASE = Duration.ofMinutes(5);
+    /** Allowance for clock skew between a node and this process. */
+    private static final long SKEW_MS = 10_000;
 
-    /** A run with its holder, or "namespace/task" with its highest generation. It expires at {@code checkMs}. */
+    /** A run or lease with its holder, or "namespace/task" with its generation. Expires at {@code checkMs}. */
     private record Entry(String id, String holder, long generation, long checkMs) implements Table.Row {
         @Override
         public List<Object> values() {
@@ -35,10 +47,10 @@ public final class SqlStore implements RunStore, AutoCloseable {
         if (lease.toSeconds() < 1) {
             throw new IllegalArgumentException("the lease must be at least a second");
         }
-        this.database = database;
+        this.database = new Bookkeeping(database);
         this.lease = lease;
         upkeep = Background.repeat("renewing the leases of runs", lease.dividedBy(3), () -> {
-            while (database.transaction(this::renewAndPrune)) {
+            while (renewAndPrune()) {
                 Thread.sleep(50);
             }
             return null;
@@ -65,23 +77,59 @@ public final class SqlStore implements RunStore, AutoCloseable {
     }
 
     private Claim claim(Connection tx, Run run) throws SQLException {
-        Entry known = lock(tx, run);
+        Entry leased = lock(tx, LEASE_PREFIX + run.id());
+        if (leased.checkMs > in(Duration.ZERO)) {
+            return Claim.RUNNING;
+        }
+        Entry known = lock(tx, run.id());
         if (known.holder.equals(DONE)) {
+            table.delete(tx, leased.id);
             return Claim.DONE;
         }
-        if (known.checkMs > in(Duration.ZERO)) {
+        // A holder without a lease row is a process of release 0.3.0.
+        if (known.checkMs > in(Duration.ZERO) && !known.holder.equals(leased.holder)) {
             return Claim.RUNNING;
         }
         Entry task = new Entry(run.namespace() + "/" + run.task(), "", run.generation(), in(RETENTION));
         Entry stored = table.lock(tx, task);
-        if (stored.generation > run.generation()) {
+        if (stored.generation > run.generation() && !wasSentAfter(run, stored.checkMs - RETENTION.toMillis())) {
             return Claim.STALE;
         }
         if (!stored.equals(task)) {
             table.update(tx, task);
         }
-        table.update(tx, new Entry(run.id(), holder, 0, in(lease)));
+        table.update(tx, new Entry(leased.id, holder, 0, in(lease)));
+        table.update(tx, new Entry(run.id(), holder, 0, Math.max(in(lease), in(OLD_RELEASE_LEASE))));
         return Claim.NEW;
+    }
+
+    /** A former leader signs no new requests, so a newer request with a lower generation is from a new cluster. */
+    private static boolean wasSentAfter(Run run, long ms) {
+        String seconds = Objects.toString(run.header("webhook-timestamp"), "");
+        return seconds.matches("\\d{1,12}") && Long.parseLong(seconds) * 1_000 > ms + SKEW_MS;
+    }
+
+    /**
+     * Calls a handler that writes through {@code tx}, and then {@link #markDone}. Also throws if the handler has
+     * swallowed an error that rolled the transaction back, such as a deadlock.
+     */
+    public void handleAndMarkDone(Connection tx, Run run, Handler handler) throws Exception {
+        switch (Dialect.of(tx)) {
+            // PostgreSQL refuses every statement after an error, so markDone is the check.
+            case POSTGRESQL -> handler.handle(run);
+            case MYSQL -> {
+                Entry marker = table.lock(tx, new Entry(Table.markerId(), "", 0, in(RETENTION)));
+                handler.handle(run);
+                table.removeMarker(tx, marker.id);
+            }
+            case SQLITE -> {
+                // A marker row would lock the whole database from the start of the job.
+                Dialect.execute(tx, "SAVEPOINT xcron_running");
+                handler.handle(run);
+                Dialect.execute(tx, "RELEASE xcron_running");
+            }
+        }
+        markDone(tx, run);
     }
 
     /**
@@ -89,10 +137,10 @@ public final class SqlStore implements RunStore, AutoCloseable {
      * another process has done the run, or the handler has seen a cancellation. The transaction must then roll back.
      */
     public void markDone(Connection tx, Run run) throws SQLException {
-        if (run.pulse().sawCancel()) {
+        if (!run.pulse().beginCommit()) {
             throw new CancellationException("run " + run.id() + " was cancelled");
         }
-        if (lock(tx, run).holder.equals(DONE)) {
+        if (lock(tx, run.id()).holder.equals(DONE)) {
             throw new XcronException("run " + run.id() + " is already done", null);
         }
         table.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
@@ -102,7 +150,14 @@ public final class SqlStore implements RunStore, AutoCloseable {
     public void finish(Run run, boolean succeeded) throws Exception {
         try {
             database.transaction(tx -> {
-                String current = lock(tx, run).holder;
+                Entry leased = lock(tx, LEASE_PREFIX + run.id());
+                if (leased.holder.equals(holder) || leased.holder.isEmpty()) {
+                    table.delete(tx, leased.id);
+                } else if (!succeeded) {
+                    // Another process has taken the run over, and must find the run's row unchanged.
+                    return null;
+                }
+                String current = lock(tx, run.id()).holder;
                 if (succeeded && !current.equals(DONE)) {
                     table.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
                 } else if (current.equals(holder)) {
@@ -120,26 +175,44 @@ public final class SqlStore implements RunStore, AutoCloseable {
         upkeep.shutdown();
     }
 
-    private Entry lock(Connection tx, Run run) throws SQLException {
-        return table.lock(tx, new Entry(run.id(), "", 0, 0));
+    private Entry lock(Connection tx, String id) throws SQLException {
+        return table.lock(tx, new Entry(id, "", 0, 0));
+    }
+
+    private static List<String> leaseIds(Collection<String> runs) {
+        return runs.stream().map(LEASE_PREFIX::concat).toList();
     }
 
     /** Returns whether more has expired. */
-    private boolean renewAndPrune(Connection tx) throws SQLException {
-        for (Entry entry : table.tryLock(tx, List.copyOf(held))) {
+    private boolean renewAndPrune() throws Exception {
+        if (!held.isEmpty()) {
+            database.transaction(this::renew);
+        }
+        return database.transaction(this::prune);
+    }
+
+    private Void renew(Connection tx) throws SQLException {
+        for (Entry entry : table.tryLock(tx, leaseIds(held))) {
             if (entry.holder.equals(holder)) {
                 table.update(tx, new Entry(entry.id, holder, 0, in(lease)));
             }
         }
+        return null;
+    }
+
+    private boolean prune(Connection tx) throws SQLException {
         // A lease that has just lapsed may yet be renewed.
         long beforeMs = in(Duration.ofHours(-1));
-        List<Entry> expired = table.tryLock(tx, table.due(tx, beforeMs).stream().map(Entry::id).toList());
+        List<String> due = Table.ids(table.due(tx, beforeMs));
+        List<String> live = table.read(tx, leaseIds(due), "").stream()
+                .filter(entry -> entry.checkMs >= beforeMs).map(Entry::id).toList();
+        List<Entry> expired = table.tryLock(tx, due.stream().filter(id -> !live.contains(LEASE_PREFIX + id)).toList());
         for (Entry entry : expired) {
             if (entry.checkMs < beforeMs) {
                 table.delete(tx, entry.id);
             }
         }
-        return expired.size() == Table.PAGE_ROWS;
+        return due.size() == Table.PAGE_ROWS && !expired.isEmpty();
     }
 
     private static long in(Duration delay) {

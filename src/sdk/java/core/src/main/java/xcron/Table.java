@@ -12,6 +12,8 @@ import java.util.stream.Stream;
 /** The statements of doc/timers.md. The first column is the key, and the last says when a row needs attention. */
 final class Table<R extends Table.Row> {
     static final int PAGE_ROWS = 250;
+    /** The advisory lock under which all SDKs create their tables on PostgreSQL. */
+    private static final long CREATE_LOCK = 517_097_549_678L;
 
     interface Row {
         String id();
@@ -23,8 +25,6 @@ final class Table<R extends Table.Row> {
     interface Reader<R> {
         R read(ResultSet row) throws SQLException;
     }
-
-    private enum Dialect { POSTGRESQL, MYSQL, SQLITE }
 
     private final String name;
     private final List<String> types;
@@ -43,22 +43,48 @@ final class Table<R extends Table.Row> {
         columns = "id, " + String.join(", ", names);
     }
 
-    private static Dialect dialect(Connection tx) throws SQLException {
-        String product = tx.getMetaData().getDatabaseProductName();
-        return switch (product) {
-            case "PostgreSQL" -> Dialect.POSTGRESQL;
-            case "MySQL", "MariaDB" -> Dialect.MYSQL;
-            case "SQLite" -> Dialect.SQLITE;
-            default -> throw new XcronException(
-                    "timers and the SQL store need PostgreSQL, MySQL, MariaDB or SQLite, not " + product, null);
-        };
-    }
-
+    /** Runs no DDL if the table exists, because even {@code CREATE INDEX IF NOT EXISTS} locks out writers. */
     Void create(Connection tx) throws SQLException {
+        if (exists(tx)) {
+            return null;
+        }
+        if (Dialect.of(tx) == Dialect.POSTGRESQL) {
+            Dialect.execute(tx, "SELECT pg_advisory_xact_lock(" + CREATE_LOCK + ")");
+        }
         for (String statement : schema(tx)) {
             run(tx, statement, List.of());
         }
         return null;
+    }
+
+    private boolean exists(Connection tx) throws SQLException {
+        return switch (Dialect.of(tx)) {
+            case POSTGRESQL -> Dialect.execute(tx, "SELECT to_regclass('" + name + "')") != null;
+            case MYSQL -> Dialect.execute(tx, "SELECT 1 FROM information_schema.tables "
+                    + "WHERE table_schema = DATABASE() AND table_name = '" + name + "'") != null;
+            // SQLite's IF NOT EXISTS takes no write lock, and after a read SQLite would not wait for one.
+            case SQLITE -> false;
+        };
+    }
+
+    /**
+     * Returns the id for a marker: a row that a transaction writes before a handler and removes after it. A handler
+     * may swallow an error that has rolled the transaction back, and then the marker is missing.
+     */
+    static String markerId() {
+        return "xcron-running-" + Texts.randomId();
+    }
+
+    void removeMarker(Connection tx, String id) throws SQLException {
+        String message = "the handler's transaction was rolled back: do not swallow a database error";
+        try {
+            if (read(tx, List.of(id), "").isEmpty()) {
+                throw new XcronException(message, null);
+            }
+        } catch (SQLException e) {
+            throw new XcronException(message, e);
+        }
+        delete(tx, id);
     }
 
     /** Locks and returns the row with this id, or else inserts this one. It waits for any other writer of the id. */
@@ -69,7 +95,7 @@ final class Table<R extends Table.Row> {
         }
         List<Object> values = Stream.concat(Stream.of(row.id()), row.values().stream()).toList();
         String insert = "INSERT INTO " + name + " (" + columns + ") VALUES (" + markers(values) + ")";
-        if (dialect(tx) != Dialect.MYSQL) {
+        if (Dialect.of(tx) != Dialect.MYSQL) {
             String upsert = insert + " ON CONFLICT (id) DO UPDATE SET check_ms = " + name + ".check_ms";
             return run(tx, upsert + " RETURNING " + columns, values).get(0);
         }
@@ -84,7 +110,7 @@ final class Table<R extends Table.Row> {
 
     /** Locks and returns those of the rows that no other transaction holds. */
     List<R> tryLock(Connection tx, List<String> ids) throws SQLException {
-        if (dialect(tx) != Dialect.SQLITE) {
+        if (Dialect.of(tx) != Dialect.SQLITE) {
             return read(tx, ids, " FOR UPDATE SKIP LOCKED");
         }
         // Any write takes the lock of the whole database.
@@ -99,6 +125,16 @@ final class Table<R extends Table.Row> {
     void update(Connection tx, R row) throws SQLException {
         List<Object> values = Stream.concat(row.values().stream(), Stream.of(row.id())).toList();
         run(tx, "UPDATE " + name + " SET " + String.join(" = ?, ", names) + " = ? WHERE id = ?", values);
+    }
+
+    /** Like {@link #update}, but also changes the id of the row. */
+    void replace(Connection tx, String id, R row) throws SQLException {
+        List<?> values = Stream.of(List.of(row.id()), row.values(), List.of(id)).flatMap(List::stream).toList();
+        run(tx, "UPDATE " + name + " SET id = ?, " + String.join(" = ?, ", names) + " = ? WHERE id = ?", values);
+    }
+
+    static List<String> ids(List<? extends Row> rows) {
+        return rows.stream().map(Row::id).toList();
     }
 
     void delete(Connection tx, String id) throws SQLException {
@@ -116,7 +152,7 @@ final class Table<R extends Table.Row> {
     private List<String> schema(Connection tx) throws SQLException {
         String create = "CREATE TABLE IF NOT EXISTS " + name + " (id VARCHAR(255) PRIMARY KEY, "
                 + String.join(" NOT NULL, ", types) + " NOT NULL";
-        return dialect(tx) == Dialect.MYSQL
+        return Dialect.of(tx) == Dialect.MYSQL
                 ? List.of(create + ", INDEX (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin")
                 : List.of(create + ")", "CREATE INDEX IF NOT EXISTS " + name + "_check ON " + name + " (check_ms)");
     }

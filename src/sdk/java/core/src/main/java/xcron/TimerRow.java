@@ -11,6 +11,8 @@ import java.util.Map;
 /** The token is empty in a row that only holds the lock of its id. {@code checkMs} is 0 if xcron lacks the task. */
 record TimerRow(String id, String token, String definition, long dueMs, int arms, long checkMs) implements Table.Row {
     private static final int DEFINITION_BYTES_MAX = 16_000;
+    /** Below an hour, so that a stuck timer gets an attempt at least hourly. */
+    private static final long BACKOFF_MS_MAX = Duration.ofMinutes(45).toMillis();
     private static final List<String> OPTIONS = List.of("retry", "flow", "labels");
 
     static TimerRow blank(String key) {
@@ -20,6 +22,11 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
                     "a timer's key has 1 to 255 characters, without control characters or a trailing space");
         }
         return new TimerRow(key, "", "", 0, 0, 0);
+    }
+
+    /** See {@link Table#markerId}. If a handler commits the marker and then fails, it is removed a day later. */
+    static TimerRow marker() {
+        return new TimerRow(Table.markerId(), "", "", 0, 0, System.currentTimeMillis() + Duration.ofDays(1).toMillis());
     }
 
     static TimerRow of(String key, String handler, Definition timer) {
@@ -52,6 +59,13 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         return new TimerRow(id, token, definition, dueMs, otherArms, otherCheckMs);
     }
 
+    /** Sets the next check of a row that has a task. The wait doubles while the timer stays overdue. */
+    TimerRow armed(int otherArms, Duration every) {
+        long nowMs = System.currentTimeMillis();
+        long waitMs = Math.min(Math.max(nowMs - dueMs, every.toMillis()), BACKOFF_MS_MAX);
+        return with(otherArms, Math.max(dueMs, nowMs) + waitMs);
+    }
+
     ObjectNode parsed() {
         return (ObjectNode) Json.parse(definition.getBytes(StandardCharsets.UTF_8));
     }
@@ -66,7 +80,10 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         long afterMs = arms == 0 ? stored.path("after_ms").asLong() : dueMs - System.currentTimeMillis();
         Definition when = stored.has("after_ms")
                 ? Definition.after(Duration.ofMillis(afterMs)) : Definition.at(Instant.ofEpochMilli(dueMs));
+        // A late task has a new due time, so its name keeps the original one for alerts.
+        String name = arms == 0 || afterMs >= 0 ? Texts.clip(id, 128)
+                : Texts.clip(id, 100) + " (due " + Instant.ofEpochSecond(dueMs / 1_000) + ")";
         return new Definition(stored.retain(OPTIONS).setAll(when.fields()))
-                .with("/id", taskId()).with("/name", Texts.clip(id, 128)).body(Map.of("key", id, "token", token));
+                .with("/id", taskId()).with("/name", name).body(Map.of("key", id, "token", token));
     }
 }

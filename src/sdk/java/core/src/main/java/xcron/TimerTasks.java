@@ -10,6 +10,8 @@ import java.util.function.Supplier;
 
 /** The tasks that stand for timers in xcron. */
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
+    static final int DEFAULT_CONCURRENCY = 3;
+
     /** Returns, by their keys, why xcron does not have the tasks of some timers. */
     Map<String, Problem> create(List<TimerRow> timers) {
         Map<String, Problem> problems = create(timers, TimerRow::task);
@@ -23,7 +25,7 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     }
 
     private Map<String, Problem> create(List<TimerRow> timers, Function<TimerRow, Definition> task) {
-        JsonNode results = batch(timers.stream().map(task).map(one -> one.to(url.get(), signWith).fields()).toList());
+        JsonNode results = batch(timers.stream().map(task).map(this::addressed).toList());
         Map<String, Problem> problems = new HashMap<>();
         for (int index = 0; index < timers.size(); index++) {
             JsonNode problem = results.path(index).path("problem");
@@ -34,30 +36,51 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return problems;
     }
 
+    private JsonNode addressed(Definition task) {
+        return (task.fields().hasNonNull("flow") ? task : task.with("/flow", flow())).to(url.get(), signWith).fields();
+    }
+
+    /** Whether the task calls this application at its current URL. */
+    boolean callsUs(JsonNode task) {
+        return task.at("/callback/url").asText().equals(url.get())
+                && task.at("/callback/sign_with").asText().equals(signWith);
+    }
+
+    /** The flow that limits how many of this application's timers run at once. */
+    String flow() {
+        return "timers-" + urlDigest();
+    }
+
+    private String urlDigest() {
+        return Texts.sha256(url.get()).substring(0, 16);
+    }
+
     void delete(List<TimerRow> timers) {
         batch(timers.stream().map(timer -> Map.of("delete", timer.taskId())).toList());
     }
 
-    /** Leaves out the timers whose tasks someone has paused. */
-    List<TimerRow> unpaused(List<TimerRow> timers) {
-        JsonNode count = client.call("GET", "/v1/tasks:count?status=paused&id_prefix=timer-", null);
-        if (count.path("total").asLong() == 0 && !count.path("more").asBoolean()) {
-            return timers;
+    boolean isOnTestClock() {
+        return client.call("GET", "/v1/clock", null).path("frozen").asBoolean();
+    }
+
+    /** With a null {@code concurrency}, a limit that an operator has set stays. So does any flow with an owner. */
+    void limitFlow(Integer concurrency) {
+        String path = Xcron.path("flows", flow());
+        JsonNode stored = client.call("GET", path, null);
+        int wanted = concurrency == null ? stored.path("concurrency").asInt(DEFAULT_CONCURRENCY) : concurrency;
+        if (!stored.hasNonNull("owner") && wanted != stored.path("concurrency").asInt()) {
+            client.call("PUT", path, Json.object().put("concurrency", wanted).set("rate", stored.get("rate")));
         }
-        return timers.stream()
-                .filter(timer -> client.get(timer.taskId()).filter(task -> task.hasNonNull("paused")).isEmpty())
-                .toList();
     }
 
     void putReconciler(Duration every) {
-        // On the test clock it would add thousands of callbacks to each day.
-        if (client.call("GET", "/v1/clock", null).path("frozen").asBoolean()) {
-            return;
-        }
         // With this placeholder, a run that succeeds closes the failures before it.
         Definition task = Definition.every(every).to(url.get(), signWith).body(Map.of("reconcile", "{{last_success}}"))
-                .with("/callback/template", true).with("/callback/timeout", "1m").retry("quick");
-        String id = "timers-reconcile-" + Texts.sha256(url.get()).substring(0, 16);
+                .with("/callback/template", true).with("/callback/timeout", "1m")
+                // While the application is down, one run keeps retrying, so there is one alert.
+                .with("/overlap", "skip").with("/retry", Map.of("max_attempts", 1_000, "factor", 1, "max_delay", "7d"))
+                .with("/retry/initial_delay", every);
+        String id = "timers-reconcile-" + urlDigest();
         client.call("PUT", Xcron.path("tasks", id) + "?revive=true", task.fields());
     }
 

@@ -19,8 +19,6 @@ import java.util.stream.Collectors;
 
 /** Timers that commit with your own writes. It is also the handler of their route. doc/timers.md has the protocol. */
 public final class Timers implements Handler, AutoCloseable {
-    private static final long RECONCILE_MS_MAX = 15_000;
-    private static final long BACKOFF_MS_MAX = 3_600_000;
     /** Beyond these, a task is not deleted, which costs one callback. */
     private static final int OBSOLETE_MAX = 10_000;
     private static final long COMMIT_WAIT_MS_MAX = 30_000;
@@ -52,29 +50,65 @@ public final class Timers implements Handler, AutoCloseable {
     /** In these, {@code checkMs} is when the wait for their commit ends. */
     private final BlockingQueue<TimerRow> obsolete = new LinkedBlockingQueue<>(OBSOLETE_MAX);
     private final Database database;
+    private final Database bookkeeping;
     private final Table<TimerRow> table;
+    /** Null in {@link #offline} timers, as are {@link #quick} and {@link #upkeep}. */
     private final TimerTasks tasks;
     private final TimerTasks quick;
     private final Duration every;
     private final ExecutorService upkeep;
     private volatile boolean isDown;
+    private volatile Integer concurrency;
+    private boolean hasWarnedOfFlow;
     private long nextPutMs;
 
     /** {@code url} is where xcron reaches this handler. */
     public Timers(Xcron client, Database database, Supplier<String> url, String signWith, Options options) {
+        this(database, options, new TimerTasks(client.withLimits(Duration.ofSeconds(5), 1), url, signWith),
+                new TimerTasks(client.withLimits(options.timeout, 0), url, signWith));
+    }
+
+    private Timers(Database database, Options options, TimerTasks tasks, TimerTasks quick) {
         this.database = database;
+        bookkeeping = new Bookkeeping(database);
         table = new Table<>(options.table, "token VARCHAR(32), definition TEXT, due_ms BIGINT, arms INTEGER",
                 row -> new TimerRow(row.getString(1), row.getString(2), row.getString(3), row.getLong(4),
                         row.getInt(5), row.getLong(6)));
-        tasks = new TimerTasks(client.withLimits(Duration.ofSeconds(5), 1), url, signWith);
-        quick = new TimerTasks(client.withLimits(options.timeout, 0), url, signWith);
+        this.tasks = tasks;
+        this.quick = quick;
         every = options.reconcileEvery;
-        upkeep = Background.repeat("the upkeep of timers", Duration.ofSeconds(1), this::keepUp);
+        isDown = tasks == null;
+        upkeep = tasks == null ? null : Background.repeat("the upkeep of timers", Duration.ofSeconds(1), this::keepUp);
     }
 
-    /** Creates the table unless it exists. */
+    /**
+     * Returns timers for tests, which write their rows but never contact xcron. On an unsupported database, such as
+     * H2, they do nothing, and {@link #cancel} returns false.
+     */
+    public static Timers offline(Database database, Options options) {
+        return new Timers(database, options, null, null);
+    }
+
+    /**
+     * Sets how many timers run at once, in all instances together. Keep the limit below the size of the connection
+     * pool. Default: the limit that an operator has given the timers' flow, or else 3.
+     */
+    public void setConcurrency(int limit) {
+        if (limit < 1) {
+            throw new IllegalArgumentException("the concurrency of timers must be at least 1");
+        }
+        concurrency = limit;
+    }
+
+    /** Creates the table unless it exists. Several processes may call this at once. */
     public void createTable() throws Exception {
-        database.transaction(table::create);
+        if (!database.transaction(this::storesNothing)) {
+            bookkeeping.transaction(table::create);
+        }
+    }
+
+    private boolean storesNothing(Connection tx) throws SQLException {
+        return tasks == null && !Dialect.isSupported(tx);
     }
 
     public void handler(String name, TimerHandler handler) {
@@ -86,11 +120,14 @@ public final class Timers implements Handler, AutoCloseable {
     /** Sets or replaces the timer of the key, if {@code tx} commits. It works while xcron is down. */
     public void schedule(Connection tx, String key, String handler, Definition when) throws SQLException {
         TimerRow unsent = TimerRow.of(key, handler, when);
+        if (storesNothing(tx)) {
+            return;
+        }
         // A process without any handler only schedules.
         if (!handlers.isEmpty()) {
             find(handler).check(new Timer(key, unsent.parsed().path("body")));
         }
-        TimerRow timer = isDown ? unsent : armed(unsent, 0);
+        TimerRow timer = isDown ? unsent : unsent.armed(0, every);
         // The row comes first, so that an early callback waits for this transaction.
         TimerRow stored = table.lock(tx, timer);
         boolean isNew = stored.token().equals(timer.token());
@@ -116,6 +153,9 @@ public final class Timers implements Handler, AutoCloseable {
      * run. Call it before you lock what the handler writes, or the two can deadlock.
      */
     public boolean cancel(Connection tx, String key) throws SQLException {
+        if (storesNothing(tx)) {
+            return false;
+        }
         TimerRow stored = table.lock(tx, TimerRow.blank(key));
         table.delete(tx, key);
         discard(stored);
@@ -130,11 +170,13 @@ public final class Timers implements Handler, AutoCloseable {
             return;
         }
         database.transaction(tx -> {
-            TimerRow stored = table.lock(tx, TimerRow.blank(call.path("key").asText()));
+            TimerRow stored = lockQuickly(tx, call.path("key").asText());
             if (stored.token().isEmpty()) {
                 table.delete(tx, stored.id());
             } else if (stored.token().equals(call.path("token").asText())) {
-                table.delete(tx, stored.id());
+                // The key stays locked, and the handler may schedule it again.
+                TimerRow marker = TimerRow.marker();
+                table.replace(tx, stored.id(), marker);
                 JsonNode definition = stored.parsed();
                 Timer timer = new Timer(stored.id(), definition.path("body"));
                 try {
@@ -143,11 +185,20 @@ public final class Timers implements Handler, AutoCloseable {
                     e.addSuppressed(new XcronException("in the timer " + Json.tree(timer.key()), null));
                     throw e;
                 }
-                // After an error that the handler has swallowed, PostgreSQL would roll back without a word.
-                table.read(tx, List.of(stored.id()), "");
+                table.removeMarker(tx, marker.id());
             }
             return null;
         });
+    }
+
+    /** A callback that waited for a long transaction would keep a connection from the application's own requests. */
+    private TimerRow lockQuickly(Connection tx, String key) throws Exception {
+        Dialect dialect = Dialect.of(tx);
+        try {
+            return dialect.withShortLockWait(tx, same -> table.lock(same, TimerRow.blank(key)));
+        } catch (SQLException e) {
+            throw dialect.isLockTimeout(e) || Dialect.isConflict(e) ? new XcronException.KeyLocked(e) : e;
+        }
     }
 
     @Override
@@ -155,41 +206,19 @@ public final class Timers implements Handler, AutoCloseable {
         return true;
     }
 
-    /** Creates the tasks that xcron never got or has lost. xcron calls it by itself. */
+    /** Creates the tasks that xcron never got or has lost, and retries failed ones. xcron calls this by itself. */
     public void reconcile() throws Exception {
-        long beganMs = System.currentTimeMillis();
-        String failure = null;
-        for (boolean hasMore = true; hasMore && System.currentTimeMillis() < beganMs + RECONCILE_MS_MAX;) {
-            List<TimerRow> page = database.transaction(tx -> table.due(tx, beganMs));
-            if (page.isEmpty()) {
-                break;
-            }
-            List<TimerRow> wanted = tasks.unpaused(page);
-            var problems = tasks.create(wanted.stream().map(timer -> timer.with(timer.arms() + 1, 0)).toList());
-            for (var problem : problems.entrySet()) {
-                failure = "xcron has refused the timer \"" + problem.getKey() + "\": " + problem.getValue().detail();
-            }
-            List<TimerRow> replaced = wanted.stream().filter(timer -> !problems.containsKey(timer.id())).toList();
-            hasMore = database.transaction(tx -> {
-                List<TimerRow> locked = table.tryLock(tx, ids(page)).stream().filter(page::contains).toList();
-                for (TimerRow timer : locked) {
-                    // The rows that got no task go to the back of the queue, and are tried again by the next call.
-                    table.update(tx, replaced.contains(timer)
-                            ? armed(timer, timer.arms() + 1) : timer.with(timer.arms(), System.currentTimeMillis()));
-                }
-                return page.size() == Table.PAGE_ROWS && !locked.isEmpty();
-            });
-            tasks.delete(replaced);
-        }
-        if (failure != null) {
-            throw new XcronException(failure, null);
+        if (tasks != null) {
+            new Reconciliation(bookkeeping, table, tasks, every).run();
         }
     }
 
     /** Stops the background thread. Nothing is lost without this call. */
     @Override
     public void close() {
-        upkeep.shutdown();
+        if (upkeep != null) {
+            upkeep.shutdown();
+        }
     }
 
     private TimerHandler find(String name) {
@@ -197,15 +226,6 @@ public final class Timers implements Handler, AutoCloseable {
             throw new XcronException("there is no handler \"" + name + "\"; there are: " + handlers.keySet(), null);
         }
         return handlers.get(name);
-    }
-
-    private static List<String> ids(List<TimerRow> timers) {
-        return timers.stream().map(TimerRow::id).toList();
-    }
-
-    private TimerRow armed(TimerRow timer, int arms) {
-        long patienceMs = Math.min(every.toMillis() << Math.min(arms, 20), BACKOFF_MS_MAX);
-        return timer.with(arms, Math.max(timer.dueMs(), System.currentTimeMillis()) + patienceMs);
     }
 
     private boolean create(TimerRow timer) {
@@ -232,10 +252,25 @@ public final class Timers implements Handler, AutoCloseable {
         }
     }
 
+    private void limitFlow() {
+        try {
+            tasks.limitFlow(concurrency);
+        } catch (XcronException.Rejected e) {
+            Background.LOG.log(hasWarnedOfFlow ? Level.DEBUG : Level.WARNING, "the concurrency of timers was not set ("
+                    + e.getMessage() + "). Run: xcron flow set " + tasks.flow() + " --concurrency "
+                    + Objects.requireNonNullElse(concurrency, TimerTasks.DEFAULT_CONCURRENCY));
+            hasWarnedOfFlow = true;
+        }
+    }
+
     private Void keepUp() throws Exception {
         if (isDown || System.currentTimeMillis() > nextPutMs) {
             try {
-                tasks.putReconciler(every);
+                // On the test clock, the reconciler would add thousands of callbacks to each day.
+                if (!tasks.isOnTestClock()) {
+                    limitFlow();
+                    tasks.putReconciler(every);
+                }
             } catch (XcronException e) {
                 // No timer would ever run, so `schedule` must meet this error too.
                 isDown = isDown && !e.isFinal();
@@ -248,7 +283,7 @@ public final class Timers implements Handler, AutoCloseable {
         for (int left = obsolete.size(); left > 0; left -= Table.PAGE_ROWS) {
             List<TimerRow> page = new ArrayList<>();
             obsolete.drainTo(page, Math.min(left, Table.PAGE_ROWS));
-            Set<String> live = database.transaction(tx -> table.read(tx, ids(page), "")).stream()
+            Set<String> live = bookkeeping.transaction(tx -> table.read(tx, Table.ids(page), "")).stream()
                     .map(TimerRow::token).collect(Collectors.toSet());
             page.stream().filter(timer -> live.contains(timer.token()) && timer.checkMs() > System.currentTimeMillis())
                     .forEach(obsolete::offer);

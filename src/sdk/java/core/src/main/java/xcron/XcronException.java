@@ -12,6 +12,13 @@ public class XcronException extends RuntimeException {
         return this instanceof Rejected rejected && rejected.problem.isFinal();
     }
 
+    /** Another transaction holds a timer's key. The receiver asks xcron to try again. */
+    static final class KeyLocked extends XcronException {
+        KeyLocked(Throwable cause) {
+            super("another transaction holds the timer's key", cause);
+        }
+    }
+
     /** A node has refused the request. */
     public static final class Rejected extends XcronException {
         private final transient Problem problem;

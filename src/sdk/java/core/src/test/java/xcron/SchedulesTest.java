@@ -20,8 +20,17 @@ class SchedulesTest {
         return Definition.cron("0 " + hour + " * * *", "UTC").to("http://127.0.0.1:9000/", "shop").period("day");
     }
 
-    void start(Map<String, Definition> tasks) {
-        new Schedules(node.client(), "shop", tasks).close();
+    /** Returns an instance whose further rounds the test runs by hand. */
+    Schedules start(Map<String, Definition> tasks) {
+        Schedules instance = new Schedules(node.client(), "shop", tasks);
+        instance.close();
+        return instance;
+    }
+
+    void runRounds(int count, Schedules... instances) {
+        for (int round = 0; round < count; round++) {
+            Stream.of(instances).forEach(Schedules::declareAll);
+        }
     }
 
     String cron(String id) {
@@ -34,6 +43,49 @@ class SchedulesTest {
         start(Map.of("a", daily(2), "b", daily(3)));
         start(Map.of("a", daily(1)));
         assertEquals(List.of("0 2 * * *", "0 3 * * *"), List.of(cron("a"), cron("b")));
+    }
+
+    @Test
+    void aRollbackRestoresTheDefinition() {
+        start(Map.of("a", daily(1)));
+        start(Map.of("a", daily(2)));
+        runRounds(3, start(Map.of("a", daily(1))));
+        assertEquals("0 1 * * *", cron("a"));
+    }
+
+    @Test
+    void aCanaryKeepsItsDefinitionUntilItIsRemoved() {
+        Schedules old = start(Map.of("a", daily(1)));
+        Schedules canary = start(Map.of("a", daily(2)));
+        for (int round = 0; round < 12; round++) {
+            // The canary misses every second round.
+            runRounds(2, old);
+            assertEquals("0 2 * * *", cron("a"));
+            runRounds(1, canary);
+        }
+        runRounds(10, old);
+        assertEquals("0 1 * * *", cron("a"));
+    }
+
+    @Test
+    void aDeployThatWasRolledBackCanBeRepeated() {
+        Stream.of(1, 2, 1, 2).forEach(hour -> runRounds(3, start(Map.of("a", daily(hour)))));
+        assertEquals("0 2 * * *", cron("a"));
+    }
+
+    @Test
+    void aChallengeFitsBesideAFullHistory() {
+        Stream.of(1, 2, 3, 4, 5, 6, 7, 8, 7).forEach(hour -> runRounds(3, start(Map.of("a", daily(hour)))));
+        assertEquals("0 7 * * *", cron("a"));
+    }
+
+    @Test
+    void aChallengeKeepsAnEditByHand() {
+        start(Map.of("a", daily(1)));
+        Schedules current = start(Map.of("a", daily(2)));
+        node.client().request("PATCH", "/v1/tasks/a", Map.of("schedule", Map.of("cron", "0 5 * * *")));
+        runRounds(4, start(Map.of("a", daily(1))), current);
+        assertEquals("0 5 * * *", cron("a"));
     }
 
     @Test

@@ -46,7 +46,9 @@ public class App {
         SpringApplication.run(App.class, "--server.address=127.0.0.1", "--server.port=${PORT}",
                 "--spring.datasource.username=root", "--spring.datasource.url=jdbc:" + url.replace(":///", ":"),
                 "--xcron.url=${APP_URL}", "--xcron.sign-with=shop", "--xcron.secret=${WEBHOOK_SECRET}",
-                "--xcron.lease=3s", "--xcron.grace=3s", "--xcron.timers.reconcile-every=3s");
+                "--xcron.lease=3s", "--xcron.grace=3s", "--xcron.timers.reconcile-every=${RECONCILE_SECS:3}s",
+                "--spring.datasource.hikari.maximum-pool-size=${POOL_SIZE:10}",
+                "--spring.datasource.hikari.connection-timeout=" + (System.getenv("POOL_SIZE") == null ? 30000 : 2000));
     }
 
     @XcronCallback("work")
@@ -111,7 +113,8 @@ public class App {
         transaction.executeWithoutResult(status -> {
             effect(name, "placed");
             if (when != null) {
-                timers.schedule(name, "release", when.body(order.get("then")).with("/flow", order.get("flow")));
+                timers.schedule(name, "release", when.body(order.get("then")).with("/flow", order.get("flow"))
+                        .with("/retry", order.get("retry")));
             }
             work(order, null);
         });

@@ -4,6 +4,8 @@ import java.lang.annotation.Annotation;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
@@ -25,10 +27,24 @@ import org.springframework.transaction.annotation.AnnotationTransactionAttribute
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.util.ReflectionUtils;
 
-/** An annotated method, which is called through its bean's proxy. Its transaction is null if it declares none. */
-record HandlerMethod(Object bean, Method method, TransactionAttribute transaction) {
+/**
+ * An annotated method, which is called through its bean's proxy. {@code invocable} is the proxy's form of the method,
+ * which may be an interface's. {@code transaction} is null if the method declares none.
+ */
+record HandlerMethod(Object bean, Method method, Method invocable, TransactionAttribute transaction) {
+    /** An annotated method of a bean that may not have been created yet. */
+    record Declaration<A>(A annotation, String beanName, Class<?> type, Method method) { }
+
     static <A extends Annotation> void forEach(
             ConfigurableListableBeanFactory beans, Class<A> annotation, BiConsumer<A, HandlerMethod> action) {
+        for (Declaration<A> found : find(beans, annotation)) {
+            action.accept(found.annotation, of(beans.getBean(found.beanName), found.type, found.method));
+        }
+    }
+
+    static <A extends Annotation> List<Declaration<A>> find(
+            ConfigurableListableBeanFactory beans, Class<A> annotation) {
+        List<Declaration<A>> declarations = new ArrayList<>();
         MethodIntrospector.MetadataLookup<A> lookup =
                 method -> AnnotatedElementUtils.findMergedAnnotation(method, annotation);
         for (String name : beans.getBeanNamesForType(Object.class)) {
@@ -36,9 +52,10 @@ record HandlerMethod(Object bean, Method method, TransactionAttribute transactio
             if (type != null && !type.getName().startsWith("org.springframework.")
                     && !ScopedProxyUtils.isScopedTarget(name) && isIntrospectable(type)) {
                 MethodIntrospector.selectMethods(type, lookup)
-                        .forEach((method, found) -> action.accept(found, of(beans.getBean(name), type, method)));
+                        .forEach((method, found) -> declarations.add(new Declaration<>(found, name, type, method)));
             }
         }
+        return declarations;
     }
 
     /** The methods of a library's bean may name classes that are not there. */
@@ -61,7 +78,7 @@ record HandlerMethod(Object bean, Method method, TransactionAttribute transactio
         Method invocable = AopUtils.selectInvocableMethod(method, bean.getClass());
         ReflectionUtils.makeAccessible(invocable);
         var transaction = new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
-        return new HandlerMethod(bean, invocable, transaction);
+        return new HandlerMethod(bean, method, invocable, transaction);
     }
 
     /** Whether its writes are part of a transaction that is begun around it. */
@@ -72,13 +89,13 @@ record HandlerMethod(Object bean, Method method, TransactionAttribute transactio
 
     /** A parameter of the context's class gets the context, and any other the body. */
     Object[] arguments(Object context, Function<Type, Object> body) {
-        return Stream.of(method.getGenericParameterTypes())
+        return Stream.of(invocable.getGenericParameterTypes())
                 .map(type -> type == context.getClass() ? context : body.apply(type)).toArray();
     }
 
     void call(Object context, Function<Type, Object> body) throws Exception {
         try {
-            Object result = method.invoke(bean, arguments(context, body));
+            Object result = invocable.invoke(bean, arguments(context, body));
             if (result instanceof ProblemDetail
                     || result instanceof ResponseEntity<?> response && response.getStatusCode().isError()) {
                 throw new IllegalStateException("the handler returned an error response: " + result);

@@ -2,10 +2,12 @@ package xcron.spring;
 
 import java.sql.Connection;
 import java.time.Duration;
+import java.time.ZoneId;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -35,7 +37,8 @@ final class Handlers {
         this.environment = environment;
         this.properties = properties;
         HandlerMethod.forEach(beans, XcronJob.class, this::addJob);
-        HandlerMethod.forEach(beans, XcronCallback.class, (found, method) -> add(found.value(), handler(method)));
+        HandlerMethod.forEach(beans, XcronCallback.class,
+                (found, method) -> add(found.value(), handler(found.value(), method, run -> { })));
         HandlerMethod.forEach(beans, XcronTimer.class, this::addTimer);
     }
 
@@ -45,20 +48,36 @@ final class Handlers {
         }
     }
 
-    private Handler handler(HandlerMethod method) {
+    /** {@code verify} throws for a run that must not reach the method. */
+    private Handler handler(String name, HandlerMethod method, Consumer<Run> verify) {
+        StartupChecks.checkHandler(name, method.method(), properties.uncheckedHandlers());
+        Handler plain = run -> {
+            verify.accept(run);
+            method.call(run, run::body);
+        };
         if (!(beans.getBean(RunStore.class) instanceof SqlStore store)
                 || method.transaction() == null || !method.joinsTransaction()) {
-            return run -> method.call(run, run::body);
+            return plain;
         }
         SpringDatabase database = beans.getBean(SpringDatabase.class);
-        return run -> database.transaction(method.transaction(), tx -> {
-            method.call(run, run::body);
-            store.markDone(tx, run);
-            return null;
-        });
+        return new Handler() {
+            @Override
+            public void handle(Run run) throws Exception {
+                database.transaction(method.transaction(), tx -> {
+                    store.handleAndMarkDone(tx, run, plain);
+                    return null;
+                });
+            }
+
+            @Override
+            public boolean isTransactional() {
+                return true;
+            }
+        };
     }
 
     private void addTimer(XcronTimer annotation, HandlerMethod method) {
+        StartupChecks.checkHandler(annotation.value(), method.method(), properties.uncheckedHandlers());
         if (!method.joinsTransaction()) {
             throw new IllegalStateException(method.method() + " must join the timer's transaction: "
                     + "give it a plain @Transactional");
@@ -83,14 +102,12 @@ final class Handlers {
             throw new IllegalStateException(method.method() + " may take only a Run");
         }
         String id = job.id().isEmpty() ? method.method().getName() : resolve(job.id());
-        Handler handler = handler(method);
-        add(id, run -> {
+        add(id, handler(id, method, run -> {
             // The signature covers neither the path nor the header with the period.
             if (!run.body(Map.class).equals(body(id, run.period()))) {
                 throw new IllegalArgumentException("the request was signed for another job or period");
             }
-            handler.handle(run);
-        });
+        }));
         Definition task = define(id, job);
         Supplier<String> url = properties.urlOf(id, environment);
         tasks.put(id, () -> task.to(url.get(), properties.signWith()));
@@ -98,7 +115,9 @@ final class Handlers {
 
     private Definition define(String id, XcronJob job) {
         Duration timeout = DurationStyle.detectAndParse(resolve(job.timeout()));
-        Definition task = Definition.cron(resolve(job.cron()), resolve(job.zone()))
+        String zone = resolve(job.zone());
+        StartupChecks.checkSchedule(id, resolve(job.cron()), zone, resolve(job.fields()), ZoneId.systemDefault());
+        Definition task = Definition.cron(resolve(job.cron()), zone.isEmpty() ? "UTC" : zone)
                 .longJob(timeout, Collections.min(List.of(timeout, Duration.ofMinutes(1))))
                 .with("/callback/completion/rerun", job.rerun()).merge(resolve(job.fields()))
                 .with("/labels/version", String.valueOf(job.version())).body(body(id, null));

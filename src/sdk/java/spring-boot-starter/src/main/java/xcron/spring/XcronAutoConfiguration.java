@@ -3,14 +3,25 @@ package xcron.spring;
 import jakarta.servlet.Filter;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
-import java.util.function.Supplier;
+import java.net.http.HttpClient;
+import java.security.KeyStore;
+import java.security.KeyStoreException;
+import java.security.cert.X509Certificate;
+import java.time.Duration;
+import javax.net.ssl.X509TrustManager;
 import javax.sql.DataSource;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.ssl.SslBundle;
+import org.springframework.boot.ssl.SslStoreBundle;
+import org.springframework.boot.ssl.pem.PemSslStoreBundle;
+import org.springframework.boot.ssl.pem.PemSslStoreDetails;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
@@ -31,7 +42,36 @@ public class XcronAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
     Xcron xcron(XcronProperties properties) {
-        return new Xcron(properties.api()).withToken(properties.token()).withNamespace(properties.namespace());
+        Xcron client = properties.caFile().isEmpty() || !properties.enabled()
+                ? new Xcron(properties.api()) : new Xcron(properties.api(), trusting(properties.caFile()));
+        return client.withToken(properties.token()).withNamespace(properties.namespace());
+    }
+
+    /** Adds to the JVM's CAs, because the command line's XCRON_CA_FILE also sets this property. */
+    private static HttpClient trusting(String caFile) {
+        try {
+            KeyStore trusted = new PemSslStoreBundle(null, PemSslStoreDetails.forCertificate(caFile)).getTrustStore();
+            var jvm = (X509TrustManager) SslBundle.of(SslStoreBundle.NONE).getManagers().getTrustManagers()[0];
+            for (X509Certificate authority : jvm.getAcceptedIssuers()) {
+                trusted.setCertificateEntry("jvm-" + trusted.size(), authority);
+            }
+            return HttpClient.newBuilder().connectTimeout(Duration.ofSeconds(3))
+                    .sslContext(SslBundle.of(SslStoreBundle.of(null, null, trusted)).createSslContext()).build();
+        } catch (KeyStoreException | RuntimeException e) {
+            throw new IllegalStateException("set xcron.ca-file to a readable file of PEM certificates: " + caFile, e);
+        }
+    }
+
+    @Bean
+    @Lazy(false)
+    SmartInitializingSingleton xcronStartupCheck(ConfigurableListableBeanFactory beans, XcronProperties properties) {
+        return () -> {
+            if (!properties.enabled()) {
+                StartupChecks.warn("xcron.enabled is false: this process declares no jobs and runs no handlers");
+            } else if (!beans.containsBean("xcronEndpoint")) {
+                StartupChecks.warnOfUnservedHandlers(beans);
+            }
+        };
     }
 
     @Bean
@@ -61,8 +101,12 @@ public class XcronAutoConfiguration {
     @Lazy
     XcronTimers xcronTimers(XcronProperties properties, Xcron client, SpringDatabase database, Environment environment)
             throws Exception {
-        Supplier<String> url = properties.urlOf(Handlers.TIMERS, environment);
-        Timers timers = new Timers(client, database, url, properties.signWith(), properties.timers());
+        Timers.Options options = properties.timers().options();
+        Timers timers = !properties.enabled() ? Timers.offline(database, options) : new Timers(
+                client, database, properties.urlOf(Handlers.TIMERS, environment), properties.signWith(), options);
+        if (properties.timers().concurrency() != null) {
+            timers.setConcurrency(properties.timers().concurrency());
+        }
         if (properties.createTables()) {
             timers.createTable();
         }
@@ -71,6 +115,7 @@ public class XcronAutoConfiguration {
 
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+    @ConditionalOnProperty(name = "xcron.enabled", matchIfMissing = true)
     static class Web {
         @Bean
         @Lazy(false)

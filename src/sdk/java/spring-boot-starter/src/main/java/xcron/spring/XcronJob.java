@@ -15,7 +15,8 @@ public @interface XcronJob {
     /** Five fields as in a crontab, or six as in {@code @Scheduled}. */
     String cron();
 
-    String zone() default "UTC";
+    /** A time zone, such as "Asia/Shanghai". Default: UTC, with a warning if the JVM has another zone. */
+    String zone() default "";
 
     /** Runs only on the business days of this calendar, which must exist. */
     String calendar() default "";
@@ -32,6 +33,6 @@ public @interface XcronJob {
     /** Any other fields of the task, as a JSON object. */
     String fields() default "{}";
 
-    /** Raise it to go back to a definition that was replaced, or to undo an edit that was made by hand. */
+    /** Raise the version to store this definition again, which undoes an edit that was made by hand. */
     int version() default 1;
 }

@@ -1,6 +1,7 @@
 package xcron.spring;
 
 import java.time.Duration;
+import java.util.Set;
 import java.util.function.Supplier;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
@@ -10,8 +11,10 @@ import xcron.Timers;
 /** The settings, which the README lists. */
 @ConfigurationProperties("xcron")
 record XcronProperties(
+        @DefaultValue("true") boolean enabled,
         @DefaultValue("http://127.0.0.1:8000") String api,
         @DefaultValue("") String token,
+        @DefaultValue("") String caFile,
         @DefaultValue("") String namespace,
         @DefaultValue("") String url,
         @DefaultValue("") String signWith,
@@ -21,10 +24,18 @@ record XcronProperties(
         @DefaultValue("15s") Duration lease,
         @DefaultValue("10s") Duration grace,
         @DefaultValue("1") int batchConcurrency,
-        @DefaultValue Timers.Options timers) {
+        @DefaultValue Set<String> uncheckedHandlers,
+        @DefaultValue TimerSettings timers) {
     static final String PATH = "/xcron/";
 
     enum Store { SQL, MEMORY }
+
+    /** A setting that is null has its default. */
+    record TimerSettings(Duration timeout, Duration reconcileEvery, String table, Integer concurrency) {
+        Timers.Options options() {
+            return new Timers.Options(timeout, reconcileEvery, table);
+        }
+    }
 
     /** Resolved late, because a test's port is known only once its server runs. */
     Supplier<String> urlOf(String route, Environment environment) {
