@@ -5,7 +5,7 @@
 # With INSTALL_ONLY=1, it only downloads the packages.
 set -euo pipefail
 XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]}")
-export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-BytecodeVerificationRemote'
+export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CHECKOUT=$PWD
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/sdk-java")
