@@ -159,6 +159,16 @@ async fn a_failure_stays_open_until_its_retry_has_succeeded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failed_timer_stays_in_the_health_report_while_its_retry_waits() {
+    let setup = Setup::new().await;
+    setup.task("order", json!({"after": "30m"}), "/fail/").await;
+    setup.advance("1h");
+    setup.types(&format!("flow pause {}", setup.sink.url("")), 0, "");
+    setup.types("task retry order", 0, "retrying");
+    assert!(setup.get("/v1/health").await.contains("has not succeeded yet"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn check_names_the_failures_of_every_namespace_unless_it_is_given_one() {
     let setup = Setup::new().await;
     setup.task("t?namespace=billing", daily(), "/fail/").await;

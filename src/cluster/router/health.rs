@@ -126,7 +126,8 @@ impl Replicas {
         let (mut summary, mut is_counting) = (WorkSummary::default(), false);
         let (mut counted, mut sighted) = (Vec::new(), Vec::new());
         for index in WorkIndex::ALL {
-            let (candidates, next) = index.read(store, &IndexPosition::default(), around.now_ms, limit)?;
+            // A failure that is being retried is only in the due index, so even a run that is due right now must be read.
+            let (candidates, next) = index.read(store, &IndexPosition::default(), around.now_ms + 1, limit)?;
             if next.is_some() {
                 let complete = surveys.findings(group.id(), only, |survey| survey.complete.get(&index));
                 is_counting |= complete.is_none();

@@ -22,9 +22,6 @@ use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::HealthFinding;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 
-/// A run that was due this recently cannot be overdue, so the start of a burst is not read.
-const YOUNG_MS: u64 = 999;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum WorkIndex {
@@ -62,12 +59,12 @@ impl WorkIndex {
         Self::Due,
     ];
 
-    /// Up to `limit` candidates, and the next position unless the index has ended.
+    /// Up to `limit` candidates, and the next position unless the index has ended. The due index ends at `before_ms`.
     pub fn read(
         self,
         store: &GroupStore,
         from: &IndexPosition,
-        now_ms: u64,
+        before_ms: u64,
         limit: usize,
     ) -> Result<(Vec<WorkCandidate>, Option<IndexPosition>), StoreError> {
         if let Self::Facet(facet) = self {
@@ -82,10 +79,7 @@ impl WorkIndex {
                 .map(|&(_, key)| WorkCandidate { key, timer: None });
             return Ok((found.collect(), next.map(|facet| IndexPosition { facet, due: None })));
         }
-        let (lowest, before_ms) = (
-            (store.low_water_ms(), TaskKey([0; 16])),
-            now_ms.saturating_sub(YOUNG_MS),
-        );
+        let lowest = (store.low_water_ms(), TaskKey([0; 16]));
         let from = from.due.map_or(lowest, |from| from.max(lowest));
         if from.0 >= before_ms {
             return Ok(Default::default());

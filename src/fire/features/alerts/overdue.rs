@@ -32,6 +32,8 @@ const PAUSE_STEPS_MAX: u64 = 30;
 const ITEMS_PER_TASK: usize = 32;
 /// A backlog is compared with its size this long ago, or up to twice as long.
 const TREND_MS: u64 = 5 * 60_000;
+/// A run that was due this recently cannot be overdue, so the start of a burst is not read.
+const YOUNG_MS: u64 = 999;
 /// The flows of a group whose backlog is measured.
 const BACKLOGS_MAX: usize = 256;
 
@@ -142,7 +144,12 @@ impl Search<'_> {
             pass.began_ms = reporter.around.now_ms;
         }
         let from = pass.position.take().unwrap_or_default();
-        let (candidates, next) = index.read(self.leader.group.store(), &from, pass.began_ms, self.limit())?;
+        let (candidates, next) = index.read(
+            self.leader.group.store(),
+            &from,
+            pass.began_ms.saturating_sub(YOUNG_MS),
+            self.limit(),
+        )?;
         let mut found = Vec::new();
         for candidate in candidates {
             if let Some((_, flow)) = candidate.timer
@@ -310,7 +317,12 @@ pub(crate) async fn report_now(
             let mut position = (index != WorkIndex::Facet(Facet::Failed)).then(IndexPosition::default);
             while let Some(from) = position {
                 let candidates;
-                (candidates, position) = index.read(group.store(), &from, until_ms, ALERT_SWEEP_TASKS_PER_SECOND)?;
+                (candidates, position) = index.read(
+                    group.store(),
+                    &from,
+                    until_ms.saturating_sub(YOUNG_MS),
+                    ALERT_SWEEP_TASKS_PER_SECOND,
+                )?;
                 keys.extend(candidates.iter().map(|candidate| candidate.key));
             }
         }
