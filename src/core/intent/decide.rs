@@ -72,7 +72,7 @@ pub fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Result<Decisi
     decide_with(request, view, at, None)
 }
 
-/// With `sends`, every node can read the operations and rejections of this release. Only a delete uses its content.
+/// With `sends`, every node can read the operations and rejections of this release. Only a delete and a resolve use its content.
 pub fn decide_with<V: View>(
     request: &Request,
     view: &V,
@@ -174,6 +174,10 @@ impl<V: View> Decider<'_, V> {
             ..written(deletion.revision)
         });
         deleted.or_else(|| Some(written(state.answer_to(self.request.key)?.revision)))
+    }
+
+    fn unrecorded_to_ms(&self) -> u64 {
+        self.sends.map_or(u64::MAX, |sends| sends.unrecorded_to_ms)
     }
 
     fn without_task(&self) -> Decided<V> {

@@ -7,9 +7,14 @@ use xcron_types::limits::TOUCH_BEFORE_MS;
 
 impl TaskState {
     /// Whether a receiver may be working on this run, or may get it before an operation is committed.
-    pub(crate) fn may_be_in_flight(&self, live: &LiveFire, now_ms: u64) -> bool {
+    ///
+    /// A leader that has fenced the task's requests passes the latest instant at which an attempt that it does not know of can have
+    /// been due. A later attempt is then still waiting, for example in a paused flow. Without a fence, pass `u64::MAX`.
+    pub(crate) fn may_be_in_flight(&self, live: &LiveFire, now_ms: u64, unrecorded_to_ms: u64) -> bool {
         let pause = self.pause.as_ref().filter(|_| live.fire.trigger.is_scheduled());
-        live.is_running() || live.at_ms() <= pause.map_or(now_ms, |pause| pause.at_ms) + TOUCH_BEFORE_MS
+        let sendable_to_ms = pause.map_or(now_ms, |pause| pause.at_ms) + TOUCH_BEFORE_MS;
+        let is_claimed = matches!(live.phase, Phase::Claimed { .. });
+        live.is_running() || live.at_ms() <= sendable_to_ms && (is_claimed || live.at_ms() <= unrecorded_to_ms)
     }
 }
 

@@ -159,6 +159,14 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn overdue_work_is_reported_and_nothing_else_is() {
-    // In 263 and 811 the parent of an overdue child starts late. In 572 and 1298 a failed period is retried before its deadline.
-    judge(draw, play, &FAULTS, WORTH_REACHING, &[263, 811, 572, 1298]).await;
+    // In 263, 811 and 1794 the parent of an overdue child starts late. In 572 and 1298 a failed period is retried before its deadline.
+    // In 760 and 1623 a due attempt is resolved while its flow is paused.
+    judge(
+        draw,
+        play,
+        &FAULTS,
+        WORTH_REACHING,
+        &[263, 811, 1794, 572, 1298, 760, 1623],
+    )
+    .await;
 }

@@ -69,6 +69,31 @@ async fn a_resolve_between_attempts_ends_the_run_and_is_audited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_due_attempt_that_a_paused_flow_holds_can_be_resolved() {
+    for has_period in [false, true] {
+        let setup = between_attempts(has_period).await;
+        setup.types(&format!("flow pause {}", setup.sink.url("")), 0, "");
+        setup.advance("15h");
+        setup.types("task resolve t --note by-hand", 0, "");
+        setup.types(&format!("flow resume {}", setup.sink.url("")), 0, "");
+        setup.advance("1h");
+        assert_eq!(setup.sink.of("t").len(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_attempt_in_flight_cannot_be_resolved() {
+    let setup = between_attempts(true).await;
+    setup.types(&format!("task update t --to {}", setup.sink.url("/hang/")), 0, "");
+    setup.types("task retry t", 0, "");
+    eventually("the second attempt", async || {
+        (setup.sink.of("t").len() == 2).then_some(())
+    })
+    .await;
+    setup.types("task resolve t --period 2026-12-31 --note by-hand", 4, "is running");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_resume_starts_the_passed_periods_up_to_catch_up() {
     for until in ["", " --until 2027-01-03T12:00:00Z"] {
         let setup = Setup::new().await;

@@ -1,4 +1,4 @@
-//! Prepares the decision of deletes: bars the sends of their tasks, and waits briefly for attempts in flight.
+//! Prepares the decision of deletes and resolves: bars the sends of their tasks, and waits briefly for attempts in flight.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(4);
 pub(super) struct Bars {
     /// `None` while only operations of release 0.1.0 may be proposed.
     generation: Option<u64>,
-    /// By the place of the write. Empty if there is no delete.
+    /// By the place of the write. Empty if no write needs a bar.
     bars: Vec<Option<Bar>>,
 }
 
@@ -34,7 +34,7 @@ impl Bars {
 }
 
 impl Replicas {
-    /// Bars the tasks that are deleted by the writes whose place `is_open`. All of them wait together, and no longer than
+    /// Bars the tasks that are deleted or resolved by the writes whose place `is_open`. All of them wait together, and no longer than
     /// `waits_until`, which the first wait of a call sets.
     pub(super) async fn bar(
         &self,
@@ -43,11 +43,14 @@ impl Replicas {
         is_open: impl Fn(usize) -> bool,
         waits_until: &mut Option<Duration>,
     ) -> Bars {
-        let is_delete = |place: &usize| {
-            matches!(writes[*place].1.intent, Intent::Delete(_) | Intent::DeleteIfUnsent(_)) && is_open(*place)
+        let needs_bar = |place: &usize| {
+            matches!(
+                writes[*place].1.intent,
+                Intent::Delete(_) | Intent::DeleteIfUnsent(_) | Intent::Resolve(..) | Intent::ResolvePeriod(..)
+            ) && is_open(*place)
         };
-        let mut open: Vec<usize> = (0..writes.len()).filter(is_delete).collect();
-        // Only a delete needs the generation. If the leadership has ended, no operation with generation 0 is applied.
+        let mut open: Vec<usize> = (0..writes.len()).filter(needs_bar).collect();
+        // Only a bar needs the generation. If the leadership has ended, no operation with generation 0 is applied.
         let generation = || {
             open.first()
                 .and_then(|_| group.leads())

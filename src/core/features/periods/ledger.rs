@@ -372,6 +372,14 @@ impl PeriodLedger {
 }
 
 impl Entry {
+    /// When the period first came due, given its due time in the schedule. A retry or a late start moves `due_ms`, but must not
+    /// make the period look young.
+    pub(super) fn first_due_ms(&self, scheduled_ms: Option<u64>) -> u64 {
+        scheduled_ms
+            .filter(|_| self.run.round == 0)
+            .map_or(self.due_ms, |first_ms| first_ms.min(self.due_ms))
+    }
+
     /// Whether the entry stands for a missed period. Only a late workday has such an entry, for its note.
     pub(crate) fn is_missed(&self) -> bool {
         self.failure().is_some_and(|failure| failure.reason == Reason::Missed)

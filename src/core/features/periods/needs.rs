@@ -39,13 +39,15 @@ impl Question {
             !ledger.is_closed(*index)
                 && (ledger.mark(*index) != Mark::Unopened || *index < end && dates.owes(ledger, *index))
         })?;
-        let due_ms = ledger
-            .entries
-            .get(&index)
-            .map(|entry| entry.due_ms.max(entry.not_before_ms));
+        let scheduled_ms = steps::quickly(|| dates.due_of(index)).flatten();
+        let created_ms = parent.map_or(0, |(task, _)| task.created_ms);
+        let due_ms = ledger.entries.get(&index).map(|entry| {
+            let first_ms = entry.first_due_ms(scheduled_ms.filter(|due_ms| *due_ms >= created_ms));
+            first_ms.max(entry.not_before_ms)
+        });
         Some(Unmet {
             period: Some(ledger.unit.label(index)),
-            due_ms: due_ms.or_else(|| steps::quickly(|| dates.due_of(index))?).unwrap_or(0),
+            due_ms: due_ms.or(scheduled_ms).unwrap_or(0),
         })
     }
 }
@@ -95,7 +97,7 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
             }
         }
         let now = first.map_or(Parents::Met, |(due_ms, task, unmet)| {
-            // A parent's period that starts late gets a later due time, which must not make an overdue child look healthy.
+            // An edit can give the parent's period a later due time, which must not make an overdue child look healthy.
             if let Stage::Waiting(
                 old @ Parents::Unmet {
                     task: parent,

@@ -30,9 +30,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     let blocker = blocker(ledger, state);
     let has_parents = dates.as_ref().is_some_and(|dates| !dates.rule.needs.is_empty());
     for entry in ledger.entries.values() {
-        // A retry or a late start moves `entry.due_ms`, but must not make the period look young.
-        let first_ms = scheduled_ms(entry.run.index).filter(|_| entry.run.round == 0);
-        let due_ms = entry.due_ms.min(first_ms.unwrap_or(u64::MAX)) + state.delay_ms;
+        let due_ms = entry.first_due_ms(scheduled_ms(entry.run.index)) + state.delay_ms;
         let cause = match (cause_of(entry, state), &blocker) {
             (Cause::Queued, Some((index, cause))) if *index != entry.run.index => cause.clone(),
             (own, _) => own,

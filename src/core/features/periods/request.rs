@@ -25,6 +25,8 @@ struct Asked<'a> {
     dates: Dates<'a>,
     state: &'a TaskState,
     now_ms: u64,
+    /// See [`TaskState::may_be_in_flight`].
+    unrecorded_to_ms: u64,
 }
 
 /// `None` if there is nothing to do.
@@ -33,8 +35,12 @@ pub(crate) fn decide(
     task: &Task,
     state: &TaskState,
     stamp: Stamp,
+    unrecorded_to_ms: u64,
 ) -> Result<Option<Op<'static>>, Rejection> {
-    let asked = Asked::new(task, state, stamp.at_ms)?;
+    let asked = Asked {
+        unrecorded_to_ms,
+        ..Asked::new(task, state, stamp.at_ms)?
+    };
     let ledger = asked.ledger;
     let retrying = asked.retrying(intent, task.id.key());
     if let Some(live) = retrying.filter(|_| !matches!(intent, Intent::Resolve(..))) {
@@ -118,6 +124,7 @@ impl<'a> Asked<'a> {
             dates,
             state,
             now_ms,
+            unrecorded_to_ms: u64::MAX,
         })
     }
 
@@ -152,6 +159,7 @@ impl<'a> Asked<'a> {
             dates,
             state,
             now_ms,
+            ..
         } = self;
         index < ledger.next
             || dates.passed(ledger, state, *now_ms).contains(&index)
@@ -195,7 +203,7 @@ impl<'a> Asked<'a> {
     fn has_begun(&self, index: u32) -> bool {
         self.state.live.iter().any(|live| {
             live.fire.trigger.period().is_some_and(|run| run.index == index)
-                && self.state.may_be_in_flight(live, self.now_ms)
+                && self.state.may_be_in_flight(live, self.now_ms, self.unrecorded_to_ms)
         })
     }
 

@@ -37,7 +37,7 @@ impl TaskState {
         let in_doubt = self
             .live
             .iter()
-            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms));
+            .filter(|live| live.is_in_doubt() || self.may_be_in_flight(live, at_ms, u64::MAX));
         let (in_doubt, first) = (in_doubt.map(|live| live.fire).collect::<Vec<_>>(), self.outcomes.len());
         cancel(
             self,

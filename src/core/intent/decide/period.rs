@@ -20,7 +20,13 @@ impl<V: View> Decider<'_, V> {
             RestoredLedgers::read(self.view).map_err(Undecided::View)?,
         );
         let op = match due::review(&task, state, restored, self.at.now_ms) {
-            None => request::decide(&self.request.intent, &task, state, self.stamp())?,
+            None => request::decide(
+                &self.request.intent,
+                &task,
+                state,
+                self.stamp(),
+                self.unrecorded_to_ms(),
+            )?,
             first => first,
         };
         Ok(op.map_or(Decision::Already(written(state.revision)), |op| {

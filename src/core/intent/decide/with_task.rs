@@ -234,7 +234,7 @@ impl<V: View> Decider<'_, V> {
 
     fn resolve(&self, id: FireId, note: &str, state: &TaskState) -> Decided<V> {
         if let Some(&run) = self.retrying(id, state) {
-            if state.may_be_in_flight(&run, self.at.now_ms) {
+            if state.may_be_in_flight(&run, self.at.now_ms, self.unrecorded_to_ms()) {
                 return Err(Rejection::Firing.into());
             }
             let expire_ms = self.finished_expire_ms(&self.task(state)?, state);
