@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 
+use crate::features::periods::silence::SilentParents;
 use crate::metrics::Metrics;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::{Router, answer_as_parent};
@@ -26,6 +27,8 @@ use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::{GroupId, TaskKey};
 
+mod silence;
+
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The open periods are counted in every so many rounds.
 const ROUNDS_PER_COUNT: u64 = 8;
@@ -34,8 +37,6 @@ const TASKS_AT_ONCE: usize = 256;
 const QUESTIONS_AT_ONCE: usize = 16;
 /// The questions of one namespace that a node repeats in a round. Further ones take turns.
 const QUESTIONS_PER_ROUND: usize = 4_096;
-/// How long a parent may be silent before it counts as unreachable. A failover or a brief loss of quorum must not alert.
-const SILENCE_MS: u64 = 5 * 60_000;
 
 pub struct PeriodParts {
     pub groups: Groups,
@@ -58,8 +59,7 @@ struct Leader {
     watched: BTreeMap<String, BTreeMap<Question, Watched>>,
     /// When children must be judged again, whatever the answers are.
     alarms: BTreeSet<(u64, TaskKey)>,
-    /// The parents that do not respond, with the times of the first and the latest unanswered question.
-    silent: BTreeMap<TaskKey, (u64, u64)>,
+    silent: SilentParents,
 }
 
 #[derive(Default)]
@@ -82,7 +82,7 @@ pub async fn keep_periods(parts: PeriodParts) {
                 group,
                 watched: BTreeMap::new(),
                 alarms: BTreeSet::new(),
-                silent: BTreeMap::new(),
+                silent: SilentParents::default(),
             }
             .work(),
         )
@@ -127,12 +127,12 @@ impl Leader {
         }
     }
 
-    /// A question has no answer while its parent is silent. After [`SILENCE_MS`] the parent is unmet.
+    /// A question has no answer while its parent is silent. A parent that stays silent is unmet.
     async fn ask(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let router = &self.shared.parts.router;
         let ask = |question: Question| async move { (router.ask_parent(question.clone()).await, question) };
         let now_ms = self.shared.parts.trusted_clock.best_ms();
-        self.silent.retain(|_, (_, latest_ms)| now_ms < *latest_ms + SILENCE_MS);
+        self.silent.forget_unasked(now_ms);
         let replies: Vec<_> = stream::iter(questions)
             .map(ask)
             .buffer_unordered(QUESTIONS_AT_ONCE)
@@ -140,14 +140,8 @@ impl Leader {
             .await;
         let (now_ms, mut answers) = (self.shared.parts.trusted_clock.best_ms(), ParentAnswers::new());
         for (reply, question) in replies {
-            let since_ms = self
-                .silent
-                .remove(&question.parent)
-                .map_or(now_ms, |(first_ms, _)| first_ms);
-            if reply.is_none() {
-                self.silent.insert(question.parent, (since_ms, now_ms));
-            }
-            let unreachable = (since_ms + SILENCE_MS <= now_ms).then(|| Some(Unmet::default()));
+            let is_unreachable = self.silent.record(question.parent, reply.is_some(), now_ms);
+            let unreachable = is_unreachable.then(|| Some(Unmet::default()));
             answers.extend(reply.or(unreachable).map(|answer| (question, answer)));
         }
         answers
