@@ -8,7 +8,7 @@ use crate::apply::planner::{Action, Plan};
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::json::merge::canonical;
-use xcron_types::ledgers::LedgerPreview;
+use xcron_types::ledgers::{LedgerPreview, RetiredLedger};
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
 use xcron_types::task::{DefinitionPatch, TaskSpec};
@@ -18,6 +18,7 @@ const LABELS_SHOWN: usize = 10;
 
 /// Adds an objection for each apparent rename that is unsafe, and a note for the others.
 pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &mut Plan) -> Result<(), Error> {
+    let mut retired = None;
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
         let (id, Some(Body::Task(new))) = (&step.name, &step.body) else {
             continue;
@@ -28,6 +29,8 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
             .filter(|(old_id, old)| is_alike((old_id, &old.definition), (id, new)));
         let likeness = |old: &TaskSpec| (old.callback.url == new.callback.url, body_of(old) == body_of(new));
         let Some((old_id, old)) = alike.max_by_key(|(_, old)| likeness(&old.definition)) else {
+            plan.objections
+                .extend(repeats_retired(client, (id, new), &mut retired).await?);
             continue;
         };
         let is_needed = items
@@ -63,6 +66,40 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
         }
     }
     Ok(())
+}
+
+/// Objects to a rename whose old task an earlier apply has deleted. A retired ledger has no URL to compare, so only an equal `first`
+/// shows the likeness. `retired` caches the namespace's retired ledgers.
+async fn repeats_retired(
+    client: &Client,
+    (id, new): (&str, &TaskSpec),
+    retired: &mut Option<Vec<RetiredLedger>>,
+) -> Result<Option<String>, Error> {
+    let Some(given_first) = new.period.as_ref().and_then(|period| period.first.as_ref()) else {
+        return Ok(None);
+    };
+    if retired.is_none() {
+        *retired = Some(match client.list_ledgers().items().try_collect().await {
+            // Release 0.3.0 cannot list them.
+            Err(error) if error.status().is_some_and(|status| status == 404) => Vec::new(),
+            ledgers => ledgers?,
+        });
+    }
+    let ledgers = retired.iter().flatten();
+    // A task that continues its own ledger is no rename.
+    if ledgers.clone().any(|own| own.id == id) {
+        return Ok(None);
+    }
+    for old in ledgers.filter(|old| old.content.ledger.first == *given_first) {
+        if let Some(harm) = harm(&periods_of(client, &old.id).await?, Some(given_first), false) {
+            return Ok(Some(format!(
+                "task {id} looks like a rename of the deleted task {}, and {harm}. Set `period.first` of {id} to the period after \
+                 the last closed one. If the tasks do different work, apply with --force-rename",
+                old.id
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// The JSON body in a form that can be compared. A node stores `{}` for a task without one.

@@ -169,6 +169,22 @@ async fn a_rename_stops_until_it_repeats_no_period() {
     assert_eq!(days, ["2026-12-30", "2026-12-31", "2027-01-01", "2027-01-02"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rename_stops_even_if_the_old_task_was_deleted_earlier() {
+    let (setup, sink) = (Setup::new(), Sink::start().await);
+    let from = |id, first| file(&[daily(id, &sink.url("/ok/"), &json!({"period": {"first": first}}))]);
+    setup.ends(APPLY, &from("old", "2026-12-30"), 0, "");
+    setup.types("clock advance --by 2h", 0, "");
+    setup.types("task delete old", 0, "");
+    setup.ends(
+        APPLY,
+        &from("new", "2026-12-30"),
+        2,
+        "would repeat 2026-12-30, 2026-12-31.",
+    );
+    setup.ends(APPLY, &from("new", "2027-01-01"), 0, "1 created");
+}
+
 #[test]
 fn a_rename_that_hides_a_failed_period_from_a_child_must_be_forced() {
     let setup = Setup::with_family(NOBODY);
