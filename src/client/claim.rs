@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::error::Result;
+use crate::instance;
 use crate::reporter::{Execution, JobHeaders, Reporter, Shutdown, locked};
 use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
@@ -207,7 +208,8 @@ async fn until_cancelled<E: Display>(
         () = async { drop(cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
         result = AssertUnwindSafe(work).catch_unwind() => return Some(match result {
             Ok(Ok(output)) => success(&output),
-            Ok(Err(error)) => failure(&error.to_string()),
+            // With `#`, error types such as those of anyhow and eyre add their causes.
+            Ok(Err(error)) => failure(&format!("{error:#}")),
             Err(_) => failure("the handler panicked"),
         }),
     }
@@ -226,6 +228,7 @@ fn success(output: &str) -> ReportRequest {
 
 fn failure(message: &str) -> ReportRequest {
     ReportRequest {
+        output: Some(instance::describe()),
         message: Some(message[..message.floor_char_boundary(JOB_MESSAGE_BYTES_MAX)].to_owned()),
         ..ReportRequest::new(ReportStatus::Failed)
     }

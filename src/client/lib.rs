@@ -11,6 +11,7 @@ mod claim;
 mod client;
 mod clock;
 mod error;
+mod instance;
 mod jobs;
 mod receiver;
 mod reporter;

@@ -20,6 +20,7 @@ mod outset;
 pub(crate) mod overdue;
 mod policy;
 mod retrying;
+mod sdk_timer;
 pub mod secret;
 mod start;
 mod state;

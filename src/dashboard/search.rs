@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::join3;
+use futures_util::future::{join_all, join4};
 
+use crate::fields::encoded;
 use crate::format::title_of;
 use crate::frame::redirect;
 use crate::list::List;
@@ -16,6 +17,14 @@ use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
 const ROWS: usize = 10;
+/// Where to look for a timer by its name, which is the key of a transactional timer. Stuck timers have indexes, so they are found
+/// among millions. The last scope reads only as many of the SDKs' other timers as fit into the time for one list.
+const KEY_SCOPES: [(&str, &str); 4] = [
+    ("health", "retrying"),
+    ("failed", "true"),
+    ("status", "paused"),
+    ("id_prefix", "timer-"),
+];
 
 #[derive(Template)]
 #[template(path = "search.html")]
@@ -24,6 +33,7 @@ struct Search<'a> {
     text: &'a str,
     schedules: List<TaskInfo>,
     timers: List<TaskInfo>,
+    all_timers: String,
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
@@ -39,7 +49,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         [("kind", "periodic"), ("search", text)],
         [("kind", "one_shot"), ("id_prefix", text)],
     );
-    let (is_exact, schedules, timers) = join3(
+    let (is_exact, schedules, timers, by_key) = join4(
         async { is_id && v.scoped(v.api.read_task(text)).await.is_ok() },
         rows(&v, &by_name, None, ROWS),
         // Names have no index, and there may be millions of timers.
@@ -50,12 +60,28 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
                 Ok(List::default())
             }
         },
+        join_all(
+            KEY_SCOPES.map(async |scope| rows(&v, &[scope, ("kind", "one_shot"), ("search", text)], None, ROWS).await),
+        ),
     )
     .await;
     if is_exact {
         return Ok(redirect(&v.task(text, "")));
     }
-    let (schedules, timers) = (schedules?, timers?);
+    let (schedules, mut timers) = (schedules?, timers?);
+    let filter = if timers.entries.is_empty() {
+        "search"
+    } else {
+        "id_prefix"
+    };
+    let all_timers = v.to(&format!("/timers?{filter}={}", encoded(text)));
+    for found in by_key {
+        for timer in found?.entries {
+            if timers.entries.iter().all(|known| known.id != timer.id) {
+                timers.entries.push(timer);
+            }
+        }
+    }
     Ok(v.show(
         v.t("Search"),
         &Search {
@@ -63,6 +89,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             text,
             schedules,
             timers,
+            all_timers,
         },
     ))
 }

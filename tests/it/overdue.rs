@@ -11,6 +11,8 @@ use crate::harness::command::ends;
 use crate::harness::eventually;
 use crate::harness::sink::Sink;
 
+mod sdk_timers;
+
 impl Setup {
     /// The default rule, and a task `t` that is due at 01:00, with this merge patch.
     async fn watching(path: &str, patch: Value) -> Self {

@@ -159,6 +159,7 @@ pub const ONLY: &[Only] = &[
         within: &[
             "src/bench/",
             "src/cli/",
+            "src/client/instance.rs",
             "src/client/test_node.rs",
             "src/outbound/deliver/names/system.rs",
             "src/main.rs",
@@ -170,6 +171,7 @@ pub const ONLY: &[Only] = &[
         within: &[
             "src/bench/",
             "src/cli/",
+            "src/client/instance.rs",
             "src/server/config",
             "src/outbound/deliver/credentials",
             "src/outbound/deliver/names/",
@@ -188,6 +190,7 @@ pub const ONLY: &[Only] = &[
         within: &[
             "src/bench/",
             "src/cli/",
+            "src/client/instance.rs",
             "src/client/test_node.rs",
             "src/main.rs",
             "src/runtime/build.rs",

@@ -88,6 +88,11 @@ async fn a_cancelled_job_sends_heartbeats_until_its_last_claim_is_dropped() {
     let detached = async |claim| tokio::spawn(work(claim, 25)).await.expect("no panic");
     assert_eq!(reporter.run_claimed(&job(1), detached).await.expect("stopped"), None);
     assert_eq!(sent(&script, "status"), ["running", "running", "running", "failed"]);
+    assert!(
+        sent(&script, "output")[3]
+            .to_string()
+            .contains(&format!("(pid {})", std::process::id()))
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -333,6 +333,11 @@ pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), Ap
     let Some(needed) = endpoint.operation.scope else {
         return Ok(());
     };
+    let needed = if limits_own_timers(endpoint, request) {
+        Scope::Write
+    } else {
+        needed
+    };
     let caller = Caller::of(request.extensions())?.clone();
     if caller.scope < needed {
         let (has, needed) = (caller.scope.name(), needed.name());
@@ -351,6 +356,14 @@ pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), Ap
         return Err(ApiError::new(Code::NotAllowed, message));
     }
     confine(request, &own)
+}
+
+/// Whether an SDK sets the limits of its timers' flow, for which an application has only the scope `write`. Such a token could
+/// avoid these limits anyway, by naming another flow in its tasks. Setting limits does not end a pause.
+fn limits_own_timers(endpoint: &Endpoint, request: &Request) -> bool {
+    let hash = request.uri().path().strip_prefix("/v1/flows/timers-");
+    endpoint.operation.id == "putFlow"
+        && hash.is_some_and(|hash| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Writes the namespace into the query string, unless it stands there already.

@@ -69,6 +69,7 @@ impl<V: View> Batch<'_, V> {
             state.alerted = Alerted::default();
             return Ok(());
         }
+        let is_repeat = state.is_timer_redrive(outcome.fire) && self.keeps_ledgers()?;
         let rules = self.alert_rules()?;
         let has_ended_task =
             self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone;
@@ -82,6 +83,9 @@ impl<V: View> Batch<'_, V> {
             if (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored) {
                 // No further failure will come.
                 when.failed_after = when.failed_after.map(|_| 1);
+            }
+            if is_repeat && state.alerted.by(rule.id).is_some() {
+                when.failed_after = None;
             }
             conditions::at_outcome(&when, state.alerted.by(rule.id), state, outcome, created_ms)
         };
@@ -190,7 +194,10 @@ impl<V: View> Batch<'_, V> {
             ),
             (Some(run), 1) => format!("Period {}. {excerpt}", run.label()).trim_end().to_owned(),
             (Some(run), count) => format!("{count} periods, from {} on.", run.label()),
-            (None, _) => excerpt,
+            (None, _) => match self.state_mut(key).and_then(|state| state.timer_key(&task.definition)) {
+                Some(timer) if self.keeps_ledgers()? => format!("Timer {timer}. {excerpt}").trim_end().to_owned(),
+                _ => excerpt,
+            },
         };
         let note = self
             .state_mut(key)

@@ -52,6 +52,21 @@ impl Assessment<'_> {
         all.into_iter().flatten().collect()
     }
 
+    /// Names the items for a sentence that goes on with the cause of the oldest, such as `Period 2027-03-02`.
+    pub(super) fn subject(&self, items: &[&Owed], count: u64) -> String {
+        let labels = labels(items);
+        let more = if count > labels.len() as u64 { ", …" } else { "" };
+        match (&labels[..], count) {
+            ([], 1) => match self.task.and_then(|task| self.state.timer_key(&task.definition)) {
+                Some(key) => format!("Timer {key}"),
+                None => "One run".to_owned(),
+            },
+            ([], _) => format!("{count} runs; the oldest"),
+            ([label], 1) => format!("Period {label}"),
+            _ => format!("{count} periods ({}{more}); the oldest", labels.join(", ")),
+        }
+    }
+
     /// Describes `items` by the oldest one. `unlisted` is the number of further runs of which the task keeps only a count.
     pub(super) fn finding(&self, kind: FindingKind, items: &[&Owed], unlisted: u64) -> Option<HealthFinding> {
         let (oldest, id) = (items.first()?, self.state.extract.id.as_ref()?);
@@ -60,7 +75,7 @@ impl Assessment<'_> {
         let message = format!(
             "Task {} has unfinished work since {due}. {}: {}",
             id.id(),
-            subject(items, count),
+            self.subject(items, count),
             advice.why
         );
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
@@ -81,18 +96,6 @@ fn labels(items: &[&Owed]) -> Vec<String> {
         .filter_map(|item| item.label())
         .take(PERIODS_NAMED)
         .collect()
-}
-
-/// Names the items for a sentence that goes on with the cause of the oldest, such as `Period 2027-03-02`.
-pub(super) fn subject(items: &[&Owed], count: u64) -> String {
-    let labels = labels(items);
-    let more = if count > labels.len() as u64 { ", …" } else { "" };
-    match (&labels[..], count) {
-        ([], 1) => "One run".to_owned(),
-        ([], _) => format!("{count} runs; the oldest"),
-        ([label], 1) => format!("Period {label}"),
-        _ => format!("{count} periods ({}{more}); the oldest", labels.join(", ")),
-    }
 }
 
 /// Findings about tasks, by namespace and kind. Recurring tasks and the oldest work are named, and the rest is only counted.

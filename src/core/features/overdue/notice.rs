@@ -6,7 +6,6 @@ use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
 use crate::features::alerts::rules::{GroupRule, RuleSet};
 use crate::features::overdue::assess::Assessment;
-use crate::features::overdue::findings::subject;
 use crate::features::overdue::item::{Cause, Owed, command};
 use crate::op::alert::OverdueReport;
 use crate::reason::Reason;
@@ -46,7 +45,9 @@ impl Assessment<'_> {
         }
         for rule in rules {
             let was_told = |item: &&Owed| {
-                (old.rules.contains(&rule.id) && is_known(item)) || self.failure_alerted_ms(rule, item).is_some()
+                (old.rules.contains(&rule.id) && is_known(item))
+                    || self.failure_alerted_ms(rule, item).is_some()
+                    || (self.state.is_timer_redrive(item.fire) && self.state.alerted.by(rule.id).is_some())
             };
             let (mut reminded, new): (Vec<&Owed>, Vec<&Owed>) = overdue.iter().copied().partition(was_told);
             reminded.retain(|item| has_reminder && is_period(item));
@@ -148,7 +149,12 @@ impl Assessment<'_> {
             count,
             consecutive_failures: self.state.consecutive_failures(),
             elapsed_ms: Some(self.around.now_ms.saturating_sub(oldest.due_ms)),
-            excerpt: format!("{}: {}\nRun: {}", subject(items, count), advice.why, advice.command),
+            excerpt: format!(
+                "{}: {}\nRun: {}",
+                self.subject(items, count),
+                advice.why,
+                advice.command
+            ),
             open_failures: 0,
             is_prominent: self.state.is_recurring()
                 || definition.is_none_or(|definition| definition.callback.completion().is_some()),

@@ -1,0 +1,30 @@
+//! Recognises the tasks behind the SDKs' transactional timers (doc/timers.md), whose ids mean nothing to people.
+
+use crate::task::definition::Definition;
+use crate::task::fire::FireKey;
+use crate::task::state::TaskState;
+
+impl TaskState {
+    /// Whether the id has the form `timer-TOKEN-COUNT`. Replicas decide about alerts by this, so the form is frozen.
+    fn is_sdk_timer(&self) -> bool {
+        let parts = self
+            .extract
+            .id
+            .as_ref()
+            .and_then(|id| id.id().strip_prefix("timer-")?.split_once('-'));
+        !self.is_recurring()
+            && parts.is_some_and(|(token, count)| {
+                token.len() >= 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit()) && count.parse::<u64>().is_ok()
+            })
+    }
+
+    /// The application's key for this timer, such as `order-7`.
+    pub(crate) fn timer_key<'t>(&self, definition: &'t Definition) -> Option<&'t str> {
+        Some(definition.name.as_str()).filter(|key| !key.is_empty() && self.is_sdk_timer())
+    }
+
+    /// Whether this run repeats a failed timer. An SDK does that until the handler succeeds, so a rule needs to hear of it only once.
+    pub(crate) fn is_timer_redrive(&self, fire: FireKey) -> bool {
+        fire.trigger.is_redrive() && self.is_sdk_timer()
+    }
+}
