@@ -126,7 +126,8 @@ class World(ExitStack):
         for app in self.apps:
             app.start()
         for app in self.apps:
-            eventually(app.responds)
+            # On a busy machine, a JVM takes minutes to start.
+            eventually(app.responds, 5 * PATIENCE)
 
     def post(self, path, **body):
         return HTTP.post(self.url + path, json=body)

@@ -17,8 +17,8 @@ TEST_ID = "7e577e577e577e57" + "0" * 16
 PATIENCE = 60
 
 
-def eventually(condition):
-    deadline = time.monotonic() + PATIENCE
+def eventually(condition, patience=PATIENCE):
+    deadline = time.monotonic() + patience
     while not (result := condition()):
         assert time.monotonic() < deadline, "the condition never held"
         time.sleep(0.02)
