@@ -1,0 +1,113 @@
+"""The rules that every SDK follows so that processes of different releases can share tables, and xcron can alert."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support import eventually
+
+from apps.drivers import connect
+from test_callbacks import send
+from test_jobs import start
+from test_store import credit
+from world import DATABASE, World
+
+HOUR = 3_600_000
+
+
+def armed(world: World, name: str, **order: object) -> str:
+    """Places an order that is due in an hour, and returns its task once the row and xcron agree on one."""
+    world.post("/place", name=name, after_ms=HOUR, **order).raise_for_status()
+    eventually(lambda: world.sql(f"SELECT 1 FROM xcron_timers WHERE id = '{name}' AND check_ms > due_ms"))
+    return world.sql.task_of(name)
+
+
+def make_overdue(world: World, name: str) -> None:
+    world.sql(f"UPDATE xcron_timers SET due_ms = 1000, check_ms = 1 WHERE id = '{name}'")
+    world.reconcile()
+
+
+def failing(world: World, name: str, retry: object) -> str:
+    """Returns the task of a timer whose first attempt has failed."""
+    task = armed(world, name, then={"name": f"{name}-release", "fail": "raise"})
+    world.client.patch_task(task, retry=retry, schedule={"after": "0s"})
+    eventually(lambda: world.client.get_task(task)["health"] in ("retrying", "failed"))
+    return task
+
+
+def test_a_distant_retry_is_brought_forward_in_the_same_task(world: World, name: str) -> None:
+    task = failing(world, name, {"initial_delay": "5h", "max_delay": "5h"})
+    make_overdue(world, name)
+    eventually(lambda: world.client.get_task(task)["retrying"][0]["attempts"] > 1)
+    assert world.sql.task_of(name) == task
+
+
+def test_a_failed_timer_is_redriven_and_stays_open(world: World, name: str) -> None:
+    task = failing(world, name, "none")
+    make_overdue(world, name)
+    eventually(lambda: world.outcome(task)["trigger"] == "redrive")
+    assert (world.sql.task_of(name), world.client.get_task(task)["open_failures"]) == (task, 1)
+
+
+def test_a_resolved_timer_gets_a_new_task_with_its_original_due_time(world: World, name: str) -> None:
+    task = failing(world, name, "none")
+    world.client.resolve(fires=[{"task": task, "fire_id": world.outcome(task)["fire_id"]}], note="by mistake")
+    make_overdue(world, name)
+    eventually(lambda: world.sql.task_of(name) != task)
+    assert world.client.get_task(world.sql.task_of(name))["name"] == f"{name} (due 1970-01-01T00:00:01Z)"
+    world.post("/pay", name=name)
+
+
+def test_a_timer_that_is_retrying_at_another_url_moves(world: World, name: str) -> None:
+    task = armed(world, name)
+    world.client.patch_task(task, callback={"url": world.url + "/old/xcron/path"}, schedule={"after": "0s"})
+    eventually(lambda: world.client.get_task(task)["health"] != "scheduled")
+    make_overdue(world, name)
+    eventually(lambda: world.sql.effects(name) == ["placed", "released"])
+
+
+def test_timers_have_a_limited_flow_of_their_own(world: World, name: str) -> None:
+    flow = world.client.get_task(armed(world, name))["flow"]
+    assert eventually(lambda: world.client.get_flow(flow)["concurrency"]) == 3
+
+
+# SQLite has no row locks.
+if DATABASE != "sqlite":
+
+    def test_a_callback_gives_up_on_a_locked_key(world: World, name: str) -> None:
+        with closing(connect(world.sql.url)) as migration:
+            migration.cursor().execute(f"INSERT INTO xcron_timers VALUES ('{name}', 'a', '', 0, 0, 0)")
+            assert world.call_timers(key=name, token="a").status_code == 409
+
+
+def test_a_renewal_leaves_the_row_of_the_run_alone(
+    world: World, name: str, gate: Path, pool: ThreadPoolExecutor
+) -> None:
+    def expiry(id: str) -> int:
+        return world.sql(f"SELECT check_ms FROM xcron_runs WHERE id = '{id}'")[0][0]
+
+    pool.submit(credit, world, 0, name, gate=str(gate))
+    eventually(lambda: world.events(name))
+    run, lease = expiry(name), expiry(f"lease:{name}")
+    eventually(lambda: expiry(f"lease:{name}") > lease)
+    assert expiry(name) == run
+
+
+@pytest.mark.parametrize(("left_ms", "status"), [(HOUR, 409), (-1000, 200)])
+def test_a_lease_of_release_0_3_holds_until_it_expires(world: World, name: str, left_ms: int, status: int) -> None:
+    world.sql(f"INSERT INTO xcron_runs VALUES ('{name}', 'old', 0, {int(time.time() * 1000) + left_ms})")
+    assert credit(world, 0, name) == status
+
+
+def test_the_lower_generation_of_a_new_cluster_is_accepted(world: World, name: str) -> None:
+    assert send(world, name, generation=9) == 200
+    world.sql(f"UPDATE xcron_runs SET check_ms = check_ms - 60000 WHERE id = 'default/{name}'")
+    assert send(world, name, id=f"{name}1", generation=1) == 200
+
+
+def test_a_failed_job_reports_its_trace_and_instance(world: World, name: str) -> None:
+    start(world, name, fail="raise")
+    *trace, instance = world.outcome(name)["log"][-1]["report"]["output"].splitlines()
+    assert (len(trace) > 1, instance.partition(" ")[0]) == (True, "Instance:")
