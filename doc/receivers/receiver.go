@@ -2,7 +2,8 @@
 //
 // Drops repeats and requests of replaced nodes, and responds after the work. It remembers in memory: to outlive a
 // restart, use a database.
-// With a secret of `xcron secret` in WEBHOOK_SECRET it refuses what xcron has not signed.
+// Requires the output of `xcron secret NAME` in WEBHOOK_SECRET, and refuses what xcron has not signed.
+// orders.go builds a shop on this file.
 package main
 
 import (
@@ -13,6 +14,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -51,7 +53,7 @@ type run struct {
 
 // work stands for your code. It returns an error unless all is done, and should stop when ctx is cancelled.
 // The fence is that of a long job's claim, and otherwise 0.
-func work(ctx context.Context, r *run, fence int64) error {
+var work = func(ctx context.Context, r *run, fence int64) error {
 	_, err := fmt.Println("working on", r.Task, string(r.Body))
 	return err
 }
@@ -83,21 +85,34 @@ var (
 	running = map[string]*run{} // by webhook-id
 )
 
+// secrets are read before main starts, so that a receiver without one does nothing at all.
+var secrets = readSecrets()
+
+// readSecrets ends the program if a secret is missing or empty, because anyone could then send callbacks.
+func readSecrets() (keys [][]byte) {
+	// There are two secrets during a rotation, with white space between them.
+	for _, text := range strings.Fields(os.Getenv("WEBHOOK_SECRET")) {
+		key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(text, "whsec_"))
+		if err != nil || len(key) == 0 {
+			log.Fatal("WEBHOOK_SECRET is invalid: set it to the output of `xcron secret NAME`")
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 {
+		log.Fatal("WEBHOOK_SECRET is empty: set it to the output of `xcron secret NAME`")
+	}
+	return keys
+}
+
 // isSigned refuses an old request that somebody sends again: its time is signed too.
 func isSigned(header http.Header, body []byte) bool {
-	// Two while the secret is changed, with a blank between them.
-	secrets := strings.Fields(os.Getenv("WEBHOOK_SECRET"))
 	timestamp := header.Get("webhook-timestamp")
 	sent, err := strconv.ParseInt(timestamp, 10, 64)
 	age := time.Since(time.Unix(sent, 0))
-	if len(secrets) > 0 && (err != nil || age.Abs() > 5*time.Minute) {
+	if err != nil || age.Abs() > 5*time.Minute {
 		return false
 	}
-	for _, text := range secrets {
-		secret, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(text, "whsec_"))
-		if err != nil {
-			log.Fatal("WEBHOOK_SECRET: ", err)
-		}
+	for _, secret := range secrets {
 		mac := hmac.New(sha256.New, secret)
 		fmt.Fprintf(mac, "%s.%s.%s", header.Get("webhook-id"), timestamp, body)
 		right := "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
@@ -107,7 +122,7 @@ func isSigned(header http.Header, body []byte) bool {
 			}
 		}
 	}
-	return len(secrets) == 0
+	return false
 }
 
 // reportURLs is the report URL of a long job at each origin, and empty for a plain callback.
@@ -318,11 +333,23 @@ func answer(response http.ResponseWriter, request *http.Request) {
 	fmt.Fprint(response, text)
 }
 
-func main() {
-	listener, err := net.Listen("tcp", "127.0.0.1:"+os.Args[1])
+func serve(arguments []string) error {
+	if len(arguments) != 1 {
+		return errors.New("usage: receiver PORT")
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:"+arguments[0])
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
 	fmt.Printf("listening on http://%s/\n", listener.Addr())
-	log.Fatal(http.Serve(listener, http.HandlerFunc(answer)))
+	return http.Serve(listener, http.HandlerFunc(answer))
+}
+
+// command gets the program's arguments. orders.go replaces both command and work.
+var command = serve
+
+func main() {
+	if err := command(os.Args[1:]); err != nil {
+		log.Fatal(err)
+	}
 }
