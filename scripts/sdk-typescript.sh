@@ -2,6 +2,7 @@
 # Checks the TypeScript SDK: its generated types, eslint, tsc, and the tests against its tarball, installed outside the checkout.
 # Usage: scripts/sdk-typescript.sh [--renew] PROGRAM. With --renew, it only writes the generated types into the checkout.
 # The tools are installed from npm into the target folder, and the tarball is left there.
+# Of the README's recipes, only the one for Knex runs here. scripts/sdk-typescript-stacks.sh runs them all.
 set -euo pipefail
 renew=false arguments=()
 for argument; do
@@ -19,7 +20,7 @@ mkdir -p "$tools"
 cd "$tools"
 if ! cmp -s "$sdk/package.json" node_modules/.installed; then
     cp "$sdk/package.json" .
-    if ! timeout 240 npm install --loglevel error --no-audit --no-fund --no-package-lock --ignore-scripts; then
+    if ! timeout 600 npm install --loglevel error --no-audit --no-fund --no-package-lock --ignore-scripts; then
         # With a registry that responds, the fault is in package.json.
         timeout 30 npm view --prefer-online --fetch-retries 0 --cache "$tools/probe" typescript version &>/dev/null && exit 1
         echo 'NOT RUN: the TypeScript SDK needs the npm registry' && exit
@@ -27,7 +28,7 @@ if ! cmp -s "$sdk/package.json" node_modules/.installed; then
     cp package.json node_modules/.installed
 fi
 [ -z "${INSTALL_ONLY:-}" ] || exit 0
-PATH=$tools/node_modules/.bin:$PATH
+PATH=$tools/node_modules/.bin:$PATH$(printf ':%s' /usr/lib/postgresql/*/bin)
 
 # Both the copy and the app find the tools in the folder above them.
 work=$(mktemp -d)
@@ -49,31 +50,41 @@ if ! diff -ru src/generated "$work/generated" >"$work/diff"; then
 fi
 
 node scripts/examples.js README.md tests/readme
-cp "$sdk"/../../../{tests/conformance/apps/node.cts,tests/deployed/provider.mjs,scripts/queues.mjs,tests/upgrade/shop.mjs} .
+node scripts/examples.js README.md tests/stacks --recipes
+cp -r "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/queues.mjs,tests/upgrade/shop.mjs} .
 eslint --max-warnings 0 . &
 lint=$!
 # This runs tsc.
 npm pack --loglevel warn --pack-destination "$work" >"$work/pack" || { cat "$work/pack" && exit 1; }
 cp "$work"/xcron-*.tgz "$tools"
 
-# Usage: install_into FOLDER TARBALL
-install_into() {
-    cd "$1"
-    echo '{"private": true, "type": "module"}' >package.json
-    npm install --loglevel error --offline --no-audit --no-fund "$2"
-}
-
 rm -rf "$tools/conformance"
 mkdir "$tools/conformance"
-cp node.cts "$tools/conformance"
-(install_into "$tools/conformance" "$work"/xcron-*.tgz && tsc --strict --skipLibCheck --module node16 --types node node.cts)
+cp -r typescript/*.cts tests/stacks/{serve.ts,knex} "$tools/conformance"
+(
+    cd "$tools/conformance"
+    echo '{"private": true, "type": "module"}' >package.json
+    npm install --loglevel error --offline --no-audit --no-fund "$work"/xcron-*.tgz
+    tsc --strict --skipLibCheck --module node16 --types node node.cts serve.ts knex/orders.ts
+)
+
+# Enters a folder, and copies that installation of today's SDK into it.
+install_into() {
+    cd "$1"
+    cp -r "$tools"/conformance/{package.json,node_modules} .
+}
 
 cp -r tests/. "$work/app"
-install_into "$work/app" "$work"/xcron-*.tgz
+rm -r "$work/app/stacks"
+install_into "$work/app"
+if ! command -v initdb >/dev/null; then
+    echo "NOT RUN: the TypeScript SDK's tests of transactions need PostgreSQL"
+    rm ./*.pg.test.ts
+fi
 wait $lint
 tsc &
 types=$!
-XCRON_BIN=$program vitest run
+XCRON_BIN=$program RECIPES=$tools/conformance vitest run
 XCRON_BIN=$program jest --testMatch '**/*.jest.cjs'
 wait $types
 
@@ -82,12 +93,14 @@ for archive in "$sdk"/../../../tests/releases/*/sdks.tar.gz; do
     release=$(mktemp -d -p "$work")
     tar -xzf "$archive" -C "$release"
     cd "$release/src/sdk/typescript"
-    npm pack --loglevel warn --pack-destination "$release" >/dev/null
+    # A released SDK cannot change, so its types need no further check.
+    tsc --noCheck --declaration false
     node "$sdk/scripts/examples.js" README.md tests/readme
     mv tests "$release/app"
-    install_into "$release/app" "$work"/xcron-*.tgz
+    install_into "$release/app"
     tsc
     XCRON_BIN=$program vitest run
-    install_into "$release/app" "$release"/xcron-*.tgz
+    rm -r node_modules/xcron
+    mv "$release/src/sdk/typescript" node_modules/xcron
     XCRON_BIN=$program vitest run
 done

@@ -5,6 +5,8 @@ export default [
   { ignores: ["dist"] },
   js.configs.recommended,
   ...typescript.configs.strict,
+  // A module of NestJS is an empty class.
+  { rules: { "@typescript-eslint/no-extraneous-class": ["error", { allowWithDecorator: true }] } },
   {
     files: ["**/*.cjs"],
     languageOptions: { sourceType: "commonjs" },

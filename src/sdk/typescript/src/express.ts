@@ -33,7 +33,8 @@ async function bytesOf(request: Incoming): Promise<Uint8Array | undefined> {
   const kept = [request.rawBody, request.body].find((body) => body instanceof Uint8Array);
   if (kept) return kept;
   if (request.readableDidRead) {
-    throw new Error("a parser has consumed the bytes that xcron signed: mount this route before express.json()");
+    const remedy = "mount this route before express.json(), or in NestJS set `rawBody: true`";
+    throw new Error(`a parser has consumed the bytes that xcron signed: ${remedy}`);
   }
   return readBody(request.iterator({ destroyOnReturn: false }), BODY_BYTES_MAX);
 }

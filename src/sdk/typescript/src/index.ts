@@ -9,6 +9,7 @@ export {
   UnknownOutcomeError,
   XcronError,
 } from "./errors.js";
+export { fromDrizzle, fromKnex, fromPostgresJs, fromPrisma, fromTypeOrm } from "./orms.js";
 export { Receiver } from "./receiver.js";
 export { SignatureError, Verifier } from "./signature.js";
 export { mysql, postgres, sqlite } from "./sql.js";

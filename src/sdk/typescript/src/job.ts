@@ -1,4 +1,5 @@
 // Long jobs: the claim, heartbeats, progress, cancellation and the final report.
+import { instance, stackTrace, summary } from "./diagnosis.js";
 import { describe, RejectedError, throwIfErrorResponse, UnexpectedResponseError, XcronError } from "./errors.js";
 import type { Run } from "./run.js";
 import { type ClientOptions, Sender } from "./sender.js";
@@ -90,7 +91,7 @@ export class Reporter {
 }
 
 function inDoubt(message: string): Report {
-  return { status: "failed", in_doubt: true, message };
+  return { status: "failed", in_doubt: true, message, output: instance() };
 }
 
 function refusesClaims(error: unknown): boolean {
@@ -164,7 +165,8 @@ export class RunningJob {
       return typeof output === "string" ? { ...report, output: clip(output, OUTPUT_BYTES_MAX, "end") } : report;
     } catch (error) {
       if (error !== signal.reason) this.#onError(error);
-      return { ...this.#status, status: "failed", message: clip(describe(error), MESSAGE_BYTES_MAX) };
+      const output = `${stackTrace(error)}\n${instance()}`;
+      return { ...this.#status, status: "failed", message: summary(error, MESSAGE_BYTES_MAX), output };
     } finally {
       ended.abort();
       await heartbeats;
@@ -212,7 +214,9 @@ export class RunningJob {
   }
 
   #send(report: Report, timeoutMs: number, signal?: AbortSignal): Promise<Answer> {
-    return this.#reporter.send(this.#terms.path, { ...report, claimant: this.#claimant }, timeoutMs, signal);
+    // A killed job sends no final report, so its heartbeats name the instance until the job sets a message.
+    const body = { ...(report.status === "running" && { message: instance() }), ...report, claimant: this.#claimant };
+    return this.#reporter.send(this.#terms.path, body, timeoutMs, signal);
   }
 
   #setProgress(fraction: number, message?: string): void {

@@ -1,12 +1,13 @@
 // The receiver's side, independent of any framework.
 import { runBatch } from "./batch.js";
+import { summary } from "./diagnosis.js";
 import { describe, throwIfErrorResponse } from "./errors.js";
 import { type JobHandler, parseTerms, Reporter, RunningJob, type Terms } from "./job.js";
 import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
 import type { ClientOptions } from "./sender.js";
 import { SignatureError, Verifier } from "./signature.js";
 import { type Claim, MemoryStore, type RunStore } from "./store.js";
-import { atLeast, clip, env, sleep } from "./util.js";
+import { atLeast, env, isRecord, sleep } from "./util.js";
 
 interface Settings {
   /** How far a callback's timestamp may be from this clock. Default: 5 minutes. */
@@ -205,9 +206,10 @@ export class Receiver {
     try {
       throwIfErrorResponse(await handler(run));
     } catch (error) {
+      if (isRecord(error) && error.name === "XcronBusyError") return reply(409, describe(error));
       this.#log(error, run);
       // The message goes into the run's history, but not to a sender who could be anyone.
-      return reply(500, this.#verifier ? clip(describe(error), 512) : "the handler failed");
+      return reply(500, this.#verifier ? summary(error, 512) : "the handler failed");
     }
     return reply(200, "done");
   }

@@ -11,6 +11,8 @@ export interface Run<Body = unknown> {
   readonly task: string;
   readonly namespace: string;
   readonly due: Date;
+  /** When the node began this attempt, by its own clock: the `webhook-timestamp`, which is signed. */
+  readonly sentAt?: Date;
   /** From 1. */
   readonly attempt: number;
   /** The fencing token. It increases when another node takes over. */
@@ -64,7 +66,9 @@ function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8
   if (Number.isNaN(due.getTime())) return undefined;
   const period = headers.get("xcron-period");
   const isTest = id.startsWith(TEST_ID_PREFIX);
-  return { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest, ...(period && { period }) };
+  const sentSeconds = Number(headers.get("webhook-timestamp"));
+  const optional = { ...(period && { period }), ...(sentSeconds > 0 && { sentAt: new Date(sentSeconds * 1_000) }) };
+  return { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest, ...optional };
 }
 
 /** Names are kept in the store, whose size a long one would defeat. */

@@ -1,8 +1,14 @@
-// A store in the application's database, which all its processes share.
+// A store in the application's database, which all its processes share. The table has three kinds of rows:
+//
+// - `RUN` has the run's holder, or `done`. Nobody writes this row while the handler works, because under snapshot
+//   isolation the handler's `markDone` would then conflict with that write.
+// - `lease:RUN` is the lease that the holder renews meanwhile.
+// - `NAMESPACE/TASK` has the highest generation of the task.
 import { XcronError } from "./errors.js";
 import type { Run } from "./run.js";
-import { type Database, Table } from "./sql.js";
+import type { Database } from "./sql.js";
 import type { Claim, RunStore } from "./store.js";
+import { Table } from "./table.js";
 import { atLeast, idle, randomId } from "./util.js";
 
 export interface SqlStoreOptions {
@@ -14,7 +20,7 @@ export interface SqlStoreOptions {
   table?: string | undefined;
 }
 
-/** A run with its holder, or `namespace/task` with its highest generation. It expires at `check_ms`. */
+/** A row of any kind, which expires at `check_ms`. */
 interface Entry {
   id: string;
   holder: string;
@@ -25,6 +31,14 @@ interface Entry {
 const DONE = "done";
 const PAGE_ROWS = 250;
 const HOUR_MS = 3_600_000;
+/** Release 0.3.0 knows no lease rows. The run's own row keeps such processes out for this long. */
+const OLD_RELEASE_LEASE_MS = 300_000;
+/** Allowance for clock skew between a node and the application. */
+const SKEW_MS = 10_000;
+
+function leaseOf(run: string): string {
+  return `lease:${run}`;
+}
 
 function entry(id: string, holder = "", forMs?: number, generation = 0): Entry {
   return { id, holder, generation, check_ms: forMs === undefined ? 0 : Math.ceil(Date.now() + forMs) };
@@ -50,18 +64,25 @@ export class SqlStore<Tx> implements RunStore {
     return this.#table.create();
   }
 
-  async claim({ id, namespace, task, generation }: Run): Promise<Claim> {
+  async claim({ id, namespace, task, generation, sentAt }: Run): Promise<Claim> {
     if (this.#held.has(id)) return "running";
     const table = this.#table;
-    const claim = await table.database.transaction<Claim>(async (tx) => {
+    const claim = await table.bookkeeping<Claim>(async (tx) => {
+      const lease = await table.lock(tx, entry(leaseOf(id)));
+      if (lease.check_ms > Date.now()) return "running";
       const known = await table.lock(tx, entry(id));
       if (known.holder === DONE) return "done";
-      if (known.check_ms > Date.now()) return "running";
+      // A holder without a lease row is a process of release 0.3.0.
+      if (known.check_ms > Date.now() && known.holder !== lease.holder) return "running";
       const fence = entry(`${namespace}/${task}`, "", this.#retentionMs, generation);
       const stored = await table.lock(tx, fence);
-      if (stored.generation > generation) return "stale";
+      // A replaced node begins no new attempts. So a lower generation that was sent well after the higher one
+      // comes from a new installation of xcron, whose generations start again.
+      const isReinstalled = Number(sentAt) > stored.check_ms - this.#retentionMs + SKEW_MS;
+      if (stored.generation > generation && !isReinstalled) return "stale";
       if (stored.check_ms !== fence.check_ms || stored.generation !== generation) await table.update(tx, fence);
-      await table.update(tx, entry(id, this.#holder, this.#leaseMs));
+      await table.update(tx, entry(lease.id, this.#holder, this.#leaseMs));
+      await table.update(tx, entry(id, this.#holder, Math.max(this.#leaseMs, OLD_RELEASE_LEASE_MS)));
       return "claimed";
     });
     if (claim === "claimed") this.#held.add(id);
@@ -88,7 +109,10 @@ export class SqlStore<Tx> implements RunStore {
   }
 
   async #finish(id: string, hasSucceeded: boolean): Promise<void> {
-    const finished = this.#table.database.transaction(async (tx) => {
+    const finished = this.#table.bookkeeping(async (tx) => {
+      const lease = await this.#table.lock(tx, entry(leaseOf(id)));
+      if (lease.holder === this.#holder || lease.holder === "") await this.#table.delete(tx, lease.id);
+      else if (!hasSucceeded) return;
       const { holder } = await this.#table.lock(tx, entry(id));
       if (hasSucceeded && holder !== DONE) await this.#table.update(tx, entry(id, DONE, this.#retentionMs));
       else if (holder === this.#holder) await this.#table.delete(tx, id);
@@ -101,7 +125,8 @@ export class SqlStore<Tx> implements RunStore {
     for (let hasMore = false; hasMore || this.#held.size > 0; ) {
       await idle(hasMore ? 50 : this.#leaseMs / 3);
       try {
-        hasMore = await this.#table.database.transaction((tx) => this.#renewAndPrune(tx));
+        if (this.#held.size > 0) await this.#table.bookkeeping((tx) => this.#renew(tx));
+        hasMore = await this.#table.bookkeeping((tx) => this.#prune(tx));
       } catch (error) {
         hasMore = false;
         if (this.#held.size > 0) console.error("xcron: the leases of runs were not renewed:", error);
@@ -110,17 +135,23 @@ export class SqlStore<Tx> implements RunStore {
     this.#isRenewing = false;
   }
 
-  /** Returns whether more has expired. */
-  async #renewAndPrune(tx: Tx): Promise<boolean> {
-    const table = this.#table;
-    for (const { id, holder } of await table.tryLock(tx, [...this.#held])) {
-      if (holder === this.#holder) await table.update(tx, entry(id, holder, this.#leaseMs));
+  async #renew(tx: Tx): Promise<void> {
+    for (const { id, holder } of await this.#table.tryLock(tx, [...this.#held].map(leaseOf))) {
+      if (holder === this.#holder) await this.#table.update(tx, entry(id, holder, this.#leaseMs));
     }
+  }
+
+  /** Deletes a page of expired rows, and returns whether there may be more. */
+  async #prune(tx: Tx): Promise<boolean> {
+    const table = this.#table;
     // A lease that has just lapsed may yet be renewed.
     const beforeMs = Date.now() - HOUR_MS;
     const ids = (await table.due(tx, beforeMs, PAGE_ROWS)).map(({ id }) => id);
-    const expired = await table.tryLock(tx, ids);
+    // The row of a long job expires while the job runs, because only its lease is renewed.
+    const leases = (await table.read(tx, ids.map(leaseOf))).filter(({ check_ms }) => check_ms >= beforeMs);
+    const unleased = ids.filter((id) => !leases.some((lease) => lease.id === leaseOf(id)));
+    const expired = await table.tryLock(tx, unleased);
     for (const { id, check_ms } of expired) if (check_ms < beforeMs) await table.delete(tx, id);
-    return expired.length === PAGE_ROWS;
+    return ids.length === PAGE_ROWS && expired.length > 0;
   }
 }

@@ -1,13 +1,13 @@
 // The rows of timers, and the tasks that stand for them in xcron.
 import type { Xcron } from "./client.js";
-import { RejectedError } from "./errors.js";
+import { describe, RejectedError, XcronError } from "./errors.js";
 import type { CallOptions } from "./sender.js";
-import type { NewTask, Problem, Schedule, Schemas } from "./types.js";
+import type { NewTask, Problem, Schedule, Schemas, Task } from "./types.js";
 import { clip, encode } from "./util.js";
 
 export interface TimerRow {
   id: string;
-  /** Empty in a row that only holds the lock of its id. */
+  /** Empty in a row that only holds the lock of its id, and in the marker of a running handler. */
   token: string;
   definition: string;
   due_ms: number;
@@ -24,21 +24,33 @@ export interface TimerDefinition extends TaskOptions {
   after_ms?: number;
 }
 
+/** A page of the largest definitions fits into one batch. */
+export const PAGE_ROWS = 250;
+/** Leaves two connections to the application even in a pool of five. */
+const DEFAULT_CONCURRENCY = 3;
 const IN_BACKGROUND: CallOptions = { timeoutMs: 5_000, retries: 1 };
 
 export function taskId({ token, arms }: TimerRow): string {
   return `timer-${token}-${arms}`;
 }
 
+function undefinedIfMissing(error: unknown): undefined {
+  if (!(error instanceof RejectedError && error.status === 404)) throw error;
+}
+
 export class TimerTasks {
+  #hasWarnedOfLimit = false;
+
   constructor(
     readonly client: Xcron,
     readonly target: () => { url: string; sign_with: string },
+    readonly onError: (error: unknown) => void,
   ) {}
 
   /** Returns for each timer why xcron does not have its task. */
   async create(timers: TimerRow[], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
-    const tasks = timers.map((timer) => this.#task(timer));
+    const flow = `timers-${await this.#urlHash()}`;
+    const tasks = timers.map((timer) => this.#task(timer, flow));
     const problems = await this.#batch(tasks, options);
     // Only xcron's clock says whether an instant has passed.
     const late = tasks.filter((_, index) => problems[index]?.code === "past");
@@ -53,34 +65,69 @@ export class TimerTasks {
     await this.#batch(timers.map((timer) => ({ delete: taskId(timer) })));
   }
 
-  /** Leaves out the timers whose tasks someone has paused. */
-  async unpaused(timers: TimerRow[]): Promise<TimerRow[]> {
-    const options = { ...IN_BACKGROUND, query: { status: "paused", id_prefix: "timer-" } };
-    const count = await this.client.request<{ total: number; more: boolean }>("GET", "/v1/tasks:count", options);
-    if (count.total === 0 && !count.more) return timers;
-    const unpaused: TimerRow[] = [];
-    for (const timer of timers) {
-      const task = await this.client.tasks.get(taskId(timer), {}, IN_BACKGROUND).catch((error: unknown) => {
-        if (error instanceof RejectedError && error.status === 404) return undefined;
-        throw error;
-      });
-      if (!task?.paused) unpaused.push(timer);
-    }
-    return unpaused;
+  get(timer: TimerRow): Promise<Task | undefined> {
+    return this.client.tasks.get(taskId(timer), {}, IN_BACKGROUND).catch(undefinedIfMissing);
   }
 
-  async putReconciler(everyMs: number): Promise<void> {
-    // On the test clock it would add thousands of callbacks to each day.
-    if ((await this.client.request<Schemas["ClockReading"]>("GET", "/v1/clock", IN_BACKGROUND)).frozen) return;
+  async runsInProgress(timer: TimerRow): Promise<Schemas["FireInProgress"][]> {
+    const pages = this.client.tasks.history(taskId(timer), { page_size: 1 }, IN_BACKGROUND).pages();
+    return (await pages.next().catch(undefinedIfMissing))?.value?.in_progress ?? [];
+  }
+
+  /** Sends failed or retrying runs now. A refusal is only logged, because the run may just have ended. */
+  async redrive(fires: Schemas["FireRef"][]): Promise<void> {
+    if (fires.length === 0) return;
+    const [refused] = (await this.client.runs.redrive({ fires }, IN_BACKGROUND)).refused;
+    if (refused) this.onError(new XcronError(`the task ${refused.task} was not redriven: ${refused.detail}`));
+  }
+
+  /** Whether a task's callback reaches this application. A node shows the secrets in a URL as `***`. */
+  isOurTarget({ url, sign_with }: Task["callback"]): boolean {
     const target = this.target();
-    const digest = new DataView(await crypto.subtle.digest("SHA-256", encode(target.url)));
+    const [theirs, ours] = [new URL(url), new URL(target.url)];
+    const masked = [...theirs.searchParams].filter(([, value]) => value === "***").map(([name]) => name);
+    const visible = ({ origin, pathname, searchParams }: URL): string =>
+      JSON.stringify([origin, pathname, [...searchParams].filter(([name]) => !masked.includes(name))]);
+    return sign_with === target.sign_with && visible(theirs) === visible(ours);
+  }
+
+  /** Sets the concurrency limit of the timers, and puts the task that calls `reconcile`. */
+  async register(everyMs: number, concurrency: number | undefined): Promise<void> {
+    // On the test clock, the reconciler would add thousands of callbacks to each day.
+    if ((await this.client.request<Schemas["ClockReading"]>("GET", "/v1/clock", IN_BACKGROUND)).frozen) return;
+    const [hash, every] = [await this.#urlHash(), `${everyMs}ms`];
+    await this.#limit(`timers-${hash}`, concurrency);
     // With this placeholder, a run that succeeds closes the failures before it.
-    const callback = { ...target, template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
+    const callback = { ...this.target(), template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
+    // While the application is down, one run keeps retrying. That raises one alert instead of one for each run.
+    const retry = { max_attempts: 1_000, initial_delay: every, factor: 1, max_delay: "7d" };
     await this.client.tasks.put(
-      `timers-reconcile-${digest.getBigUint64(0).toString(16).padStart(16, "0")}`,
-      { schedule: { every: `${everyMs}ms` }, callback, retry: "quick" },
+      `timers-reconcile-${hash}`,
+      { schedule: { every }, callback, overlap: "skip", retry },
       { ...IN_BACKGROUND, revive: true },
     );
+  }
+
+  /** Keeps a limit that an operator has set, unless the application names its own. `xcron apply` always wins. */
+  async #limit(name: string, configured: number | undefined): Promise<void> {
+    try {
+      const flow = await this.client.flows.get(name, IN_BACKGROUND).catch(undefinedIfMissing);
+      const concurrency = configured ?? flow?.concurrency ?? DEFAULT_CONCURRENCY;
+      if (flow?.owner || flow?.concurrency === concurrency) return;
+      await this.client.flows.put(name, { concurrency, rate: flow?.rate ?? null }, IN_BACKGROUND);
+    } catch (cause) {
+      if (!(cause instanceof RejectedError) || cause.status >= 500) throw cause;
+      if (this.#hasWarnedOfLimit) return;
+      this.#hasWarnedOfLimit = true;
+      const remedy = `xcron flow set ${name} --concurrency ${configured ?? DEFAULT_CONCURRENCY}`;
+      this.onError(new XcronError(`the timers' concurrency limit was not set (${describe(cause)}). Run: ${remedy}`));
+    }
+  }
+
+  /** Identifies the application in the names of its flow and its reconciler. */
+  async #urlHash(): Promise<string> {
+    const digest = new DataView(await crypto.subtle.digest("SHA-256", encode(this.target().url)));
+    return digest.getBigUint64(0).toString(16).padStart(16, "0");
   }
 
   async #batch(items: Schemas["BatchItem"][], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
@@ -88,13 +135,17 @@ export class TimerTasks {
     return results.map(({ problem }) => problem ?? undefined);
   }
 
-  #task(timer: TimerRow): NewTask {
+  #task(timer: TimerRow, defaultFlow: string): NewTask {
     const { after_ms, retry, flow, labels } = JSON.parse(timer.definition) as TimerDefinition;
     const schedule: Schedule =
       after_ms === undefined
         ? { at: new Date(timer.due_ms).toISOString() }
         : { after: `${timer.arms === 0 ? after_ms : Math.max(timer.due_ms - Date.now(), 0)}ms` };
     const callback = { ...this.target(), body: { key: timer.id, token: timer.token } };
-    return { id: taskId(timer), name: clip(timer.id, 128), schedule, callback, retry, flow, labels } as NewTask;
+    // A replacement is due now, so only its name can show the original due time.
+    const isLate = timer.arms > 0 && timer.due_ms < Date.now();
+    const due = new Date(timer.due_ms).toISOString().replace(/\.\d+/, "");
+    const name = isLate ? `${clip(timer.id, 100)} (due ${due})` : clip(timer.id, 128);
+    return { id: taskId(timer), name, schedule, callback, retry, flow: flow ?? defaultFlow, labels } as NewTask;
   }
 }

@@ -1,9 +1,11 @@
 // Timers that commit with the application's own writes. doc/timers.md has the protocol.
 import type { Xcron } from "./client.js";
 import { RejectedError, throwIfErrorResponse, XcronError } from "./errors.js";
+import { Reconciler } from "./reconciler.js";
 import type { Run } from "./run.js";
-import { type Database, Table } from "./sql.js";
-import { taskId, type TaskOptions, type TimerDefinition, type TimerRow, TimerTasks } from "./timer-tasks.js";
+import type { Database } from "./sql.js";
+import { Table } from "./table.js";
+import { PAGE_ROWS, type TaskOptions, type TimerDefinition, type TimerRow, TimerTasks } from "./timer-tasks.js";
 import { atLeast, encode, idle, isRecord, randomId } from "./util.js";
 
 export interface TimersOptions {
@@ -12,6 +14,11 @@ export interface TimersOptions {
   signWith: string;
   /** How long `schedule` waits for each node. Default: 500. */
   timeoutMs?: number | undefined;
+  /**
+   * How many handlers run at once, in all processes together. Each holds a connection, so stay below the pool's size.
+   * Default: the limit that the timers' flow already has in xcron, or else 3.
+   */
+  concurrency?: number | undefined;
   /** Default: 30 seconds. */
   reconcileEveryMs?: number | undefined;
   /** Default: `xcron_timers`. */
@@ -25,14 +32,12 @@ export type ScheduleOptions = TaskOptions & { body?: unknown } & (
     | { at: Date; afterMs?: never }
   );
 
-/** It must write through `tx`, and neither commit nor roll back. */
+/** A handler must write through `tx`, and neither commit nor roll back. */
 export type TimerHandler<Tx, Body = unknown> = (tx: Tx, timer: { key: string; body: Body }) => unknown;
 
-/** A page of the largest definitions fits into one batch. */
-const PAGE_ROWS = 250;
 const DEFINITION_BYTES_MAX = 16_000;
-const RECONCILE_MAX_MS = 15_000;
-const BACKOFF_MAX_MS = 3_600_000;
+/** If a handler commits its marker by itself and then fails, `reconcile` removes the marker after this time. */
+const MARKER_LIFETIME_MS = 24 * 3_600_000;
 /** Beyond these, a task is not deleted, which costs one callback. */
 const OBSOLETE_MAX = 10_000;
 const COMMIT_WAIT_MAX_MS = 30_000;
@@ -55,6 +60,8 @@ export class Timers<Tx> {
   readonly receive = Object.assign((run: Run) => this.#receive(run.body), { xcronDeduplicates: true });
   readonly #table: Table<Tx, TimerRow>;
   readonly #tasks: TimerTasks;
+  readonly #reconciler: Reconciler<Tx>;
+  readonly #concurrency: number | undefined;
   readonly #timeoutMs: number;
   readonly #everyMs: number;
   readonly #onError: (error: unknown) => void;
@@ -67,10 +74,16 @@ export class Timers<Tx> {
     if (!url || !signWith) throw new TypeError("timers need `url` and `signWith`");
     const types = { token: "VARCHAR(32)", definition: "TEXT", due_ms: "BIGINT", arms: "INTEGER" };
     this.#table = new Table(database, options.table ?? "xcron_timers", types);
-    this.#tasks = new TimerTasks(client, () => ({ url: typeof url === "string" ? url : url(), sign_with: signWith }));
+    this.#concurrency = options.concurrency;
+    if (!Number.isInteger(atLeast(1, "concurrency", options.concurrency ?? 1))) {
+      throw new TypeError("concurrency must be a whole number");
+    }
     this.#timeoutMs = atLeast(1, "timeoutMs", options.timeoutMs ?? 500);
     this.#everyMs = Math.ceil(atLeast(1_000, "reconcileEveryMs", options.reconcileEveryMs ?? 30_000));
     this.#onError = options.onError ?? ((error) => console.warn("xcron: timers:", error));
+    const target: TimerTasks["target"] = () => ({ url: typeof url === "string" ? url : url(), sign_with: signWith });
+    this.#tasks = new TimerTasks(client, target, this.#onError);
+    this.#reconciler = new Reconciler(this.#table, this.#tasks, this.#everyMs);
     void this.#keepUp();
   }
 
@@ -100,7 +113,7 @@ export class Timers<Tx> {
     }
     const unsent = { ...blank(key), token: randomId(), definition, due_ms };
     await this.#table.requireTransaction(tx);
-    let timer = this.#isDown ? unsent : this.#armed(unsent);
+    let timer = this.#isDown ? unsent : this.#reconciler.postponed(unsent);
     // The row comes first, so that an early callback waits for this transaction.
     const stored = await this.#table.lock(tx, timer);
     const isNew = stored.token === timer.token;
@@ -127,35 +140,9 @@ export class Timers<Tx> {
     return stored.token !== "";
   }
 
-  /** Creates the tasks that xcron never got or has lost, and returns their number. xcron calls it by itself. */
-  async reconcile(): Promise<number> {
-    const [table, beganMs] = [this.#table, Date.now()];
-    let count = 0;
-    let failure: string | undefined;
-    for (let hasMore = true; hasMore && Date.now() < beganMs + RECONCILE_MAX_MS; ) {
-      const page = await table.database.transaction((tx) => table.due(tx, beganMs, PAGE_ROWS));
-      if (page.length === 0) break;
-      const wanted = await this.#tasks.unpaused(page);
-      const problems = await this.#tasks.create(wanted.map((timer) => ({ ...timer, arms: timer.arms + 1 })));
-      const replaced = wanted.filter(({ id }, index) => {
-        if (problems[index]) failure = `xcron has refused the timer "${id}": ${problems[index].detail}`;
-        return !problems[index];
-      });
-      hasMore = await table.database.transaction(async (tx) => {
-        const ids = page.map(({ id }) => id);
-        const locked = new Set((await table.tryLock(tx, ids)).map(taskId));
-        for (const timer of page.filter((timer) => locked.has(taskId(timer)))) {
-          const armed = this.#armed({ ...timer, arms: timer.arms + 1 });
-          // The rows that got no task go to the back of the queue, and are tried again by the next call.
-          await table.update(tx, replaced.includes(timer) ? armed : { ...timer, check_ms: Date.now() });
-        }
-        return page.length === PAGE_ROWS && locked.size > 0;
-      });
-      await this.#tasks.delete(replaced);
-      count += replaced.length;
-    }
-    if (failure) throw new XcronError(failure);
-    return count;
+  /** Creates missing tasks and redrives failed ones, and returns the number created. xcron calls this by itself. */
+  reconcile(): Promise<number> {
+    return this.#reconciler.run();
   }
 
   /** Stops the work in the background. Nothing is lost without this call. */
@@ -166,12 +153,22 @@ export class Timers<Tx> {
   async #receive(call: unknown): Promise<unknown> {
     if (!isRecord(call)) throw new TypeError("this is not the callback of a timer");
     if ("reconcile" in call) return this.reconcile();
-    return this.#table.database.transaction(async (tx) => {
-      const { id, token, definition } = await this.#table.lock(tx, blank(call.key));
-      if (token === "" || token === call.token) await this.#table.delete(tx, id);
+    const table = this.#table;
+    return table.transaction(async (tx) => {
+      const { id, token, definition } = await table.lockPromptly(tx, blank(call.key));
+      if (token === "") await table.delete(tx, id);
       if (token === "" || token !== call.token) return;
+      // The row becomes a marker that exists only in this transaction. If the marker is still there after the handler,
+      // nothing has rolled back. A missing key would not prove that, because a payment could have deleted it since.
+      const marker = { ...blank(`xcron-running-${randomId()}`), check_ms: Date.now() + MARKER_LIFETIME_MS };
+      await table.replace(tx, id, marker);
       const { handler, body } = JSON.parse(definition) as TimerDefinition;
       throwIfErrorResponse(await this.#handler(handler)(tx, { key: id, body }));
+      const fail = (cause?: unknown): never => {
+        throw new XcronError("the handler's transaction was rolled back; did it catch a database error?", { cause });
+      };
+      if ((await table.read(tx, [marker.id]).catch(fail)).length === 0) fail();
+      await table.delete(tx, marker.id);
     });
   }
 
@@ -179,11 +176,6 @@ export class Timers<Tx> {
     const handler = this.#handlers.get(name);
     if (handler) return handler;
     throw new TypeError(`there is no handler "${name}"; there are: ${[...this.#handlers.keys()].join(", ")}`);
-  }
-
-  #armed(timer: TimerRow): TimerRow {
-    const patienceMs = Math.min(this.#everyMs * 2 ** timer.arms, BACKOFF_MAX_MS);
-    return { ...timer, check_ms: Math.max(timer.due_ms, Date.now()) + patienceMs };
   }
 
   async #create(timer: TimerRow): Promise<boolean> {
@@ -211,7 +203,7 @@ export class Timers<Tx> {
       if (this.#isClosed) return;
       try {
         if (this.#isDown || Date.now() > nextPutMs) {
-          await this.#tasks.putReconciler(this.#everyMs);
+          await this.#tasks.register(this.#everyMs, this.#concurrency);
           [this.#isDown, nextPutMs] = [false, Date.now() + 2 * this.#everyMs];
         }
         await this.#deleteObsolete();
@@ -230,7 +222,7 @@ export class Timers<Tx> {
     for (const queue = this.#obsolete.splice(0); queue.length > 0; ) {
       const page = queue.splice(0, PAGE_ROWS);
       const ids = page.map(({ id }) => id);
-      const rows = await this.#table.database.transaction((tx) => this.#table.read(tx, ids));
+      const rows = await this.#table.bookkeeping((tx) => this.#table.read(tx, ids));
       const live = new Set(rows.map(({ token }) => token));
       this.#obsolete.push(...page.filter(({ token, untilMs }) => live.has(token) && untilMs > Date.now()));
       await this.#tasks.delete(page.filter(({ token }) => !live.has(token)));

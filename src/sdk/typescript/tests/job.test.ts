@@ -1,3 +1,4 @@
+import { hostname } from "node:os";
 import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { type Endpoint, type JobHandler, MemoryStore, Receiver, type RunStore, type Schemas } from "xcron";
@@ -37,6 +38,16 @@ describe("with a real node", () => {
     expect(await outcome()).toMatchObject({ reason: "job_succeeded" });
     await Promise.all(pool.map((one) => one.close()));
     expect(handler.mock.calls).toMatchObject([[{ fence: expect.any(Number) }]]);
+  });
+
+  test("a failure shows its cause, a bounded stack trace and the instance", async () => {
+    const cause = new RangeError("no such bank");
+    const { outcome } = await start(() => Promise.reject(new Error("é".repeat(20_000), { cause })));
+    const { message, output } = (await outcome()).log[0].report ?? {};
+    expect(message).toMatch(/^é+ \(caused by RangeError: no such bank\)$/);
+    expect(output).toMatch(/Caused by: RangeError: no such bank\n +at .*job\.test\.ts/);
+    expect(output?.split("\n").at(-1)).toBe(`Instance: ${hostname()} (pid ${process.pid})`);
+    expect(Buffer.byteLength(String(output))).toBeLessThanOrEqual(8 << 10);
   });
 
   test("progress and output arrive", async () => {

@@ -1,0 +1,109 @@
+// Repairs the tasks of overdue timers. xcron does the retrying, so a task that is on its way is never replaced:
+// a replacement would hide how long the timer has been stuck.
+import { describe, XcronError } from "./errors.js";
+import type { Table } from "./table.js";
+import { PAGE_ROWS, taskId, type TimerRow, type TimerTasks } from "./timer-tasks.js";
+import type { Schemas } from "./types.js";
+
+const WORK_MAX_MS = 15_000;
+/** These two add up to less than an hour, so a failing timer is attempted at least hourly. */
+const BACKOFF_MAX_MS = 45 * 60_000;
+const RETRY_WAIT_MAX_MS = 10 * 60_000;
+
+/** A list names the runs to redrive, and is empty if the task needs no help. `failed` is tried again by the next call. */
+type Repair = "rearm" | "failed" | Schemas["FireRef"][];
+
+export class Reconciler<Tx> {
+  constructor(
+    readonly table: Table<Tx, TimerRow>,
+    readonly tasks: TimerTasks,
+    readonly everyMs: number,
+  ) {}
+
+  /** Sets the row's next check. The wait equals the time that the timer has been overdue, so it doubles each time. */
+  postponed(timer: TimerRow): TimerRow {
+    const waitMs = Math.min(Math.max(Date.now() - timer.due_ms, this.everyMs), BACKOFF_MAX_MS);
+    return { ...timer, check_ms: Math.max(timer.due_ms, Date.now()) + waitMs };
+  }
+
+  /** Returns the number of tasks created. An error with one timer is thrown only after the others are repaired. */
+  async run(): Promise<number> {
+    const beganMs = Date.now();
+    const hasTime = (): boolean => Date.now() < beganMs + WORK_MAX_MS;
+    let count = 0;
+    let failure: string | undefined;
+    for (let hasMore = true; hasMore && hasTime(); ) {
+      const page = await this.table.bookkeeping((tx) => this.table.due(tx, beganMs, PAGE_ROWS));
+      if (page.length === 0) break;
+      const repairs = new Map<TimerRow, Repair>();
+      for (const timer of page) {
+        if (!hasTime()) break;
+        try {
+          repairs.set(timer, await this.#diagnose(timer));
+        } catch (error) {
+          repairs.set(timer, "failed");
+          failure = `the task of the timer "${timer.id}" could not be read: ${describe(error)}`;
+        }
+      }
+      // In a burst, most timers with a delivered task have run since the page was read, and need no new task.
+      const candidates = page.filter((timer) => repairs.get(timer) === "rearm");
+      const lost = await this.table.bookkeeping((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
+      const problems = await this.tasks.create(lost.map(rearmed));
+      for (const [index, timer] of lost.entries()) {
+        if (!problems[index]) continue;
+        repairs.set(timer, "failed");
+        failure = `xcron has refused the timer "${timer.id}": ${problems[index].detail}`;
+      }
+      await this.tasks.redrive([...repairs.values()].filter((repair) => Array.isArray(repair)).flat());
+      const updated = await this.table.bookkeeping((tx) => this.#record(tx, repairs));
+      const replaced = lost.filter((_, index) => !problems[index]);
+      await this.tasks.delete(replaced);
+      count += replaced.length;
+      hasMore = page.length === PAGE_ROWS && updated > 0;
+    }
+    if (failure) throw new XcronError(failure);
+    return count;
+  }
+
+  async #diagnose(timer: TimerRow): Promise<Repair> {
+    if (timer.token === "") return [];
+    const task = await this.tasks.get(timer);
+    if (task?.paused) return [];
+    if (!task || !this.tasks.isOurTarget(task.callback)) return "rearm";
+    const refs = (runs: { fire_id: string | null }[]): Repair =>
+      runs.flatMap(({ fire_id }) => (fire_id ? [{ task: task.id, fire_id }] : []));
+    if (task.retrying.length > 0) {
+      const isSoon = task.retrying.some(({ retry_at }) => Date.parse(retry_at) <= Date.now() + RETRY_WAIT_MAX_MS);
+      return isSoon ? [] : refs(await this.tasks.runsInProgress(timer));
+    }
+    if (task.status === "pending") {
+      const wasMoved = Date.parse(task.next_due_at ?? "") > Math.max(timer.due_ms, Date.now()) + this.everyMs;
+      return wasMoved ? "rearm" : [];
+    }
+    const failures = task.outcomes.filter(({ open, fire_id }) => open && fire_id);
+    return failures.length > 0 ? refs(failures.slice(-1)) : "rearm";
+  }
+
+  /** Updates the rows that no other transaction holds or has changed, and returns their number. */
+  async #record(tx: Tx, repairs: Map<TimerRow, Repair>): Promise<number> {
+    const locked = await unchanged([...repairs.keys()], (ids) => this.table.tryLock(tx, ids));
+    for (const timer of locked) {
+      const repair = repairs.get(timer);
+      // A row without a token is the marker of a handler that committed by itself, and then failed.
+      if (timer.token === "") await this.table.delete(tx, timer.id);
+      else if (repair === "failed") await this.table.update(tx, { ...timer, check_ms: Date.now() });
+      else await this.table.update(tx, this.postponed(repair === "rearm" ? rearmed(timer) : timer));
+    }
+    return locked.length;
+  }
+}
+
+function rearmed(timer: TimerRow): TimerRow {
+  return { ...timer, arms: timer.arms + 1 };
+}
+
+/** Reads the timers again, and returns those that still have the same task. */
+async function unchanged(timers: TimerRow[], read: (ids: string[]) => Promise<TimerRow[]>): Promise<TimerRow[]> {
+  const current = new Map((await read(timers.map(({ id }) => id))).map((row) => [row.id, taskId(row)]));
+  return timers.filter((timer) => current.get(timer.id) === taskId(timer));
+}

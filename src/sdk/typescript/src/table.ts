@@ -1,0 +1,233 @@
+// The statements of doc/timers.md, on the application's own connections.
+import { BusyError, DatabaseSetupError, XcronError } from "./errors.js";
+import type { Database, Value } from "./sql.js";
+import { hasCode, ISOLATION_ALREADY_SET, LOCK_TIMEOUT, mentions, MISSING_TABLE, WRITE_CONFLICT } from "./sql-errors.js";
+import { decode, sleep } from "./util.js";
+
+/** The key of PostgreSQL's advisory lock that all SDKs hold while they create a table: "xcron" in ASCII. */
+const CREATE_LOCK = 517097549678;
+const CONFLICT_RETRIES_MAX = 5;
+
+/** Every table has these two columns. `check_ms` is when a row needs attention. */
+interface Keyed {
+  id: string;
+  check_ms: number;
+}
+
+export class Table<Tx, Row extends Keyed> {
+  readonly #types: [keyof Row & string, string][];
+  readonly #columns: string;
+  readonly #assignments: string;
+  #setsIsolation: boolean;
+
+  constructor(
+    readonly database: Database<Tx>,
+    readonly name: string,
+    types: Record<Exclude<keyof Row, keyof Keyed>, string>,
+  ) {
+    if (!/^[a-z_][a-z0-9_]{0,49}$/.test(name)) {
+      throw new TypeError("a table's name has up to 50 lower-case letters, digits and underscores");
+    }
+    if (!["postgresql", "mysql", "sqlite"].includes(database.dialect)) {
+      throw new TypeError("pass an adapter such as postgres(pool) or fromPrisma(prisma, dialect), or your own Database");
+    }
+    this.#types = Object.entries({ ...types, check_ms: "BIGINT" }) as [keyof Row & string, string][];
+    this.#columns = ["id", ...this.#types.map(([column]) => column)].join(", ");
+    this.#assignments = this.#types.map(([column]) => `${column} = ?`).join(", ");
+    this.#setsIsolation = database.dialect === "postgresql";
+  }
+
+  /** Like `database.transaction`, but fails if that resolves before `work` has, as Knex does after `tx.rollback()`. */
+  async transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    const results: T[] = [];
+    await this.database.transaction(async (tx) => results.push(await work(tx)));
+    if (results.length === 0) throw new XcronError("the transaction was committed or rolled back before its work ended");
+    return results.at(-1) as T;
+  }
+
+  /**
+   * Runs a transaction that holds only the SDK's own statements, and repeats it after a conflict.
+   * In PostgreSQL it uses READ COMMITTED, because serializable reads here could abort the application's transactions.
+   */
+  async bookkeeping<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await this.transaction(async (tx) => {
+          if (this.#setsIsolation) await this.#run(tx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+          return work(tx);
+        });
+      } catch (error) {
+        if (retries === CONFLICT_RETRIES_MAX) throw error;
+        // An adapter that begins with a query of its own has fixed the level already.
+        if (hasCode(error, ISOLATION_ALREADY_SET)) this.#setsIsolation = false;
+        else if (hasCode(error, WRITE_CONFLICT)) await sleep(Math.random() * 10 * 2 ** retries);
+        else throw error;
+      }
+    }
+  }
+
+  /** Asks the catalog first, because even `CREATE INDEX IF NOT EXISTS` waits for all writers and blocks new ones. */
+  async create(): Promise<void> {
+    const { dialect } = this.database;
+    const exists = {
+      postgresql: `WHERE to_regclass('${this.name}') IS NOT NULL`,
+      mysql: `FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '${this.name}'`,
+      sqlite: `FROM sqlite_master WHERE name = '${this.name}'`,
+    }[dialect];
+    await this.bookkeeping(async (tx) => {
+      if ((await this.#run(tx, `SELECT 1 AS found ${exists}`)).length > 0) return;
+      if (dialect === "postgresql") await this.#run(tx, `SELECT 1 AS locked FROM pg_advisory_xact_lock(${CREATE_LOCK})`);
+      for (const statement of this.#schema()) await this.#run(tx, statement);
+    });
+  }
+
+  /** A pool, or a connection without a `BEGIN`, would commit each statement by itself. */
+  async requireTransaction(tx: Tx): Promise<void> {
+    const fails = (statement: string, expected: RegExp): Promise<boolean> =>
+      this.#run(tx, statement).then(
+        () => false,
+        (error: unknown) => {
+          if (mentions(error, expected)) return true;
+          throw error;
+        },
+      );
+    if (this.database.isTransaction) {
+      if (this.database.isTransaction(tx)) return;
+    } else if (this.database.dialect === "postgresql") {
+      // The write that follows takes this lock anyway.
+      if (!(await fails(`LOCK TABLE ${this.name} IN ROW EXCLUSIVE MODE`, /25P01|transaction blocks/))) return;
+    } else if (this.database.dialect === "mysql") {
+      await this.#run(tx, "SAVEPOINT xcron");
+      if (!(await fails("RELEASE SAVEPOINT xcron", /ER_SP_DOES_NOT_EXIST|does not exist/))) return;
+    } else {
+      if (await fails("BEGIN", /within a transaction/)) return;
+      await this.#run(tx, "ROLLBACK");
+    }
+    throw new DatabaseSetupError(
+      "the connection has no transaction, so this would not commit with your writes: use database.transaction()",
+    );
+  }
+
+  /** Locks and returns the row with this id, or else inserts this one. It waits for any other writer of the id. */
+  async lock(tx: Tx, row: Row): Promise<Row> {
+    const values = [row.id, ...this.#values(row)];
+    const insert = `INSERT INTO ${this.name} (${this.#columns}) VALUES (${markers(values)})`;
+    let rows: Row[];
+    if (this.database.dialect === "mysql") {
+      await this.#run(tx, `${insert} ON DUPLICATE KEY UPDATE check_ms = check_ms`, values);
+      // A plain SELECT would read the transaction's snapshot.
+      rows = await this.read(tx, [row.id], " FOR UPDATE");
+    } else {
+      const upsert = `${insert} ON CONFLICT (id) DO UPDATE SET check_ms = ${this.name}.check_ms`;
+      rows = await this.#rows(tx, `${upsert} RETURNING ${this.#columns}`, values);
+    }
+    if (!rows[0]) throw new TypeError("a Database's `query` must return an array of rows, as objects");
+    if (rows[0].id === row.id) return rows[0];
+    const remedy = `ALTER TABLE ${this.name} CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin`;
+    throw new DatabaseSetupError(`the database confuses the keys "${row.id}" and "${rows[0].id}". In MySQL, run: ${remedy}`);
+  }
+
+  /** Like `lock`, but throws `BusyError` after a second or a conflict. Later statements keep the usual lock timeout. */
+  async lockPromptly(tx: Tx, row: Row): Promise<Row> {
+    const { dialect } = this.database;
+    const lock = (): Promise<Row> =>
+      this.lock(tx, row).catch((cause: unknown) => {
+        if (!hasCode(cause, [...LOCK_TIMEOUT, ...WRITE_CONFLICT])) throw cause;
+        throw new BusyError("another transaction holds the timer's key", { cause });
+      });
+    if (dialect === "sqlite") return lock();
+    const setting = dialect === "mysql" ? "@@innodb_lock_wait_timeout" : "current_setting('lock_timeout')";
+    const [found] = await this.#run(tx, `SELECT ${setting} AS setting`);
+    const usual = String(Object.values(found ?? {})[0]);
+    if (dialect === "mysql") {
+      await this.#run(tx, "SET SESSION innodb_lock_wait_timeout = 1");
+      return lock().finally(() => this.#run(tx, `SET SESSION innodb_lock_wait_timeout = ${Number(usual)}`));
+    }
+    // After an error, PostgreSQL's rollback restores the setting.
+    await this.#run(tx, "SET LOCAL lock_timeout = '1s'");
+    const locked = await lock();
+    await this.#run(tx, "SELECT set_config('lock_timeout', ?, true)", [usual]);
+    return locked;
+  }
+
+  async read(tx: Tx, ids: string[], suffix = ""): Promise<Row[]> {
+    return ids.length === 0 ? [] : this.#select(tx, `id IN (${markers(ids)})${suffix}`, ids);
+  }
+
+  /** Locks and returns those of the rows that no other transaction holds. */
+  async tryLock(tx: Tx, ids: string[]): Promise<Row[]> {
+    if (this.database.dialect !== "sqlite") return this.read(tx, ids, " FOR UPDATE SKIP LOCKED");
+    // Any write takes the lock of the whole database.
+    await this.delete(tx, "");
+    return this.read(tx, ids);
+  }
+
+  due(tx: Tx, beforeMs: number, limit: number): Promise<Row[]> {
+    return this.#select(tx, `check_ms < ? ORDER BY check_ms LIMIT ${limit}`, [beforeMs]);
+  }
+
+  async update(tx: Tx, row: Row): Promise<void> {
+    await this.#run(tx, `UPDATE ${this.name} SET ${this.#assignments} WHERE id = ?`, [...this.#values(row), row.id]);
+  }
+
+  /** Overwrites the row `id` with a row that has another id. */
+  async replace(tx: Tx, id: string, row: Row): Promise<void> {
+    const statement = `UPDATE ${this.name} SET id = ?, ${this.#assignments} WHERE id = ?`;
+    await this.#run(tx, statement, [row.id, ...this.#values(row), id]);
+  }
+
+  async delete(tx: Tx, id: string): Promise<void> {
+    await this.#run(tx, `DELETE FROM ${this.name} WHERE id = ?`, [id]);
+  }
+
+  #values(row: Row): Value[] {
+    return this.#types.map(([column]) => row[column] as Value);
+  }
+
+  #select(tx: Tx, condition: string, values: Value[]): Promise<Row[]> {
+    return this.#rows(tx, `SELECT ${this.#columns} FROM ${this.name} WHERE ${condition}`, values);
+  }
+
+  #schema(): string[] {
+    const columns = this.#types.map(([column, type]) => `, ${column} ${type} NOT NULL`).join("");
+    const create = `CREATE TABLE IF NOT EXISTS ${this.name} (id VARCHAR(255) PRIMARY KEY${columns}`;
+    return this.database.dialect === "mysql"
+      ? [`${create}, INDEX (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin`]
+      : [`${create})`, `CREATE INDEX IF NOT EXISTS ${this.name}_check ON ${this.name} (check_ms)`];
+  }
+
+  /** Runs a statement that returns all columns. A driver may rename them, as from `due_ms` to `dueMs` or `DUE_MS`. */
+  async #rows(tx: Tx, statement: string, values: Value[]): Promise<Row[]> {
+    const letters = (name: string): string => name.toLowerCase().replaceAll(/[^a-z]/g, "");
+    return (await this.#run(tx, statement, values)).map((row) => {
+      const cells = Object.entries(row);
+      const columns = [["id", "VARCHAR"] as const, ...this.#types].map(([column, type], position) => {
+        // If the new name is unrecognizable, the column's position identifies it.
+        const cell = cells.find(([name]) => letters(name) === letters(column)) ?? cells[position];
+        // A BIGINT may come as a string or a bigint, and text with a binary collation as bytes.
+        const text = cell?.[1] instanceof Uint8Array ? decode(cell[1]) : String(cell?.[1]);
+        const value = type.includes("INT") ? Number(text) : text;
+        if (!cell || Number.isNaN(value)) throw new TypeError(`a Database's \`query\` returned a row without ${column}`);
+        return [column, value];
+      });
+      return Object.fromEntries(columns) as Row;
+    });
+  }
+
+  async #run(tx: Tx, statement: string, values: Value[] = []): Promise<Record<string, unknown>[]> {
+    let count = 0;
+    const text = this.database.dialect === "postgresql" ? statement.replaceAll("?", () => `$${++count}`) : statement;
+    try {
+      const rows = await this.database.query(tx, text, values);
+      return Array.isArray(rows) ? (rows as Record<string, unknown>[]) : [];
+    } catch (cause) {
+      if (!hasCode(cause, MISSING_TABLE) && !mentions(cause, /42P01|ER_NO_SUCH_TABLE|no such table/)) throw cause;
+      const schema = this.#schema().join(";\n");
+      throw new DatabaseSetupError(`the table ${this.name} is missing. Create it with:\n${schema};`, { cause });
+    }
+  }
+}
+
+function markers(values: unknown[]): string {
+  return values.map(() => "?").join(", ");
+}
