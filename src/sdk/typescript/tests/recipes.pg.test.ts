@@ -1,15 +1,18 @@
 // Runs the README's recipes on the test clock. RECIPES is the folder of the compiled recipes, and STACKS names them.
 import { spawn } from "node:child_process";
-import { expect, onTestFinished } from "vitest";
+import { expect, onTestFinished, vi } from "vitest";
 import { test } from "xcron/vitest";
 import { sharedPostgres } from "./postgres.js";
-import { eventually, freeAddress, kill } from "./support.js";
+import { freeAddress, kill } from "./support.js";
 
 const HOST = "127.0.0.71";
 const COMMANDS: Record<string, string[]> = {
   nest: ["node", "nest/main.js"],
   next: ["next", "start", "next", "--hostname", HOST],
 };
+// On a busy machine, a framework takes minutes to start.
+const START_MAX_MS = 300_000;
+vi.setConfig({ testTimeout: 2 * START_MAX_MS });
 const database = sharedPostgres(HOST);
 
 test.for((process.env.STACKS ?? "knex").split(" "))("with %s, the order's state decides", async (stack, { xcron }) => {
@@ -22,7 +25,7 @@ test.for((process.env.STACKS ?? "knex").split(" "))("with %s, the order's state 
   onTestFinished(() => kill(app));
   const post = (path: string) => fetch(SHOP_URL + path, { method: "POST" });
   const pay = async (id: string) => (await post(`/orders/payOrder/${id}`)).json();
-  await eventually(async () => expect((await post("/timers")).status).toBe(401));
+  await vi.waitFor(async () => expect((await post("/timers")).status).toBe(401), { timeout: START_MAX_MS, interval: 250 });
 
   for (const id of ["paid", "paid-by-old-code", "unpaid"]) expect((await post(`/orders/placeOrder/${id}`)).ok).toBe(true);
   await database.pool.query("UPDATE orders SET state = 'paid' WHERE id = 'paid-by-old-code'");
