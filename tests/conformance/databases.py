@@ -9,7 +9,7 @@ import tempfile
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from support import eventually, reserved_address
+from support import PATIENCE, eventually, reserved_address
 
 from apps.drivers import connect
 from matrix import tool
@@ -59,7 +59,7 @@ def serve(kind):
         def start(url, stop, *command):
             server = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL, **options))
             stack.callback(server.send_signal, stop)
-            eventually(Database(url).responds)
+            eventually(Database(url).responds, 5 * PATIENCE)
             return Database(url)
 
         if kind == "sqlite":

@@ -6,7 +6,6 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median
 
@@ -19,23 +18,28 @@ HANDLER_MS = 10
 
 
 def store_timers(world: World) -> float:
-    """Copies the row and the task of one real order, which is cheaper than placing them all. Returns the due time."""
+    """Copies the row and the task of one real order, which is cheaper than placing them all. Returns their start."""
     world.post("/place", name="model", at="2100-01-01T00:00:00Z", then={"name": "burst", "ms": HANDLER_MS})
     model = eventually(lambda: next(world.client.list_tasks(search="model"), None))
     ((definition,),) = world.sql("SELECT definition FROM xcron_timers")
     assert json.loads(definition)["body"]["ms"] == HANDLER_MS
-    due = int(time.time()) + 10 + TIMERS // 500
-    shared = {"flow": model.get("flow"), "schedule": {"at": datetime.fromtimestamp(due, UTC)}}
+    # The pause makes all timers start together, however long it takes to store them.
+    eventually(lambda: world.client.get_flow(model["flow"])["concurrency"])
+    world.client.pause_flow(model["flow"])
+    shared, rows = {"flow": model["flow"], "schedule": {"after": "3s"}}, []
     for start in range(0, TIMERS, 1000):
-        rows, tasks = [], []
+        tasks = []
         for number in range(start, min(start + 1000, TIMERS)):
             key, token = f"burst-{number}", uuid.uuid4().hex
-            rows.append(str((key, token, definition, due * 1000, 0, (due + 30) * 1000)))
+            rows.append((key, token, definition))
             callback = model["callback"] | {"body": {"key": key, "token": token}}
             tasks.append(shared | {"id": f"timer-{token}-0", "name": key, "callback": callback})
-        world.sql(f"INSERT INTO xcron_timers (id, token, definition, due_ms, arms, check_ms) VALUES {', '.join(rows)}")
-        assert not any(result.get("problem") for result in world.client.batch(tasks))
-    return due
+        eventually(lambda tasks=tasks: not any(result.get("problem") for result in world.client.batch(tasks)))
+    due_ms = int(time.time() * 1000)
+    values = ", ".join(str((*row, due_ms, 0, due_ms + 30_000)) for row in rows)
+    world.sql(f"INSERT INTO xcron_timers (id, token, definition, due_ms, arms, check_ms) VALUES {values}")
+    world.client.resume_flow(model["flow"])
+    return time.time()
 
 
 def check_out(world: World) -> tuple[bool, float]:
@@ -49,7 +53,6 @@ def test_no_checkout_is_refused_during_a_burst(
     with World() as world:
         world.open(tmp_path, proxied=False, instances=1, POOL_SIZE="5", RECONCILE_SECS="30").start_apps()
         due = store_timers(world)
-        time.sleep(max(0, due - time.time()))
         checkouts, left, progress_at = [], TIMERS, time.monotonic()
         while left:
             for _ in range(5):
