@@ -27,7 +27,7 @@ required_step 'build: conformance' cargo build --locked --workspace --config scr
 
 # An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
 install_tools() { INSTALL_ONLY=1 "scripts/$1.sh" "$CARGO_TARGET_DIR/debug/xcron" >/dev/null; }
-for check in clients sdk-python sdk-typescript dashboard; do
+for check in clients sdk-python sdk-typescript sdk-java dashboard; do
     in_background step "$check: tools" install_tools "$check"
 done
 wait_for_all
@@ -44,6 +44,8 @@ step 'lint' nice -n 5 cargo clippy --locked --workspace --all-targets --all-feat
 step 'real servers' python3 -B scripts/servers.py "$CARGO_TARGET_DIR/debug/xcron"
 wait_for_all
 [ "${mode:-}" != full ] || step 'sdk-java: Spring Boot 4' scripts/sdk-java.sh "$CARGO_TARGET_DIR/debug/xcron" 4.2.0
+[ "${mode:-}" != full ] || step 'sdk-typescript: stacks' scripts/sdk-typescript-stacks.sh "$CARGO_TARGET_DIR/debug/xcron"
+in_background step 'Go shop' scripts/example-go.sh "$CARGO_TARGET_DIR/debug/xcron"
 step 'conformance' scripts/conformance.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
 [ "${mode:-}" != full ] || step 'deployment files' scripts/deployed.sh "$CARGO_TARGET_DIR/debug/xcron"
 finish
