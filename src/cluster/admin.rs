@@ -59,7 +59,7 @@ pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 pub use suspects::SuspectTargets;
 use xcron_types::health::HealthFinding;
-pub use zones::zone_summary;
+pub use zones::{zone_summary, zone_warning_for_drain};
 
 /// Deadline for a node's report.
 const REPORT_DEADLINE: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::output::Show;
 use crate::{complain, print};
+use xcron_cluster::admin::zone_warning_for_drain;
 use xcron_types::cluster::{ClusterStatus, NamedStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,8 +20,12 @@ const FAILED_POLLS_MAX: u32 = 30;
 const ID_DIGITS: usize = 16;
 
 pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
-    let id = resolve(&api.lookup().cluster_with_names().await?, prefix, true)?;
+    let named = api.lookup().cluster_with_names().await?;
+    let id = resolve(&named, prefix, true)?;
     let response = api.sdk().drain_node(&id).raw().await?;
+    if let Some(warning) = zone_warning_for_drain(&named.status, &id) {
+        complain(&format!("warning: {warning}"));
+    }
     let message = format!("draining node {id}; it exits when its groups have moved");
     show.done(&id, &response.body, &message)?;
     if wait {

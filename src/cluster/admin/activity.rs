@@ -4,10 +4,10 @@
 
 mod changes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::status::{ClusterStatus, node_text};
-use xcron_core::activity::{ACTIVITY_SECS, AHEAD_SECS, Attempts, FlowActivity, NodeActivity};
+use xcron_core::activity::{ACTIVITY_SECS, AHEAD_SECS, Attempts, Breaker, FlowActivity, NodeActivity};
 use xcron_core::flow::parts_of;
 use xcron_types::id::NodeId;
 use xcron_types::json::Timestamp;
@@ -46,11 +46,18 @@ impl Observer {
         let now_secs = now_ms / 1_000;
         let first_secs = now_secs.saturating_sub(ACTIVITY_SECS);
         let mut flows = BTreeMap::<String, FlowActivity>::new();
+        let all = nodes.values().flat_map(|node| &node.flows);
+        let reached = all.filter(|(_, flow)| flow.attempts > 0 && !flow.is_failing && flow.breaker == Breaker::Closed);
+        let reached: BTreeSet<String> = reached.map(|(key, _)| key.clone()).collect();
         for (id, node) in &mut nodes {
             let seconds = std::mem::take(&mut node.seconds).into_iter();
             self.seconds
                 .extend(seconds.map(|(second, attempts)| ((second, *id), attempts)));
-            for (key, flow) in std::mem::take(&mut node.flows) {
+            for (key, mut flow) in std::mem::take(&mut node.flows) {
+                // A node that has stood down keeps its open breaker, but holds up no run.
+                if flow.in_flight + flow.waiting == 0 && reached.contains(&key) {
+                    flow.breaker = Breaker::Closed;
+                }
                 flows.entry(key).or_default().add(flow);
             }
         }
@@ -168,6 +175,30 @@ mod tests {
         assert_eq!(observe(1_001_000, &[1]), (2, Some(7), 5));
         assert_eq!(observe(1_200_000, &[1]), (0, None, 5));
         assert!(observer.seconds.is_empty());
+    }
+
+    #[test]
+    fn an_idle_breaker_does_not_count_while_another_node_reaches_the_target() {
+        let node = |breaker, attempts, waiting| {
+            let flow = FlowActivity {
+                attempts,
+                waiting,
+                breaker,
+                ..FlowActivity::default()
+            };
+            NodeActivity {
+                flows: [("default/f".to_owned(), flow)].into(),
+                ..NodeActivity::default()
+            }
+        };
+        for (waiting, attempts, expected) in [(0, 5, Breaker::Closed), (1, 5, Breaker::Open), (0, 0, Breaker::Open)] {
+            let nodes = [
+                (1, node(Breaker::Open, 0, waiting)),
+                (2, node(Breaker::Closed, attempts, 0)),
+            ];
+            let observed = Observer::default().observe(1_000_000, led_by(None), nodes.into());
+            assert_eq!(observed.flows["default/f"].breaker, expected);
+        }
     }
 
     #[test]

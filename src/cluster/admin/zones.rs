@@ -13,6 +13,9 @@ const INSTALL_FACTOR: u64 = 2;
 
 /// One sentence on the zones that the cluster can lose now, judged by the voters that run. `None` if no node has a zone.
 pub fn zone_summary(status: &ClusterStatus) -> Option<String> {
+    if let doubt @ Some(_) = unclear_zones(status) {
+        return doubt;
+    }
     let survives = |zone: &&str| {
         let outside = status
             .nodes
@@ -28,8 +31,22 @@ pub fn zone_summary(status: &ClusterStatus) -> Option<String> {
             "Zone safety is unknown until every group's leader responds".to_owned()
         }
         (safe, "") => format!("The cluster can lose any one of its zones: {safe}"),
-        ("", needed) => format!("The cluster can lose none of its zones: {needed}"),
+        ("", needed) => format!("Losing any one of these zones would stop tasks: {needed}"),
         (safe, needed) => format!("The cluster can lose one of these zones: {safe}. It cannot lose: {needed}"),
+    })
+}
+
+/// A warning if the cluster would have too few zones without this node.
+pub fn zone_warning_for_drain(status: &ClusterStatus, id: &str) -> Option<String> {
+    let (leaving, staying): (Vec<_>, Vec<_>) = status
+        .nodes
+        .iter()
+        .filter(|node| node.is_eligible())
+        .partition(|node| node.id == id);
+    let zone = &leaving.first()?.zone;
+    let is_last = !zone.is_empty() && staying.iter().all(|node| node.zone != *zone);
+    (is_last && zones(status).len() == ZONES_MIN).then(|| {
+        format!("this is the last node of zone {zone}. Until a third zone has a node again, the loss of a zone can stop tasks")
     })
 }
 
@@ -40,6 +57,42 @@ fn zones(status: &ClusterStatus) -> BTreeSet<&str> {
         .iter()
         .filter(|node| node.is_eligible() && !node.zone.is_empty());
     nodes.map(|node| node.zone.as_str()).collect()
+}
+
+/// Explains why the nodes' `zone` settings probably do not say which nodes fail together.
+fn unclear_zones(status: &ClusterStatus) -> Option<String> {
+    let zones = zones(status);
+    let cause = status.nodes.iter().filter(|node| node.is_eligible()).find_map(|node| {
+        if node.zone.is_empty() && !zones.is_empty() {
+            return Some(format!("node {} has no zone", node.id));
+        }
+        let similar = zones
+            .iter()
+            .find(|other| **other != node.zone && other.eq_ignore_ascii_case(&node.zone))?;
+        Some(format!("zones {} and {similar} differ only in letter case", node.zone))
+    })?;
+    Some(format!(
+        "Zone safety is unknown, because {cause}. Correct the setting `zone`, and restart that node"
+    ))
+}
+
+/// A problem if an outage has left too few zones. The problem outlasts the replacement of the dead nodes' replicas.
+fn lost_zones(status: &ClusterStatus) -> Option<String> {
+    let live = zones(status);
+    let named = status
+        .nodes
+        .iter()
+        .filter(|node| !node.draining && !node.zone.is_empty());
+    let lost: BTreeSet<&str> = named
+        .map(|node| node.zone.as_str())
+        .filter(|zone| !live.contains(zone))
+        .collect();
+    (live.len() < ZONES_MIN && live.len() + lost.len() >= ZONES_MIN).then(|| {
+        format!(
+            "No node runs in zone {}, so the loss of another zone can stop tasks",
+            Vec::from_iter(lost).join(" or ")
+        )
+    })
 }
 
 fn has_majority(group: &GroupStatus, nodes: &BTreeSet<&String>) -> bool {
@@ -73,9 +126,13 @@ impl Cluster {
     /// Empty during a rolling upgrade: the operator waits for a clean check after each node, and replicas move only after the last.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<String> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        let mut problems = majorities(status);
-        if problems.is_empty() || !zones_come_first(&self.0.view.borrow(), &directory) {
+        if !zones_come_first(&self.0.view.borrow(), &directory) {
             return Vec::new();
+        }
+        let mut problems = majorities(status);
+        if problems.is_empty() {
+            let unclear = unclear_zones(status).filter(|_| zones(status).len() >= ZONES_MIN);
+            return unclear.into_iter().chain(lost_zones(status)).collect();
         }
         let short = self.missing_bytes().await.into_iter().filter(|(_, bytes)| *bytes > 0);
         problems.extend(short.map(|(node, bytes)| {
@@ -180,6 +237,33 @@ mod tests {
             let summary = zone_summary(&status("a1 a2 b1 c1", voters)).expect("there are zones");
             assert!(summary.contains(expected), "{summary}");
         }
+    }
+
+    #[test]
+    fn safety_is_unknown_while_a_zone_is_missing_or_misspelt() {
+        for (zone, cause) in [("", "node a2 has no zone"), ("A", "zones a and A differ")] {
+            let mut status = status("a1 a2 b1 c1", "a1 a2 b1");
+            status.nodes[1].zone = zone.to_owned();
+            assert!(zone_summary(&status).is_some_and(|summary| summary.contains(cause)));
+        }
+    }
+
+    #[test]
+    fn a_dead_third_zone_is_a_problem_unless_it_was_drained() {
+        let mut status = status("a1 a2 b1 c1", "a1 a2 b1");
+        assert_eq!(lost_zones(&status), None);
+        status.nodes[3].alive = false;
+        assert!(lost_zones(&status).is_some_and(|problem| problem.contains("zone c,")));
+        status.nodes[3].draining = true;
+        assert_eq!(lost_zones(&status), None);
+    }
+
+    #[test]
+    fn only_draining_the_last_node_of_the_third_zone_warns() {
+        let warns = |nodes, id| zone_warning_for_drain(&status(nodes, ""), id).is_some();
+        assert!(warns("a1 a2 b1 c1", "c1"));
+        assert!(!warns("a1 a2 b1 c1", "a1"));
+        assert!(!warns("a1 b1 c1 d1", "c1"));
     }
 
     #[test]

@@ -177,7 +177,8 @@ fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, see
         ));
     }
     if sees_cluster {
-        findings.extend(zone_summary(status).map(|line| finding(FindingKind::Cluster, FindingSeverity::Note, line)));
+        let zones = zone_summary(status).filter(|line| !status.problems.contains(line));
+        findings.extend(zones.map(|line| finding(FindingKind::Cluster, FindingSeverity::Note, line)));
         let fingerprints = own_fingerprints(api);
         let problems = directory.backup_problems(&fingerprints, api.clock.wall_ms());
         findings.extend(problems.map(|line| finding(FindingKind::Backup, FindingSeverity::Warning, line)));

@@ -41,7 +41,8 @@ async fn a_cluster_that_says_it_can_lose_any_zone_survives_the_loss_of_the_large
     says("cluster status", "can lose any one of its zones: a, b, c").await;
     cluster.kill(0);
     cluster.kill(1);
-    says("check --details", "can lose none of its zones: b, c").await;
+    says("check --details", "would stop tasks: b, c").await;
+    says("check --details", "No node runs in zone a").await;
     for number in 0..48 {
         let task = one_shot(&format!("task-{number}"), FAR_SECS, "http://127.0.0.1:9/", "{}");
         cluster.client(2).create(task).await.done();
