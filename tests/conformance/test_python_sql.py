@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -85,6 +86,20 @@ def test_a_rollback_is_noticed_although_a_payment_has_deleted_the_key(shop: Shop
     assert shop.world.sql.effects(name) == []
 
 
+if DATABASE in ("mysql", "mariadb"):
+
+    def test_autocommit_commits_nothing_after_a_rollback(shop: Shop, name: str) -> None:
+        def release(tx: Any, _: xcron.Timer) -> None:
+            tx.rollback()
+            tx.cursor().execute(f"INSERT INTO effects VALUES ('{name}', 'released')")
+
+        shop.open(partial(shop.connect, autocommit=True))
+        shop.database = shop.connect
+        with pytest.raises(xcron.XcronError, match="ended inside its handler"):
+            shop.run(release)
+        assert (shop.world.sql.effects(name), shop.keys()) == ([], ["key"])
+
+
 def test_a_handler_can_schedule_its_own_key_again(shop: Shop) -> None:
     assert shop.run(lambda tx, timer: shop.timers.schedule(tx, timer.key, "release", after=HOUR))
     assert shop.keys() == ["key"]
@@ -132,6 +147,24 @@ def test_alembic_keeps_existing_tables(shop: Shop) -> None:
 
 # SQLite has one writer at a time, and so neither isolation levels nor row locks.
 if DATABASE != "sqlite":
+
+    def test_hanging_handlers_take_no_more_than_the_limit(
+        shop: Shop, pool: ThreadPoolExecutor, gate: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr("xcron._overrun.SLOW_SECS", 0)
+        began = []
+        shop.timers.create_table()
+        shop.timers.handler("hang")(lambda _, timer: began.append(timer) or eventually(gate.exists))
+        with closing(shop.connect()) as tx:
+            for key in "abcd":
+                shop.timers.schedule(tx, key, "hang", after=HOUR)
+            tx.commit()
+        hanging = pool.map(shop.fire, "abc")
+        eventually(lambda: len(began) == 3)
+        with pytest.raises(xcron.XcronError, match="all handlers are busy"):
+            shop.fire("d")
+        gate.touch()
+        assert (all(hanging), shop.fire("d")) == (True, True)
 
     def test_a_handler_keeps_the_lock_timeout_of_its_application(shop: Shop) -> None:
         show = "SHOW lock_timeout" if DATABASE == "postgresql" else "SELECT @@innodb_lock_wait_timeout"

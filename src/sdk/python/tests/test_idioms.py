@@ -5,7 +5,7 @@ import os
 import sqlite3
 import threading
 from contextlib import closing
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import django
 import flask
@@ -92,7 +92,7 @@ def timers(xcron_node, tmp_path, sink):
     def connect():
         return sqlite3.connect(tmp_path / "db", isolation_level=None)
 
-    timers = xcron.Timers(xcron_node.client, connect, url=sink, sign_with="shop", timeout=60)
+    timers = xcron.Timers(xcron_node.client, connect, url=sink + "/?token=secret", sign_with="shop", timeout=60)
     timers.create_table()
     with timers, closing(sqlite3.connect(tmp_path / "db")) as timers.tx:
         yield timers
@@ -114,6 +114,13 @@ def test_a_rejected_timer_leaves_the_table_as_it_was(timers, key):
     with pytest.raises(xcron.RejectedError):
         timers.schedule(timers.tx, key, "release", after=timedelta(0), retry="sometimes")
     assert timers.tx.execute("SELECT * FROM xcron_timers").fetchall() == before
+
+
+def test_reconcile_keeps_a_task_whose_url_has_a_secret(timers):
+    with timers.tx:
+        timers.schedule(timers.tx, "key", "release", at=datetime(2100, 1, 1, tzinfo=UTC))
+        timers.tx.execute("UPDATE xcron_timers SET check_ms = 1")
+    assert timers.reconcile() == 0
 
 
 def test_reconcile_goes_through_all_pages(timers):

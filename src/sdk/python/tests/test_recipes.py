@@ -145,6 +145,53 @@ def test_a_cancelled_async_handler_keeps_its_timer(async_shop: SimpleNamespace) 
         assert asyncio.run(scenario(fire))
 
 
+def test_a_flask_handler_cannot_use_up_its_timer_by_a_commit(flask_shop: SimpleNamespace) -> None:
+    timers, session = flask_shop.timers, flask_shop.db.session
+    timers.handler("commit")(lambda *_: session.commit())
+    with offline(timers) as fire:
+        timers.schedule(session, "key", "commit", after=HOUR)
+        session.commit()
+        with pytest.raises(xcron.XcronError, match="must not commit"):
+            fire("key")
+        assert timers.cancel(session, "key")
+
+
+@pytest.mark.parametrize(("fault", "error"), [("commit", xcron.XcronError), ("hang", TimeoutError)])
+def test_a_faulty_async_handler_keeps_its_timer(
+    async_shop: SimpleNamespace, fault: str, error: type[Exception]
+) -> None:
+    begin, limit = async_shop.Session.begin, timedelta(0) if fault == "hang" else HOUR
+    timers = xcron.AsyncTimers(xcron.Client(), begin, url="", sign_with="shop", handler_timeout=limit)
+
+    @timers.handler("release")
+    async def release(tx: Any, _: xcron.Timer) -> None:
+        await (tx.commit() if fault == "commit" else asyncio.sleep(PATIENCE))
+
+    async def scenario(fire: Any) -> bool:
+        async with begin() as tx:
+            await timers.schedule(tx, "key", "release", after=HOUR)
+        with pytest.raises(error):
+            await fire("key")
+        async with begin() as tx:
+            return await timers.cancel(tx, "key")
+
+    with timers, offline(timers) as fire:
+        assert asyncio.run(scenario(fire))
+
+
+def test_a_failed_timer_gives_its_error_and_its_key(
+    flask_shop: SimpleNamespace, caplog: pytest.LogCaptureFixture
+) -> None:
+    timers, session = flask_shop.timers, flask_shop.db.session
+    timers.handler("fail")(lambda *_: ValueError("the warehouse is closed\nparameters"))
+    timers.schedule(session, "order-7", "fail", after=HOUR)
+    session.execute(text("UPDATE xcron_timers SET token = 'a'"))
+    session.commit()
+    headers, body = signed(b'{"key": "order-7", "token": "a"}')
+    response = flask_shop.app.test_client().post("/xcron/timers", headers=headers, data=body)
+    assert (response.json, "order-7" in caplog.text) == ({"detail": "ValueError: the warehouse is closed"}, True)
+
+
 def test_async_timers_refuse_a_blocking_handler(async_shop: SimpleNamespace) -> None:
     with pytest.raises(TypeError, match="must be `async`"):
         async_shop.timers.handler("blocking")(print)

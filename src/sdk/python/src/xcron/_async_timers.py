@@ -1,5 +1,6 @@
 """Timers for SQLAlchemy's asyncio."""
 
+import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from datetime import timedelta
@@ -10,7 +11,7 @@ from ._bridge import drive, wait
 from ._client import AsyncClient, Client
 from ._connection import is_async
 from ._timers import Timer, Timers
-from ._transactions import Adapter, Database
+from ._transactions import Adapter, Database, forbid_commit
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -36,6 +37,11 @@ def _require_async(tx: Any) -> Any:
     return tx
 
 
+async def _within(limit: timedelta, work: Awaitable[object]) -> object:
+    async with asyncio.timeout(limit.total_seconds()):
+        return await work
+
+
 class AsyncTimers:
     """Like `Timers`, for an `AsyncSession` or `AsyncConnection` of SQLAlchemy. Use it on one event loop."""
 
@@ -50,11 +56,15 @@ class AsyncTimers:
         reconcile_every: timedelta = timedelta(seconds=30),
         table: str = "xcron_timers",
         concurrency: int | None = None,
+        handler_timeout: timedelta = timedelta(minutes=1),
     ) -> None:
-        """`database` is the `begin` of an `async_sessionmaker` or an `AsyncEngine`."""
+        """`database` is the `begin` of an `async_sessionmaker` or an `AsyncEngine`.
+
+        A handler that exceeds `handler_timeout` is cancelled and rolled back, and its timer is retried.
+        """
         self._timers = Timers(
             client._blocking() if isinstance(client, AsyncClient) else client,
-            Adapter(database, _require_async, wait),
+            Adapter(database, _require_async, lambda work: wait(_within(handler_timeout, work)), forbid_commit),
             url=url,
             sign_with=sign_with,
             timeout=timeout,

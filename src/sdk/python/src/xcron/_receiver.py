@@ -63,9 +63,12 @@ _KNOWN = {
 }
 
 
-def _failure(error: Exception) -> Response:
+def _failure(error: Exception, is_timer: bool = False) -> Response:
     # The text of any other exception may hold secrets, and is in the log.
     is_own = type(error) in (XcronError, DatabaseSetupError, ErrorResponse)
+    if is_timer and not is_own:
+        # Alerts quote this response. Database drivers put the values of a statement on later lines.
+        return respond(500, clip(f"{type(error).__name__}: {error}".splitlines()[0], 256))
     return respond(500, str(error) if is_own else type(error).__name__)
 
 
@@ -259,7 +262,7 @@ class Receiver:
             return respond(409, str(error))
         except Exception as error:
             log.exception("run %s of task %s failed", run.id, run.task)
-            return _failure(error)
+            return _failure(error, getattr(handler, "xcron_deduplicates", None) is True)
         return respond(200, "done")
 
     def _finish(self, run: Run, succeeded: bool) -> None:

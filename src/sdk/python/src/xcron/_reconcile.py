@@ -1,6 +1,7 @@
 """Makes sure that xcron is working on every overdue row. The retries themselves are xcron's, so that it can alert."""
 
 import enum
+import re
 import time
 from dataclasses import dataclass
 from datetime import datetime
@@ -38,7 +39,10 @@ def next_step(timer: TimerRow, task: Task | None, target: tuple[str, str], now: 
         return NextStep.REARM
     if task["paused"]:
         return NextStep.WAIT
-    if (task["callback"]["url"], task["callback"].get("sign_with")) != target:
+    url, sign_with = target
+    # A node may show the secret values of a query as `***`.
+    pattern = re.escape(task["callback"]["url"]).replace(re.escape("=***"), "=[^&]*")
+    if not re.fullmatch(pattern, url) or task["callback"].get("sign_with") != sign_with:
         return NextStep.REARM
     if task["retrying"]:
         return (

@@ -88,12 +88,13 @@ class TimerTasks:
         for refused in self.client.redrive(fires=runs).get("refused", []) if runs else []:
             log.info("the task %s was not retried now: %s", refused["task"], refused["detail"])
 
-    def limit_flow(self, concurrency: int | None) -> None:
-        """Without `concurrency`, a limit that an operator has set stays. So does any flow of `xcron apply`."""
+    def limit_flow(self, concurrency: int | None) -> int:
+        """Returns the limit. Only `concurrency` replaces an existing one, and never that of `xcron apply`."""
         flow = self.client.get_flow(self.flow)
         wanted = concurrency or flow["concurrency"] or DEFAULT_CONCURRENCY
         if wanted != flow["concurrency"] and not flow.get("owner"):
             self.client.put_flow(self.flow, concurrency=wanted, rate=flow["rate"])
+        return wanted
 
     def put_reconciler(self, every: timedelta) -> None:
         url = self.url()

@@ -9,6 +9,7 @@ import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -19,6 +20,7 @@ from ._connection import LOCK_TIMEOUT, SERIALIZATION_FAILURE, error_codes
 from ._errors import RejectedError, XcronError
 from ._exchange import encode
 from ._handlers import BusyError, resolve
+from ._overrun import RunningHandlers
 from ._process import PerProcess
 from ._reconcile import PAGE_ROWS, Reconciliation
 from ._run import Run
@@ -101,6 +103,7 @@ class Timers:
         # Set by `xcron.testing.offline`.
         self._is_offline = False
         self._handlers: dict[str, Callable[[Any, Timer], object]] = {}
+        self._running = PerProcess(lambda: RunningHandlers(concurrency or DEFAULT_CONCURRENCY))
         self._upkeeps = PerProcess(_Upkeep)
         self._upkeep()
 
@@ -189,8 +192,12 @@ class Timers:
         self._upkeep()
         if "reconcile" in (call := run.json()):
             self.reconcile()
-        else:
+            return
+        try:
             self._fire(call["key"], call["token"])
+        except Exception as error:
+            error.add_note(f"in the timer {call.get('key')!r}")
+            raise
 
     # The row decides, so a receiver need not ask its store.
     vars(receive)["xcron_deduplicates"] = True
@@ -242,8 +249,12 @@ class Timers:
         rename = "UPDATE {table} SET id = ?, token = '', check_ms = ? WHERE id = ?"
         rows.run(rename, marker, now_ms() + MARKER_MS, timer.id)
         definition = json.loads(timer.definition)
-        result = self._handler(definition["handler"])(tx, Timer(timer.id, definition.get("body")))
-        resolve(self._database.adapter.complete(result) if inspect.isawaitable(result) else result)
+        adapter = self._database.adapter
+        # A timer with its own flow has only the limits of that flow.
+        admission = nullcontext() if definition.get("flow") else self._running.get().admit(timer.id)
+        with admission, adapter.guard(adapter.connection(tx)):
+            result = self._handler(definition["handler"])(tx, Timer(timer.id, definition.get("body")))
+            resolve(adapter.complete(result) if inspect.isawaitable(result) else result)
         ended = f"the transaction of the timer {timer.id!r} ended inside its handler, which may have swallowed an error"
         try:
             # A session has another connection after a commit or a rollback.
@@ -306,7 +317,7 @@ class Timers:
 
     def _limit_flow(self, upkeep: _Upkeep) -> None:
         try:
-            self._tasks.limit_flow(self._concurrency)
+            self._running.get().limit = self._tasks.limit_flow(self._concurrency)
         except RejectedError as error:
             if not upkeep.has_warned_of_limit:
                 remedy = f"xcron flow set {self._tasks.flow} --concurrency {self._concurrency or DEFAULT_CONCURRENCY}"

@@ -4,13 +4,21 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractAsyncContextManager, ExitStack, closing, contextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    closing,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar, cast
 
 from ._bridge import APP_LOOP, drive, is_driven, wait
 from ._connection import SERIALIZATION_FAILURE, error_codes
-from ._errors import DatabaseSetupError
+from ._errors import DatabaseSetupError, XcronError
 from ._handlers import Loop, resolve
 from ._sql import Rows, Table
 
@@ -32,9 +40,30 @@ class Adapter:
     """Returns the connection of `tx` that has the tables. Raises if `tx` belongs to another database."""
     complete: Callable[[Any], object] = resolve
     """Runs the coroutine of an `async` handler inside the transaction."""
+    guard: Callable[[Any], AbstractContextManager[object]] = nullcontext
+    """Encloses a timer's handler, to keep it from committing the connection."""
 
     def __call__(self) -> Any:
         return self.begin()
+
+
+@contextmanager
+def forbid_commit(tx: Any) -> Iterator[None]:
+    """The `guard` for SQLAlchemy. A handler that committed and then failed would have used up its timer."""
+    from sqlalchemy import event
+
+    def refuse(connection: Any) -> None:
+        # SQLAlchemy assumes that a failed commit has ended the transaction.
+        connection.connection.rollback()
+        raise XcronError("a timer's handler must not commit, because the SDK commits when it returns. Use flush()")
+
+    connection = wait(tx.connection()) if hasattr(tx, "get_bind") else tx
+    connection = getattr(connection, "sync_connection", connection)
+    event.listen(connection, "commit", refuse)
+    try:
+        yield
+    finally:
+        event.remove(connection, "commit", refuse)
 
 
 class Transactions:
@@ -110,6 +139,10 @@ class Transactions:
                 tx = stack.enter_context(closing(opened) if is_connection else opened)
             rows = self.rows(tx)
             if is_autocommit := not rows.connection.is_transactional():
+                if rows.dialect == "mysql":
+                    # A deadlock ends a BEGIN, and the handler's later writes would then commit one by one.
+                    rows.run("SET autocommit = 0")
+                    stack.callback(rows.run, "SET autocommit = 1")
                 rows.run("BEGIN")
             try:
                 yield tx, rows

@@ -13,7 +13,7 @@ from . import _handlers
 from ._job import Job
 from ._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
 from ._run import Run
-from ._transactions import Adapter, Database
+from ._transactions import Adapter, Database, forbid_commit
 
 __all__ = ["callback", "database", "long_job"]
 
@@ -81,7 +81,7 @@ def database(app: Flask, db: Any, *, bind_key: str | None = None) -> Database:
             return tx
         return tx.connection(bind_arguments={"bind": db.engines[bind_key]})
 
-    return Adapter(begin, connection)
+    return Adapter(begin, connection, guard=forbid_commit)
 
 
 def _has_open_session() -> bool:
