@@ -15,11 +15,13 @@ use xcron_types::json::Date;
 use xcron_types::text::escaped;
 use xcron_types::text_file::{self};
 
+mod columns;
 mod dates;
 mod entry;
 mod icalendar;
 mod import;
 mod json;
+mod kinds;
 mod spreadsheet;
 mod table;
 #[cfg(test)]
@@ -34,6 +36,7 @@ Examples:
   xcron calendar import cn holidays.csv
   xcron calendar import sse trading-days.txt --as business-days
   xcron calendar import uk bank-holidays.json --region scotland
+  xcron calendar import lk holidays.csv --end exclusive --kind 'Bank holiday=skip'
   xcron calendar set cn --holiday 2100-10-08 --workday 2100-10-09
   xcron calendar set gulf --weekend FRI,SAT
   xcron task create --cron '0 1 * * *' --tz Asia/Shanghai --calendar cn --business-day 1 --to http://127.0.0.1:9000/clear
@@ -56,19 +59,21 @@ pub(super) enum Command {
         #[command(flatten)]
         change: Change,
         /// Dates that are not business days, such as 2100-01-01; repeat it or separate them with commas
-        #[arg(long, value_name = "DATE", value_delimiter = ',')]
-        holiday: Vec<Date>,
+        #[arg(long, value_name = "DATE", value_parser = date_list)]
+        holiday: Vec<Box<[Date]>>,
         /// Dates that are business days, although they are on the weekend
-        #[arg(long, value_name = "DATE", value_delimiter = ',')]
-        workday: Vec<Date>,
+        #[arg(long, value_name = "DATE", value_parser = date_list)]
+        workday: Vec<Box<[Date]>>,
         /// Dates to remove from the holidays and workdays
-        #[arg(long, value_name = "DATE", value_delimiter = ',')]
-        remove: Vec<Date>,
+        #[arg(long, value_name = "DATE", value_parser = date_list)]
+        remove: Vec<Box<[Date]>>,
     },
     /// Read dates from an iCalendar, CSV or JSON file; they replace the stored dates from the file's first to its last
     ///
     /// CSV: one date in each row, and optionally columns such as `end`, `type`, `region` or `is_open`. JSON: a list of dates or of such
     /// rows, a map from dates to names, a calendar of the API, or gov.uk's bank holidays.
+    ///
+    /// If anything in the file is ambiguous, nothing is saved: the error shows the rows, and the flag that settles them.
     Import {
         #[command(flatten)]
         change: Change,
@@ -100,6 +105,13 @@ pub(super) struct Change {
     /// Only list the dates and runs that would change
     #[arg(long)]
     dry_run: bool,
+}
+
+/// Reads one date, which may contain a comma as in `May 1, 2100`, or several that commas separate.
+fn date_list(text: &str) -> Result<Box<[Date]>, &'static str> {
+    text.parse()
+        .map(|date| [date].into())
+        .or_else(|_| text.split(',').map(str::parse).collect())
 }
 
 const CALENDARS: Table<Calendar> = Table {
@@ -162,8 +174,9 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             workday,
             remove,
         } => {
-            let mut dates = Dates::of_lists(&holiday, &workday).map_err(usage)?;
-            let stored = change.stored(api).await?;
+            let mut dates = Dates::of_lists(&holiday.concat(), &workday.concat()).map_err(usage)?;
+            let remove = remove.concat();
+            let (old, stored) = change.stored(api).await?;
             if let Some(date) = remove
                 .iter()
                 .find(|date| !stored.holidays.contains(date) && !stored.workdays.contains(date))
@@ -173,10 +186,16 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
                 )));
             }
             dates.removed = remove;
-            change.write(api, show, &stored, &dates).await
+            let new = change.applied(&dates, &stored);
+            let lines = if change.dry_run {
+                dates.differences(&old, &new)
+            } else {
+                dates.removed.iter().map(|date| format!("removed {date}")).collect()
+            };
+            change.write(api, show, &new, &dates, lines).await
         }
         Command::Import { change, file, reading } => {
-            let stored = change.stored(api).await?;
+            let (old, stored) = change.stored(api).await?;
             let given = CalendarDefinition {
                 weekend: change.weekend().or(stored.weekend.clone()),
                 valid_until: change.valid_until,
@@ -187,7 +206,16 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             for skipped in &dates.skipped {
                 complain(&format!("not imported: {}", escaped(skipped)));
             }
-            change.write(api, show, &stored, &dates.replacing_span(&stored)).await
+            let dates = dates.replacing_span(&stored);
+            let new = change.applied(&dates, &stored);
+            for line in dates.differences(&old, &new) {
+                if show.is_for_people() && !api.only_prints() {
+                    print(&(line + "\n"))?;
+                } else {
+                    complain(&line);
+                }
+            }
+            change.write(api, show, &new, &dates, Vec::new()).await
         }
         Command::Delete { name } => {
             let response = client.delete_calendar(segment(&name, "calendar")?).raw().await?;
@@ -217,27 +245,42 @@ impl Change {
         )
     }
 
-    async fn stored(&self, api: &Api) -> anyhow::Result<CalendarDefinition> {
+    /// The stored calendar, and the one that the change starts from, which is empty with `--replace`.
+    async fn stored(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
         match api
             .lookup()
             .get_calendar(segment(&self.name, "calendar")?)
             .await
             .map_err(anyhow::Error::new)
         {
-            Ok(calendar) if !self.replace => Ok(calendar.definition),
+            Ok(calendar) if self.replace => Ok((calendar.definition, CalendarDefinition::default())),
+            Ok(calendar) => Ok((calendar.definition.clone(), calendar.definition)),
             Err(error) if Exit::of_error(&error) != Exit::NotFound => Err(error),
-            _ => Ok(CalendarDefinition::default()),
+            Err(_) => Ok(Default::default()),
         }
     }
 
-    async fn write(&self, api: &Api, show: Show, stored: &CalendarDefinition, dates: &Dates) -> anyhow::Result<()> {
-        let (name, mut new) = (&self.name, dates.applied_to(stored));
+    fn applied(&self, dates: &Dates, stored: &CalendarDefinition) -> CalendarDefinition {
+        let mut new = dates.applied_to(stored);
         new.valid_until = self.valid_until.or(new.valid_until);
         new.weekend = self.weekend().or(new.weekend);
+        new
+    }
+
+    /// Saves or previews the calendar, and prints `lines` with the result.
+    async fn write(
+        &self,
+        api: &Api,
+        show: Show,
+        new: &CalendarDefinition,
+        dates: &Dates,
+        mut lines: Vec<String>,
+    ) -> anyhow::Result<()> {
+        let name = &self.name;
         let request = if self.dry_run {
-            api.sdk().preview_calendar(name, &new)
+            api.sdk().preview_calendar(name, new)
         } else {
-            api.sdk().put_calendar(name, &new)
+            api.sdk().put_calendar(name, new)
         };
         let response = request.send().await?;
         let Calendar {
@@ -246,13 +289,7 @@ impl Change {
             effect,
             ..
         } = response.value;
-        let removed = dates.removed.iter().map(|date| format!("removed {date}"));
-        let mut lines = if self.dry_run {
-            dates.differences(stored)
-        } else {
-            removed.collect()
-        };
-        lines.extend(dates.business_days(&new));
+        lines.extend(dates.business_days(new));
         lines.extend(effect.map(|effect| in_words(name, effect)));
         if !self.dry_run {
             let until = new
@@ -275,7 +312,7 @@ impl Change {
         for warning in [warning, waiting]
             .into_iter()
             .flatten()
-            .chain(dates.doubts(&new))
+            .chain(dates.doubts(new))
             .chain(serde_json::from_slice::<xcron_types::widened::Notes>(&response.body)?.notes)
         {
             complain(&format!("warning: {warning}"));

@@ -34,7 +34,6 @@ pub(super) struct Dates {
     pub(super) valid_until: Option<Date>,
     /// The file says of every date in this period what it is.
     pub(super) covers: Option<(Date, Date)>,
-    pub(super) warning: Option<String>,
     /// What else the file has, for people.
     pub(super) skipped: Vec<String>,
 }
@@ -152,7 +151,7 @@ impl Dates {
 
     /// What is probably not as the user means it.
     pub(super) fn doubts(&self, new: &CalendarDefinition) -> Vec<String> {
-        let mut doubts = Vec::from_iter(self.warning.clone());
+        let mut doubts = Vec::new();
         if let Some((last, until)) = self
             .days
             .keys()
@@ -174,20 +173,24 @@ impl Dates {
         doubts
     }
 
-    /// A line for each date that changes.
-    pub(super) fn differences(&self, stored: &CalendarDefinition) -> Vec<String> {
-        let added = self.days.iter().filter(|(date, (kind, _))| match kind {
-            Kind::Holiday => !stored.holidays.contains(date),
-            Kind::Workday => !stored.workdays.contains(date),
+    /// A line for each date that `new` adds to the `old` calendar, and for each that it removes.
+    pub(super) fn differences(&self, old: &CalendarDefinition, new: &CalendarDefinition) -> Vec<String> {
+        let [old, new] = [old, new].map(|calendar| {
+            Self::of_lists(&calendar.holidays, &calendar.workdays)
+                .unwrap_or_default()
+                .days
         });
-        let added = added.map(|(date, (kind, name))| {
-            format!("+ {date} {} {}", kind.word(), escaped(name))
-                .trim_end()
-                .to_owned()
-        });
-        added
-            .chain(self.removed.iter().map(|date| format!("- {date}")))
-            .collect()
+        let added = new
+            .iter()
+            .filter(|(date, day)| old.get(date) != Some(day))
+            .map(|(date, (kind, _))| {
+                let name = self.days.get(date).map_or("", |(_, name)| name);
+                format!("+ {date} {} {}", kind.word(), escaped(name))
+                    .trim_end()
+                    .to_owned()
+            });
+        let removed = old.keys().filter(|date| !new.contains_key(date));
+        added.chain(removed.map(|date| format!("- {date}"))).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jiff::civil::{self, Weekday};
 
-use crate::calendar::entry::Entry;
+use crate::calendar::entry::{End, Entry, Field, end_question};
 use crate::calendar::words::{self, Mark};
 use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
@@ -13,7 +13,7 @@ use xcron_types::limits::CALENDAR_YEAR_MAX;
 
 /// Marks the days off and the make-up days. All other events of such a file are customs.
 const APPLE: &str = "X-APPLE-SPECIAL-DAY";
-const TIMED: &str = "it is not an all-day event";
+const TIMED: &str = "event with a time of day";
 const DAY_MS: u64 = 86_400_000;
 
 /// The values of an event's properties, by name.
@@ -49,9 +49,48 @@ pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// An event that repeats without an end stops at `until`.
-pub(super) fn read(text: &str, until: Option<Date>, skipped: &mut Vec<String>) -> Result<Vec<Entry>, String> {
+pub(super) fn read(
+    text: &str,
+    until: Option<Date>,
+    end: Option<End>,
+    skipped: &mut Vec<String>,
+) -> Result<Vec<Entry>, String> {
+    let (events, mut entries) = (events(text)?, Vec::new());
+    // The standard's ends are exclusive. A publisher who ends a single day on that day may mean the other ends inclusively too.
+    let date = |event: &Event, name| event.get(name)?.parse::<Date>().ok();
+    let mut spans = events
+        .iter()
+        .filter_map(|event| Some((event.line, date(event, "DTSTART")?, date(event, "DTEND")?)));
+    if end.is_none()
+        && spans.clone().any(|(_, first, end)| first == end)
+        && let Some((line, first, end)) = spans.find(|(_, first, end)| first < end)
+    {
+        return Err(end_question(&format!("line {line}"), first, end));
+    }
     let is_apples = text.contains(APPLE);
-    let (mut entries, mut open, mut event) = (Vec::new(), Vec::new(), Event::default());
+    for event in &events {
+        if event
+            .get("STATUS")
+            .is_some_and(|status| status.eq_ignore_ascii_case("CANCELLED"))
+        {
+            skipped.push(format!(
+                "line {}: {:?}: it is cancelled",
+                event.line,
+                event.text("SUMMARY")
+            ));
+        } else {
+            entries.push(
+                event
+                    .entry(until, end, is_apples)
+                    .map_err(|why| format!("the event in line {}: {why}", event.line))?,
+            );
+        }
+    }
+    Ok(entries)
+}
+
+fn events(text: &str) -> Result<Vec<Event>, String> {
+    let (mut events, mut open, mut event) = (Vec::new(), Vec::new(), Event::default());
     for (line, content) in unfolded(text) {
         let (name, value) = split(&content).ok_or_else(|| format!("line {line}: it is not of the form NAME:value"))?;
         match (name.as_str(), value.to_ascii_uppercase()) {
@@ -67,13 +106,7 @@ pub(super) fn read(text: &str, until: Option<Date>, skipped: &mut Vec<String>) -
             ("END", component) if open.pop().as_ref() != Some(&component) => {
                 return Err(format!("line {line}: this END has no BEGIN"));
             }
-            ("END", component) if component == "VEVENT" => {
-                entries.extend(
-                    event
-                        .entry(until, is_apples, skipped)
-                        .map_err(|why| format!("the event in line {}: {why}", event.line))?,
-                );
-            }
+            ("END", component) if component == "VEVENT" => events.push(std::mem::take(&mut event)),
             ("END", _) => {}
             _ if open.last().is_some_and(|component| component == "VEVENT") => {
                 event.properties.entry(name).or_default().push(value.to_owned());
@@ -83,11 +116,7 @@ pub(super) fn read(text: &str, until: Option<Date>, skipped: &mut Vec<String>) -
     }
     match open.last() {
         Some(component) => Err(format!("the file is cut off: it has no END:{component}")),
-        None if skipped.iter().filter(|why| why.ends_with(TIMED)).count() > entries.len() => Err(format!(
-            "most of its events have a time of day: make the holidays all-day events; {}",
-            skipped[0]
-        )),
-        None => Ok(entries),
+        None => Ok(events),
     }
 }
 
@@ -125,6 +154,27 @@ impl Event {
         self.properties.get(name)?.first().map(String::as_str)
     }
 
+    fn text(&self, name: &str) -> String {
+        self.get(name)
+            .unwrap_or_default()
+            .replace("\\,", ",")
+            .replace("\\;", ";")
+    }
+
+    /// The regions of an event in one of Thunderbird's calendars, whose ids have the form `HASH-YEAR-REGIONS`.
+    fn thunderbird_regions(&self) -> Option<String> {
+        let (hash, rest) = self.get("UID")?.split_once('-')?;
+        let regions = rest.strip_prefix(self.get("DTSTART")?.get(..4)?)?.strip_prefix('-')?;
+        // Only the id has the code of a single region, and only the name separates several, as in "Epiphany (BW, BY)".
+        let name = self.text("SUMMARY");
+        let mut lists = name
+            .match_indices('(')
+            .take(8)
+            .filter_map(|(at, _)| name[at + 1..].strip_suffix(')'));
+        let list = lists.find(|list| words::normal(list) == words::normal(regions));
+        (hash.len() == 32 && self.get("CATEGORIES") == Some("Holidays")).then(|| list.unwrap_or(regions).to_uppercase())
+    }
+
     fn dates(&self, name: &str) -> Result<Vec<civil::Date>, String> {
         let values = self
             .properties
@@ -135,38 +185,43 @@ impl Event {
         values.map(|value| Ok(date_of(value)?.0)).collect()
     }
 
-    /// How many days it has. `None` if it has a time of day.
-    fn days(&self, (start, is_midnight): (civil::Date, bool)) -> Result<Option<i64>, String> {
-        let days = match (self.get("DTEND").map(date_of).transpose()?, self.get("DURATION")) {
-            // A start without a time makes it an all-day event, whatever its end has.
-            (Some((end, is_whole)), _) => (is_whole || self.get("DTSTART").is_some_and(|start| start.len() == 8))
-                .then(|| end.duration_since(start).as_hours() / 24),
+    /// The number of days that the event touches, and whether it fills them.
+    fn days(&self, (start, is_midnight): (civil::Date, bool), rule: Option<End>) -> Result<(i64, bool), String> {
+        let (days, is_whole) = match (self.get("DTEND").map(date_of).transpose()?, self.get("DURATION")) {
+            (Some((end, is_whole)), _) => {
+                // A start without a time makes it an all-day event, whatever its end has.
+                let is_whole = is_whole || self.get("DTSTART").is_some_and(|start| start.len() == 8);
+                let ends_at_midnight = is_whole || self.text("DTEND").ends_with("T000000Z");
+                let is_included = rule.map_or(!ends_at_midnight, |rule| rule == End::Inclusive);
+                (
+                    end.duration_since(start).as_hours() / 24 + i64::from(is_included),
+                    is_whole,
+                )
+            }
             (None, Some(duration)) => {
                 let ms = read_duration(duration).map_err(|why| format!("DURATION {why}"))?;
-                i64::try_from(ms / DAY_MS).ok().filter(|_| ms.is_multiple_of(DAY_MS))
+                (ms.div_ceil(DAY_MS).cast_signed(), ms.is_multiple_of(DAY_MS))
             }
-            (None, None) => Some(1),
+            (None, None) => (1, true),
         };
         // Many files end a single day on that day, although the end is exclusive.
-        Ok(days
-            .filter(|_| is_midnight)
-            .map(|days| if days == 0 { 1 } else { days }))
+        Ok((if days == 0 { 1 } else { days }, is_whole && is_midnight))
     }
 
-    /// What its properties say. Publishers put the kind of day into the first line of the description.
-    fn described(&self, name: &str, is_apples: bool) -> Entry {
-        let description = self.get("DESCRIPTION").unwrap_or_default().replace("\\,", ",");
-        let first = description
-            .split("\\n")
-            .next()
-            .unwrap_or_default()
-            .split(" - ")
-            .next()
-            .unwrap_or_default();
+    /// Reads the properties other than dates. Publishers put the kind of day at the start of the description.
+    fn described(&self, is_apples: bool) -> Entry {
+        let (description, codes) = (self.text("DESCRIPTION"), self.thunderbird_regions());
+        let line = description.split("\\n").next().unwrap_or_default();
+        let first = line.split(" -").next().unwrap_or_default();
         let regions = ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
             .iter()
             .find_map(|start| first.strip_prefix(start)?.strip_prefix([':', ' ']));
-        let categories = self.get("CATEGORIES").unwrap_or_default().split(',');
+        // The category "Holiday" is on every event of some files.
+        let categories = self.text("CATEGORIES");
+        let category = categories
+            .split(',')
+            .find(|word| words::mark(word).is_some_and(|mark| mark != Mark::Off));
+        let kind = category.unwrap_or(first);
         let mark = match self.get(APPLE) {
             Some("WORK-HOLIDAY") => Some(Mark::Off),
             Some("ALTERNATE-WORKDAY") => Some(Mark::Worked),
@@ -174,21 +229,32 @@ impl Event {
             _ if is_apples || description.contains("\\n如需隐藏") || first.starts_with("Observance") => {
                 Some(Mark::Ordinary)
             }
-            // The category "Holiday" is on every event of some files.
-            _ => categories
-                .filter_map(words::mark)
-                .find(|mark| *mark != Mark::Off)
-                .or(regions.map(|_| Mark::Regional))
-                .or(words::mark(first)),
+            // Thunderbird lists a religious feast only where it is a public holiday.
+            _ if codes.is_some() && words::is_in("christian orthodox muslim hebrew hinduism", kind) => Some(Mark::Off),
+            _ if regions.is_some() && category.is_none() => Some(Mark::Regional),
+            _ => words::mark_of_list(kind),
         };
+        let unread = vec![
+            (Field::Prose("description".to_owned()), first.to_owned()),
+            (Field::Prose("categories".to_owned()), categories.clone()),
+            (Field::Column("location".to_owned()), self.text("LOCATION")),
+        ];
         let mut entry = Entry {
             place: format!("line {}", self.line),
-            names: vec![name.to_owned()],
+            names: vec![self.text("SUMMARY")],
             mark,
             is_typed: mark.is_some(),
+            kind: (mark.is_some() || codes.is_some()).then(|| kind.to_owned()),
+            unread,
             ..Entry::default()
         };
-        entry.add_regions(regions.unwrap_or_default());
+        match regions.or(codes.as_deref()).unwrap_or_default() {
+            // "15 states" does not say which.
+            list if list.starts_with(char::is_numeric) && mark != Some(Mark::Ordinary) => {
+                (entry.mark, entry.kind) = (Some(Mark::Regional), Some(self.text("SUMMARY")));
+            }
+            list => entry.add_regions(list),
+        }
         let restriction = [
             "not a public holiday",
             "not a national holiday",
@@ -198,41 +264,29 @@ impl Event {
         ]
         .into_iter()
         .find(|words| description.to_lowercase().contains(words));
-        entry.doubt = restriction.map(|words| format!("the description of {name:?} says {:?}", words.trim()));
+        if let Some(words) = restriction.filter(|_| mark.is_none()) {
+            entry.doubt(words);
+        }
         entry
     }
 
-    fn entry(&self, until: Option<Date>, is_apples: bool, skipped: &mut Vec<String>) -> Result<Option<Entry>, String> {
-        let name = self
-            .get("SUMMARY")
-            .unwrap_or_default()
-            .replace("\\,", ",")
-            .replace("\\;", ";");
-        let (entry, start) = (
-            self.described(&name, is_apples),
+    fn entry(&self, until: Option<Date>, end: Option<End>, is_apples: bool) -> Result<Entry, String> {
+        let (mut entry, start) = (
+            self.described(is_apples),
             date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?,
         );
+        let (days, is_all_day) = self.days(start, end)?;
+        let days = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
         // Workdays often come with their office hours.
-        let days = self
-            .days(start)?
-            .or((entry.mark.or(words::mark_in_name(&name, true)) == Some(Mark::Worked)).then_some(1));
-        let days = match days {
-            _ if self
-                .get("STATUS")
-                .is_some_and(|status| status.eq_ignore_ascii_case("CANCELLED")) =>
-            {
-                Err("it is cancelled")
-            }
-
-            days => days.ok_or(TIMED),
-        };
-        let days = match days {
-            Ok(days) => jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?,
-            Err(why) => {
-                skipped.push(format!("line {}: {name:?}: {why}", self.line));
-                return Ok(None);
-            }
-        };
+        if !is_all_day
+            && !matches!(
+                entry.mark.or(words::mark_in_name(&entry.names[0], true)),
+                Some(Mark::Worked | Mark::Ordinary)
+            )
+        {
+            entry.mark = Some(Mark::Ordinary);
+            entry.doubt(TIMED);
+        }
         if self.get("RECURRENCE-ID").is_some() {
             return Err("it changes one date of a series (RECURRENCE-ID): list the dates as single events".to_owned());
         }
@@ -243,12 +297,12 @@ impl Event {
         starts.extend(self.dates("RDATE")?);
         let excluded = self.dates("EXDATE")?;
         let starts = starts.into_iter().filter(|start| !excluded.contains(start));
-        Ok(Some(Entry {
+        Ok(Entry {
             spans: starts
                 .map(|start| (Date(start), Date(start.saturating_add(days))))
                 .collect(),
             ..entry
-        }))
+        })
     }
 }
 
@@ -279,7 +333,7 @@ fn yearly(rule: &str, start: civil::Date, until: Option<Date>) -> Result<Vec<civ
     }
     let last = last.or(until.filter(|_| count.is_none()).map(|until| until.0));
     if count.is_none() && last.is_none() {
-        return Err("it repeats without an end: pass --valid-until".to_owned());
+        return Err("it repeats without an end: pass --valid-until with the last date that you need".to_owned());
     }
     let in_year = |year| match (month.unwrap_or(start.month()), weekday) {
         (month, Some((nth, weekday))) => civil::Date::new(year, month, 1)

@@ -1,7 +1,6 @@
 //! From the bytes of a file to its holidays and workdays. What is unclear is refused, with its row and the flag that settles it. No I/O.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use encoding_rs::{BIG5, Encoding, GBK, SHIFT_JIS};
 use jiff::ToSpan;
@@ -12,9 +11,9 @@ use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
 use xcron_types::text_file::{self, Comments};
 
 use crate::calendar::dates::{Dates, Kind, between, weekend_of};
-use crate::calendar::entry::{Entry, Meaning, Reading};
-use crate::calendar::words::{Mark, normal};
-use crate::calendar::{icalendar, json, spreadsheet, table};
+use crate::calendar::entry::{Entry, Meaning, Reading, question};
+use crate::calendar::words::Mark;
+use crate::calendar::{icalendar, json, kinds, spreadsheet, table};
 
 /// More weekdays off than this within so many days are implausible. China's longest closures have eight, and its years about twenty.
 const HOLIDAYS_MAX: [(usize, i32); 2] = [(40, 365), (14, 30)];
@@ -22,14 +21,13 @@ const HOLIDAYS_MAX: [(usize, i32); 2] = [(40, 365), (14, 30)];
 const EVERY_DAY_MIN: usize = 15;
 /// The dates that the rows of a file may stand for together, repeats included.
 const EXPANDED_MAX: usize = 1 << 20;
-const AS: &str = "pass --as holidays, --as workdays or --as business-days for all unmarked dates";
 
 /// The content says which format it is. `given` has the weekend, and the end of events that repeat for ever.
 pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition) -> Result<Dates, String> {
     let (text, mut dates) = (decode(bytes, reading.encoding.as_deref())?, Dates::default());
     let mut entries = match text.trim_start() {
         start if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) => {
-            icalendar::read(&text, given.valid_until, &mut dates.skipped)?
+            icalendar::read(&text, given.valid_until, reading.end, &mut dates.skipped)?
         }
         start if start.starts_with(['{', '[']) => table::read(&json::read(&text, &mut dates)?, reading)?,
         _ => table::read(&spreadsheet::read(&text, reading, &mut dates.skipped)?, reading)?,
@@ -38,16 +36,22 @@ pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition)
     for entry in &mut entries {
         entry.read_names(&weekend);
     }
-    keep_region(&mut entries, reading.region.as_deref())?;
+    let others = kinds::keep_region(&mut entries, reading.region.as_deref())?;
+    dates
+        .skipped
+        .extend((others > 0).then(|| format!("rows of other regions: {others}")));
+    kinds::find_unclear(&mut entries, &weekend);
+    kinds::settle(&mut entries, reading)?;
     let is_list = add(&mut dates, &entries, reading.meaning)?;
     if dates.of(Kind::Workday).next().is_none()
         && reading.meaning.is_none()
         && let Some((entry, remark)) = entries.iter().find_map(|entry| Some((entry, entry.remark.as_ref()?)))
     {
-        dates.warning = Some(format!(
-            "{}: no dates are read from {remark:?}: add a row for each, or a column `end`",
+        let text = format!(
+            "{}: no dates are read from {remark:?}: add a row for each, or confirm that the rows are complete",
             entry.place
-        ));
+        );
+        return Err(question(&text, "--as", "holidays"));
     }
     // A file with `weekend` is a calendar of the API, and means exactly what it says.
     if dates.weekend.is_none() {
@@ -60,6 +64,7 @@ pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition)
                 "it has no dates that can be used{first}; 'xcron calendar import --help' lists the formats"
             ));
         }
+        add_worked_weekends(&mut dates, reading.meaning, &weekend)?;
         let doubt = complete(&mut dates, is_list, &weekend).or_else(|| too_many(&dates, &weekend));
         if let Some(doubt) = doubt.filter(|_| reading.meaning.is_none()) {
             return Err(format!(
@@ -115,67 +120,26 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
     text_file::decode(text.as_bytes(), Comments::Lines).map_err(|error| error.to_string())
 }
 
-/// Afterwards only the entries of other regions are [`Mark::Regional`].
-fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Result<(), String> {
-    if entries
-        .iter()
-        .flat_map(|entry| &entry.country)
-        .collect::<BTreeSet<_>>()
-        .len()
-        > 1
-    {
-        for entry in &mut *entries {
-            entry.regions.extend(entry.country.take());
+/// A file that lists nearly every weekend day as a day off probably leaves out those that are worked.
+fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[Weekday]) -> Result<(), String> {
+    let all = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
+    let (listed, missing): (Vec<_>, Vec<_>) = all
+        .filter(|date| weekend.contains(&date.0.weekday()))
+        .partition(|date| dates.days.contains_key(date));
+    match (meaning, missing.first()) {
+        (Some(Meaning::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
+        (None, Some(date)) if listed.len() > 8 * missing.len() => {
+            let text = format!(
+                "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
+            );
+            Err(question(&text, "--as", "days-off"))
         }
+        _ => Ok(()),
     }
-    let all: BTreeSet<String> = entries.iter().flat_map(|entry| entry.regions.clone()).collect();
-    let list = all
-        .iter()
-        .take(40)
-        .map(|region| format!("{region:?}"))
-        .collect::<Vec<_>>()
-        .join(", ");
-    let Some(wanted) = wanted else {
-        match entries.iter().find(|entry| entry.regions != all) {
-            Some(entry) if entries.iter().all(|entry| !entry.regions.is_empty()) => {
-                return Err(format!(
-                    "{}: the file has several regions: pass --region with one of {list}",
-                    entry.place
-                ));
-            }
-            Some(_) => entries
-                .iter_mut()
-                .filter(|entry| !entry.regions.is_empty())
-                .for_each(|entry| entry.mark = Some(Mark::Regional)),
-            None => {}
-        }
-        return Ok(());
-    };
-    let has_it = |regions: &BTreeSet<String>| regions.iter().any(|region| normal(region) == normal(wanted));
-    if !has_it(&all) {
-        return Err(format!(
-            "--region: the file has no region {wanted:?}; it has {}",
-            if all.is_empty() { "none" } else { &list }
-        ));
-    }
-    entries.retain(|entry| entry.regions.is_empty() || has_it(&entry.regions));
-    for entry in entries.iter_mut().filter(|entry| entry.mark == Some(Mark::Regional)) {
-        if entry.regions.is_empty() {
-            return Err(format!(
-                "{}: it does not name its regions: remove it or its marker, or leave out --region",
-                entry.place
-            ));
-        }
-        (entry.mark, entry.is_typed) = (Some(Mark::Off), false);
-    }
-    Ok(())
 }
 
 /// Returns whether the file lists all business days.
 fn add(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<bool, String> {
-    let marks_holidays = entries
-        .iter()
-        .any(|entry| entry.is_typed && entry.mark == Some(Mark::Off));
     let is_list = meaning.map_or(
         entries.iter().any(|entry| entry.mark == Some(Mark::Listed)),
         |meaning| meaning == Meaning::BusinessDays,
@@ -186,31 +150,24 @@ fn add(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result
         spans,
         names,
         mark,
-        doubt,
         ..
     } in entries
     {
         let name = names.join(" ");
-        let kind = match (mark, meaning, doubt) {
+        let kind = match (mark, meaning) {
             (Some(Mark::Ordinary), ..) if is_list => Kind::Workday,
             (Some(mark @ (Mark::Ordinary | Mark::Regional)), ..) => {
                 let why = if *mark == Mark::Ordinary {
-                    "it is an observance or a short day, not a day off"
+                    "it is not a full day off"
                 } else {
-                    "it is regional (see --region)"
+                    "it is regional"
                 };
                 dates.skipped.push(format!("{place}: {name:?}: {why}"));
                 continue;
             }
-            (None, None, Some(doubt)) => return Err(format!("{place}: {doubt}: mark or remove such rows, or {AS}")),
-            (None, None, None) if marks_holidays => {
-                return Err(format!(
-                    "{place}: the file marks its holidays, but not {name:?}: mark or remove such rows, or {AS}"
-                ));
-            }
-            (Some(Mark::Off), ..) | (None, None, None) | (None | Some(Mark::Listed), Some(Meaning::Holidays), _) => {
-                Kind::Holiday
-            }
+            (Some(Mark::Off), _)
+            | (None, None)
+            | (None | Some(Mark::Listed), Some(Meaning::Holidays | Meaning::DaysOff)) => Kind::Holiday,
             _ => Kind::Workday,
         };
         for &(first, last) in spans {

@@ -1,49 +1,67 @@
 //! Finds the rows of a JSON file: a calendar of the API, a list, a map from dates to names, or gov.uk's divisions. No I/O.
 
 use serde_json::Value;
-use xcron_types::json::Date;
 
+use crate::calendar::columns::{Row, is_meant_as_date};
 use crate::calendar::dates::Dates;
-use crate::calendar::table::Row;
+use crate::calendar::words;
 
 /// What else a calendar of the API has goes into `dates`.
 pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     let members = match serde_json::from_str(text).map_err(|error| error.to_string())? {
         Value::Object(members) => members,
-        list => return Ok(rows("date", &list, None)),
+        list => return Ok(rows("", &list)),
     };
     let mut found = Vec::new();
     for (name, value) in members {
         let wrong = |error: serde_json::Error| format!("`{name}`: {error}");
         match name.as_str() {
-            "holidays" | "workdays" | "days" | "events" if value.is_array() => found.extend(rows(&name, &value, None)),
             "weekend" => dates.weekend = serde_json::from_value(value).map_err(wrong)?,
             "valid_until" => dates.valid_until = serde_json::from_value(value).map_err(wrong)?,
             "name" | "updated_at" | "warning" | "division" => {}
-            _ if value["events"].is_array() => found.extend(rows(&name, &value["events"], Some(&name))),
-            _ if name.parse::<Date>().is_ok() => {
-                let mut cells = cells("name", &value);
-                cells.retain(|(_, cell)| *cell != name);
-                cells.insert(0, ("date".to_owned(), name.clone()));
-                found.push((name, cells));
-            }
-            _ => dates.skipped.push(format!("the field {name:?}")),
+            _ => match rows(&name, &value) {
+                rows if rows.is_empty() && !value.is_array() => dates.skipped.push(format!("the field {name:?}")),
+                rows => found.extend(rows),
+            },
         }
     }
     Ok(found)
 }
 
-fn rows(name: &str, list: &Value, region: Option<&str>) -> Vec<Row> {
-    let row = |(number, item): (usize, &Value)| {
-        let mut cells = cells(name, item);
-        cells.extend(region.map(|region| ("region".to_owned(), region.to_owned())));
-        cells.extend((name == "workdays").then(|| ("workday".to_owned(), "true".to_owned())));
-        (
-            format!("item {number} of {}", if name == "date" { "the list" } else { name }),
-            cells,
-        )
+/// The rows in the field `name`, at any depth. The field's name becomes their region or kind, so no list of dates is overlooked.
+fn rows(name: &str, value: &Value) -> Vec<Row> {
+    if is_meant_as_date(name) {
+        let mut cells = cells("name", value);
+        cells.retain(|(_, cell)| cell != name);
+        cells.insert(0, ("date".to_owned(), name.to_owned()));
+        return vec![(name.to_owned(), cells)];
+    }
+    // Every row gets a copy of the name.
+    let name = &format!("{name:.60}");
+    let is_plain = name.is_empty()
+        || name.parse::<u16>().is_ok()
+        || words::is_in("holidays days dates events data years response", name);
+    let mut found: Vec<Row> = match value {
+        Value::Array(items) if is_plain || text(value).split(',').any(is_meant_as_date) => {
+            let list = if name.is_empty() { "the list" } else { name };
+            (1..)
+                .zip(items)
+                .map(|(number, item)| (format!("item {number} of {list}"), cells("date", item)))
+                .collect()
+        }
+        Value::Object(members) => members.iter().flat_map(|(name, value)| rows(name, value)).collect(),
+        _ => Vec::new(),
     };
-    (1..).zip(list.as_array().into_iter().flatten()).map(row).collect()
+    let (heading, cell) = match name.as_str() {
+        _ if is_plain => return found,
+        "workdays" => ("workday", "true"),
+        name if value["events"].is_array() => ("region", name),
+        name => ("kind", name),
+    };
+    for (_, cells) in &mut found {
+        cells.push((heading.to_owned(), cell.to_owned()));
+    }
+    found
 }
 
 /// A value that is no object gets this `heading`.

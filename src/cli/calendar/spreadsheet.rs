@@ -1,7 +1,8 @@
 //! Finds the headings and the rows of a CSV file. No I/O.
 
-use crate::calendar::entry::Reading;
-use crate::calendar::table::{Row, is_meant_as_date};
+use crate::calendar::columns::{Row, is_meant_as_date};
+use crate::calendar::entry::{Reading, read_date};
+use crate::calendar::words::{self, Column};
 
 pub(super) fn read(text: &str, reading: &Reading, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
     let delimiter = [b'\t', b';', b',']
@@ -28,10 +29,17 @@ pub(super) fn read(text: &str, reading: &Reading, skipped: &mut Vec<String>) -> 
         if cells.iter().all(|cell| cell.is_empty()) || cells[0].starts_with('#') {
             continue;
         }
+        // Below a full line of headings, a line without a date is a faulty row, and not a further title.
+        let is_heading = |cell: &str| words::column(cell) != Column::Other || words::is_in("date 日期", cell);
+        let is_row = headings.len() > 1
+            && headings.iter().all(|cell| !cell.is_empty())
+            && headings.iter().any(|cell| is_heading(cell))
+            && !cells.iter().any(|cell| is_heading(cell));
         if rows.is_empty()
+            && !is_row
             && !cells
                 .iter()
-                .any(|cell| reading.date(cell).is_some() || is_meant_as_date(cell))
+                .any(|cell| read_date(cell, reading.date_format.as_deref()).is_some() || is_meant_as_date(cell))
         {
             // It may be a row whose date is in a form that is not read.
             if cells.iter().any(|cell| cell.contains(char::is_numeric)) {

@@ -1,211 +1,229 @@
 //! Reads rows whose cells have headings: those of a CSV file, and the objects of a JSON file. No I/O.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-
+use jiff::ToSpan;
 use xcron_types::json::Date;
 
-use crate::calendar::entry::{Entry, Reading};
+use crate::calendar::columns::{self, Row, is_meant_as_date};
+use crate::calendar::entry::{End, Entry, Field, Reading, end_question, question, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
-/// Its place, and the heading and text of each cell that is not empty.
-pub(super) type Row = (String, Vec<(String, String)>);
-
-const RENAME: &str = r#" (head the column "holiday" or "workday" to have it read; --as ignores it)"#;
+/// A longer text is a description, whatever its heading.
+const LABEL_BYTES_MAX: usize = 80;
+/// Each date gets a copy of its row, so their number is bounded.
+const DATES_PER_ROW_MAX: usize = 31;
 
 pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String> {
-    // A 0 or a 1 may also be the number of a row.
-    let mut columns = BTreeMap::<&str, (Column, bool)>::new();
-    for (heading, cell) in rows.iter().flat_map(|(_, cells)| cells) {
-        let (_, is_flag) = columns.entry(heading).or_insert_with(|| (words::column(heading), true));
-        *is_flag = *is_flag && words::yes_or_no(cell).is_some();
-    }
-    let is_marking = |(heading, cell): &&(String, String)| {
-        matches!(columns[heading.as_str()].0, Column::Of(Mark::Off))
+    let format = columns::date_format(rows, reading)?;
+    let roles = columns::roles(rows, reading, format)?;
+    // If a column marks the holidays, a row with nothing in it may be something else.
+    let marking = rows.iter().flat_map(|(_, cells)| cells).find(|(heading, cell)| {
+        roles[heading.as_str()] == Column::Of(Mark::Off)
             && !words::is_in("isoffday isholiday", heading)
-            && reading.date(cell).is_none()
-    };
-    let marking: BTreeSet<&String> = rows
+            && !is_meant_as_date(cell)
+    });
+    let has_regions = roles
         .iter()
-        .flat_map(|(_, cells)| cells)
-        .filter(is_marking)
-        .map(|(heading, _)| heading)
-        .collect();
-    let mut entries = Vec::new();
+        .any(|(heading, role)| *role == Column::Region && !is_country(heading));
+    let mut read = Vec::new();
     for (place, cells) in rows {
         let mut row = Cells {
-            entry: Entry {
-                place: place.clone(),
-                ..Entry::default()
-            },
+            has_regions,
             ..Cells::default()
         };
-        row.entry.remark = cells
+        row.entry.place.clone_from(place);
+        for (heading, cell) in cells
             .iter()
-            .map(|(_, cell)| cell)
-            .find(|cell| words::names_other_days(cell))
-            .cloned();
-        let blank = marking
-            .iter()
-            .find(|heading| cells.iter().all(|(own, _)| own != **heading));
-        row.entry.doubt = blank.map(|heading| format!("it has nothing under {heading:?}"));
-        let read = cells
-            .iter()
-            .try_for_each(|(heading, cell)| row.add(columns[heading.as_str()], heading, cell, reading));
-        entries.extend(
-            read.and_then(|()| row.entries())
-                .map_err(|why| format!("{place}: {why}"))?,
-        );
+            .filter(|(heading, _)| roles[heading.as_str()] != Column::Ignored)
+        {
+            row.add(roles[heading.as_str()], heading, cell, format)
+                .map_err(|why| format!("{place}: {why}"))?;
+        }
+        if let Some((heading, _)) = marking
+            .filter(|(heading, _)| row.flag.or(row.kind).is_none() && cells.iter().all(|(own, _)| own != heading))
+        {
+            row.entry.doubt(&format!("no {heading}"));
+        }
+        read.push(row);
     }
-    Ok(entries)
+    let is_stated = roles.keys().any(|heading| words::is_in("lastday", heading));
+    let end = reading
+        .end
+        .or(is_stated.then_some(End::Inclusive))
+        .map_or_else(|| proven_end(&read), Ok)?;
+    let entries = read
+        .into_iter()
+        .zip(rows)
+        .map(|(row, (place, _))| row.entries(end).map_err(|why| format!("{place}: {why}")));
+    Ok(entries.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
-/// Two numbers or more at the start, the eight digits of a date, or a month's name between a day and a year.
-pub(super) fn is_meant_as_date(cell: &str) -> bool {
-    let numbers = cell
-        .split(|c: char| !c.is_numeric())
-        .filter(|number| !number.is_empty())
-        .count();
-    let has_month = || {
-        cell.split(|c: char| !c.is_alphabetic()).any(|word| {
-            words::is_in(
-                "jan feb mar apr may jun jul aug sep oct nov dec",
-                word.get(..3).unwrap_or("-"),
-            )
-        })
+/// Ends are inclusive if the lengths say so, or if more rows end on their first day than on the next. Anything else is a question.
+fn proven_end(rows: &[Cells]) -> Result<End, String> {
+    let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.last?)));
+    let days = |first: Date, last: Date| (last.0 - first.0).get_days();
+    let count = |wanted| {
+        spans
+            .clone()
+            .filter(|(_, first, last)| days(*first, *last) == wanted)
+            .count()
     };
-    let has_three = numbers >= 3 || numbers == 2 && cell.contains(['/', '月']);
-    cell.parse::<Date>().is_ok()
-        || cell.starts_with(char::is_numeric) && has_three
-        || numbers == 2 && cell.len() < 32 && has_month()
+    let is_usual = count(0) > count(1);
+    let unproven = spans.clone().find(|(row, first, last)| {
+        first != last
+            && !row
+                .length
+                .map_or(is_usual, |length| i32::from(length) == days(*first, *last) + 1)
+    });
+    unproven.map_or(Ok(End::Inclusive), |(row, first, last)| {
+        Err(end_question(&row.entry.place, first, last))
+    })
 }
 
+fn is_country(heading: &str) -> bool {
+    words::normal(heading).starts_with("country")
+}
+
+/// The cells of one row, as far as they have been read.
 #[derive(Default)]
 struct Cells {
     entry: Entry,
-    /// Each with what its heading makes of it.
+    /// Whether the table has a column that names regions.
+    has_regions: bool,
+    /// Each date, with the mark that its heading gives it.
     dates: Vec<(Date, Option<Mark>)>,
-    unread: Option<String>,
+    /// A cell that looks like a date, but cannot be read.
+    bad_date: Option<String>,
     observed: Option<Date>,
     last: Option<Date>,
     length: Option<u16>,
-    /// What a column with yes and no says, and what a cell in words.
+    /// The mark from a column with yes and no.
     flag: Option<Mark>,
+    /// The mark from a cell in words.
     kind: Option<Mark>,
-    country: Option<String>,
 }
 
 impl Cells {
-    fn add(
-        &mut self,
-        (column, is_flag): (Column, bool),
-        heading: &str,
-        cell: &str,
-        reading: &Reading,
-    ) -> Result<(), String> {
-        let unclear = || format!("it is unclear what {cell:?} means under {heading:?}");
-        match (column, reading.date(cell), words::yes_or_no(cell)) {
-            (Column::Ignored, None, _)
-            | (Column::IsNational | Column::IsPublic, _, Some(true))
-            | (Column::Of(Mark::Ordinary), _, Some(false)) => {}
-            (Column::Ignored | Column::Remark, Some(_), _) if !words::is_in("id index", heading) => {}
-            (Column::Last, Some(_), _) if cell.contains('T') => {
-                return Err(format!(
-                    "it is unclear whether the end {cell:?} is included: write the last day without a time"
-                ));
+    fn start(&self) -> Option<Date> {
+        self.dates
+            .iter()
+            .min_by_key(|(_, mark)| (mark.is_some(), *mark != Some(Mark::Off)))
+            .map(|(date, _)| *date)
+    }
+
+    fn add(&mut self, column: Column, heading: &str, cell: &str, format: Option<&str>) -> Result<(), String> {
+        let labelled = format!("{heading}: {cell}");
+        let unreadable = || {
+            let text = format!(
+                "{cell:?} under {heading:?} cannot be read: correct it, pass --date-format, or ignore the column"
+            );
+            question(&text, "--column", &format!("{heading}=ignore"))
+        };
+        if words::names_other_days(cell) && column != Column::Length {
+            self.entry.remark = Some(cell.to_owned());
+        }
+        let dates = read_date(cell, format).map(|date| vec![date]).or_else(|| {
+            cell.split(columns::SEPARATORS)
+                .map(|text| read_date(text.trim(), format))
+                .collect()
+        });
+        match (column, &dates.unwrap_or_default()[..], words::yes_or_no(cell)) {
+            (Column::IsNational | Column::IsPublic, _, Some(true))
+            | (Column::Of(Mark::Ordinary), _, Some(false))
+            | (Column::Observed, _, Some(_)) => {}
+            (Column::Last, [date], _) => self.last = Some(*date),
+            (Column::Observed, [date], _) => self.observed = Some(*date),
+            (Column::Last, ..) => return Err(unreadable()),
+            (Column::Of(mark), dates @ [_, ..], _) => self.dates.extend(dates.iter().map(|date| (*date, Some(mark)))),
+            (_, dates @ [_, ..], _) if column != Column::Name => {
+                self.dates.extend(dates.iter().map(|date| (*date, None)))
             }
-            (Column::Last, None, _) => return Err(no_date(cell)),
-            (Column::Observed, None, None) if cell.contains(char::is_numeric) => return Err(no_date(cell)),
-            (Column::Other, ..) if words::is_in("endtime", heading) => {
-                return Err(
-                    "with a time of day, it is unclear whether its last date is included: export it as iCalendar"
-                        .to_owned(),
-                );
+            (Column::Observed, ..) if cell.contains(char::is_numeric) => return Err(unreadable()),
+            (Column::Length, ..) if cell.contains(char::is_numeric) => match columns::length(cell) {
+                None => self.entry.doubt(&labelled),
+                length => self.length = length,
+            },
+            (Column::IsNational, _, Some(false)) => self.add_mark(Mark::Regional, &labelled),
+            (Column::IsPublic, _, Some(false)) | (Column::Of(Mark::Ordinary), ..) => {
+                self.add_mark(Mark::Ordinary, &labelled)
             }
-            (Column::Last, date, _) => self.last = date,
-            (Column::Observed, date @ Some(_), _) => self.observed = date,
-            (Column::Of(mark), Some(date), _) => self.dates.push((date, Some(mark))),
-            (_, Some(date), _) => self.dates.push((date, None)),
-            (Column::Length, ..) if cell.contains(char::is_numeric) => {
-                self.length = Some(
-                    cell.trim_end_matches(['天', '日'])
-                        .parse()
-                        .ok()
-                        .filter(|days| *days > 0)
-                        .ok_or_else(unclear)?,
-                );
-            }
-            (Column::IsNational, _, Some(false)) => {
-                self.kind = self.kind.filter(|kind| *kind != Mark::Off).or(Some(Mark::Regional));
-            }
-            (Column::IsPublic, _, Some(false)) | (Column::Of(Mark::Ordinary), ..) => self.kind = Some(Mark::Ordinary),
             (Column::Of(mark), _, Some(is_yes)) => {
                 // A Sunday is no holiday and no workday.
-                self.flag = Some(if is_yes == (mark == Mark::Off) || self.flag == Some(Mark::Off) {
-                    Mark::Off
-                } else {
-                    Mark::Worked
+                let is_off = is_yes == (mark == Mark::Off) || self.flag == Some(Mark::Off);
+                self.flag = Some(if is_off { Mark::Off } else { Mark::Worked });
+                self.entry.kind.get_or_insert_with(|| {
+                    if is_off || is_yes {
+                        labelled
+                    } else {
+                        words::NO_HOLIDAY.to_owned()
+                    }
                 });
             }
-            (Column::Region, ..) if words::normal(heading).starts_with("country") => {
-                self.country = Some(cell.to_owned());
-            }
+            (Column::Region, ..) if is_country(heading) => self.entry.country = Some(cell.to_owned()),
             (Column::Region, ..) => self.entry.add_regions(cell),
-            (Column::Kind, ..) => self.add_kind(cell, unclear),
-            (Column::Remark, ..) => {
-                self.kind = self.kind.or(words::mark(cell));
-                // A long text tells of customs and of other days.
-                self.entry.doubt = self.entry.doubt.take().or(words::doubt(
-                    cell,
-                    !cell.contains(char::is_numeric) && !cell.is_ascii() && !cell.contains("调休"),
-                )
-                .filter(|_| cell.len() <= 40));
-            }
             (Column::Of(_), ..) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
-                self.unread = Some(no_date(cell));
+                return Err(no_date(cell));
             }
             // Only the heading "holiday" also stands above names.
             (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
                 if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
             {
-                self.entry.doubt = Some(unclear());
+                self.entry.doubt(&labelled)
             }
-            (.., Some(_)) if is_flag && cell != "1" => self.entry.doubt = Some(unclear() + RENAME),
-            _ if self.dates.is_empty() && is_meant_as_date(cell) => self.unread = Some(no_date(cell)),
-            _ if cell.contains(char::is_alphabetic) => self.entry.names.push(cell.to_owned()),
-            _ => {}
+            _ => self.add_text(column, heading, cell),
         }
         Ok(())
     }
 
-    fn add_kind(&mut self, cell: &str, unclear: impl FnOnce() -> String) {
-        let marks: Vec<Mark> = cell.split(',').filter_map(words::mark).collect();
-        let mark = marks.iter().find(|mark| **mark == Mark::Off).or(marks.first()).copied();
-        self.kind = mark.filter(|mark| *mark != Mark::Off).or(self.kind).or(mark);
-        self.entry.is_typed |= mark.is_some();
-        self.entry.doubt = self.entry.doubt.take().or(mark.is_none().then(unclear));
+    fn add_text(&mut self, column: Column, heading: &str, cell: &str) {
+        if self.bad_date.is_none() && is_meant_as_date(cell) {
+            self.bad_date = Some(no_date(cell));
+        }
+        match (column, words::mark_of_list(cell)) {
+            (Column::Name | Column::Of(_), _) => self.entry.names.push(cell.to_owned()),
+            // A holiday of regional law that names no region applies in all of them.
+            (Column::Other, Some(Mark::Regional)) if self.has_regions => {}
+            (_, Some(mark)) => {
+                self.entry.is_typed |= column != Column::Remark;
+                self.add_mark(mark, cell);
+            }
+            (Column::Kind, None) => self.entry.doubt(cell),
+            _ if column == Column::Remark || cell.len() > LABEL_BYTES_MAX => self
+                .entry
+                .unread
+                .push((Field::Prose(heading.to_owned()), cell.to_owned())),
+            _ => self
+                .entry
+                .unread
+                .push((Field::Column(heading.to_owned()), cell.to_owned())),
+        }
     }
 
-    fn entries(mut self) -> Result<Vec<Entry>, String> {
+    /// A restriction, such as "half day", outweighs "public holiday" in another cell.
+    fn add_mark(&mut self, mark: Mark, kind: &str) {
+        if self.kind.is_none() || mark != Mark::Off && matches!(self.kind, Some(Mark::Off | Mark::Regional)) {
+            self.kind = Some(mark);
+            if !self.entry.is_unclear {
+                self.entry.kind = Some(kind.to_owned());
+            }
+        }
+    }
+
+    fn entries(mut self, end: End) -> Result<Vec<Entry>, String> {
         if let Some(observed) = self.observed {
             self.dates = vec![(observed, None)];
         }
-        if self.dates.is_empty() {
-            return Err(self.unread.unwrap_or_else(|| {
+        let Some(start) = self.start() else {
+            return Err(self.bad_date.unwrap_or_else(|| {
                 "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format"
                     .to_owned()
             }));
-        } else if self.dates.iter().filter(|(_, mark)| mark.is_none()).count() > 1 {
-            return Err(r#"it has two dates: keep one, or if the second is the last day off, give its column the heading "end""#.to_owned());
-        } else if let Some(unread) = self
-            .unread
-            .filter(|unread| !unread.contains(':') || self.flag.or(self.kind).is_none())
-        {
-            return Err(unread);
+        };
+        if self.dates.len() > DATES_PER_ROW_MAX {
+            return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
         }
-        if self.entry.regions.is_empty() && self.kind != Some(Mark::Regional) {
-            self.entry.country = self.country;
-        }
+        self.entry
+            .country
+            .take_if(|_| !self.entry.regions.is_empty() || self.kind == Some(Mark::Regional));
         let stated = match (self.flag, self.kind) {
             (Some(Mark::Off), Some(Mark::Worked)) => {
                 return Err("it is marked both as a holiday and as a workday".to_owned());
@@ -213,26 +231,20 @@ impl Cells {
             (Some(Mark::Off), kind @ Some(_)) | (None, kind) => kind,
             (flag, _) => flag,
         };
-        let is_single = self.dates.len() == 1;
-        let entry = |(first, headed): (Date, Option<Mark>)| {
-            let by_length = self
-                .length
-                .map(|days| Date(first.0.saturating_add(jiff::Span::new().days(days - 1))));
-            let last = self
-                .last
-                .or(by_length)
-                .filter(|_| is_single || headed != Some(Mark::Worked));
+        let last = match self.last {
+            Some(last) if end == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
+            Some(last) => last,
+            None => Date(start.0.saturating_add(i32::from(self.length.unwrap_or(1) - 1).days())),
+        };
+        let entry = |(first, headed): (Date, Option<Mark>)| Entry {
+            spans: vec![(first, if first == start { last } else { first })],
             // "Holidays" is also the title of lists that mark some of their dates otherwise.
-            let headed = headed.filter(|mark| !is_single || *mark != Mark::Off && self.entry.doubt.is_none());
-            Entry {
-                spans: vec![(first, last.unwrap_or(first))],
-                mark: if is_single {
-                    stated.or(headed)
-                } else {
-                    headed.or(stated)
-                },
-                ..self.entry.clone()
-            }
+            mark: if self.dates.len() == 1 {
+                stated.or(headed.filter(|mark| *mark != Mark::Off))
+            } else {
+                headed.or(stated)
+            },
+            ..self.entry.clone()
         };
         Ok(self.dates.iter().copied().map(entry).collect())
     }
@@ -240,7 +252,7 @@ impl Cells {
 
 fn no_date(cell: &str) -> String {
     format!(
-        "{cell:?} is not a date such as 2027-01-05: pass --date-format with dmy, mdy, or a format such as '%d.%m.%y' or \
-         '%A, %B %d, %Y' (English names only). Each date needs its year, and a period a second column `end`"
+        "{cell:?} is not a date such as 2027-01-05: correct it, or pass --date-format with a format such as '%d/%m/%y' (%y is a two-digit year). Each date needs its year, \
+         and a range needs a second column `end`"
     )
 }

@@ -22,9 +22,11 @@ fn date(text: &str) -> Date {
 
 /// The holidays, and the workdays with a `+`.
 fn days(bytes: impl AsRef<[u8]>) -> String {
-    let calendar = parse(bytes.as_ref(), Some(date("2028-12-31")))
-        .expect("valid")
-        .applied_to(&CalendarDefinition::default());
+    listed(&parse(bytes.as_ref(), Some(date("2028-12-31"))).expect("valid"))
+}
+
+fn listed(dates: &Dates) -> String {
+    let calendar = dates.applied_to(&CalendarDefinition::default());
     let workdays = calendar.workdays.iter().map(|day| format!("+{day}"));
     calendar
         .holidays
@@ -59,7 +61,7 @@ fn the_same_dates_are_read_from_every_format() {
         ics.as_bytes(),
         &utf16,
         b"2027-10-01\n2027-10-02\n\n# in exchange\n2027-10-09,workday\n",
-        b"\xef\xbb\xbfHolidays 2027;;\r\nName;Start;End\r\n\"Day; national\";2027-10-01;2027-10-02\r\nWorking day;2027-10-09;\r\n;;\r\n",
+        b"\xef\xbb\xbfHolidays 2027;;\r\nName;Start;Last day\r\n\"Day; national\";2027-10-01;2027-10-02\r\nWorking day;2027-10-09;\r\n;;\r\n",
         b"cal_date,is_open\n20271001,0\n20271002,0\n20271009,1\n",
         br#"[{"date": "2027-10-01"}, {"date": "2027-10-02"}, {"date": "2027-10-09", "type": "transfer_workday"}]"#,
         b"date,isOffDay\n2027-10-01,TRUE\n2027-10-02,TRUE\n2027-10-09,FALSE\n",
@@ -99,21 +101,11 @@ fn a_yearly_event_repeats_until_its_end() {
 }
 
 #[test]
-fn an_event_that_is_no_day_off_is_named() {
-    let file = events(&[
-        "DTSTART:20270101",
-        "DTSTART:20270102T090000Z|SUMMARY:Lunch",
-        "DTSTART:20270103|STATUS:CANCELLED",
-    ]);
+fn a_cancelled_event_is_listed_as_not_imported() {
+    let file = events(&["DTSTART:20270101", "DTSTART:20270103|STATUS:CANCELLED"]);
     let dates = parse(file.as_bytes(), None).expect("valid");
     assert_eq!(dates.days.len(), 1);
-    assert_eq!(
-        dates.skipped,
-        [
-            r#"line 5: "Lunch": it is not an all-day event"#,
-            r#"line 9: "": it is cancelled"#
-        ]
-    );
+    assert_eq!(dates.skipped, [r#"line 5: "": it is cancelled"#]);
 }
 
 #[test]
@@ -125,33 +117,42 @@ fn a_refusal_names_the_line_and_the_cause() {
         ),
         (
             "date,flag\n2027-01-01,0\n".to_owned(),
-            "line 2: it is unclear what \"0\" means",
+            "line 2: the column \"flag\" has yes and no",
         ),
         ("2027-01-01\nEaster\n".to_owned(), "line 2: it has no date"),
-        ("2027-01-01,2027-01-03\n".to_owned(), "line 1: it has two dates"),
+        (
+            "2027-01-01,2027-01-03\n".to_owned(),
+            "line 1: the column \"column 2\" has further dates",
+        ),
         (
             "2027-01-01\n2027-01-01,workday".to_owned(),
             "line 2: 2027-01-01 is both",
         ),
         ("[\n\"2027-02-30\"]".to_owned(), "item 1"),
-        (r#"{"holiday": ["2027-01-01"]}"#.to_owned(), "the field \"holiday\""),
+        (r#"{"holiday": "2027-01-01"}"#.to_owned(), "the field \"holiday\""),
         (events(&["DTSTART:20270101|RRULE:FREQ=WEEKLY"]), "line 2: the rule"),
         (events(&["DTSTART:20270101|RRULE:FREQ=YEARLY"]), "--valid-until"),
         (events(&["DTSTART:20270101|DTEND:21270101"]), "at most 4000"),
         (events(&["DTSTART:20270101"]).replace("END:VCALENDAR", ""), "cut off"),
+        ("date,name\nTBD,Eid\n2027-01-01,A".to_owned(), "line 2: it has no date"),
+        ("2027-12-31,Silvester (halber Tag)".to_owned(), "--kind"),
+        (
+            events(&["DTSTART:20270101", "DTSTART:20270106|LOCATION:Bayern"]),
+            "location: Bayern",
+        ),
         (String::new(), "no dates"),
-        ("2027-10-09,调休".to_owned(), "--as"),
+        ("2027-10-09,调休".to_owned(), "--kind"),
         (events(&["DTSTART:20270106|SUMMARY:Epiphany (BW, BY)"]), "unclear"),
         (
             "日付,休日\n2027-01-01,○\n2027-01-04,".to_owned(),
-            "line 3: it has nothing under",
+            "\"no 休日\": 1 row, such as line 3",
         ),
         ("date,observed\n2027-07-04,July 5".to_owned(), "--date-format"),
         ("2027-11-26,Close at 1pm".to_owned(), "unclear"),
-        ("Datum;BW;BY\n2027-01-06;x;x".to_owned(), "unclear"),
-        ("24.12.2027".to_owned(), "--date-format"),
-        ("date,type\n2027-01-01,B".to_owned(), "line 2: it is unclear"),
-        ("2027-02-14,Valentine's Day".to_owned(), "observances"),
+        ("Datum;BW;BY\n2027-01-06;x;x".to_owned(), "--column"),
+        ("24.12.27".to_owned(), "--date-format"),
+        ("date,type\n2027-01-01,B".to_owned(), "\"B\": 1 row, such as line 2"),
+        ("2027-02-14,Valentine's Day".to_owned(), "--kind"),
         ("date,state\n2027-01-01,a\n2027-01-04,b".to_owned(), "--region"),
         (trading_days(), "--as business-days"),
         (format!("workdays\n{}", trading_days()), "--as business-days"),
@@ -208,8 +209,6 @@ fn a_missing_year_is_pointed_out() {
         dates.doubts(&dates.applied_to(&stored)).concat()
     };
     assert!(doubts("2030-01-01").contains("no holidays in 2029"));
-
-    assert!(doubts("2027-10-01,共7天").contains("no dates are read"));
     assert_eq!(doubts("2028-01-03,调休"), "");
 }
 
@@ -242,19 +241,13 @@ fn the_gaps_in_a_list_of_trading_days_are_its_holidays() {
 fn only_days_off_become_holidays() {
     for file in [
         "2027-10-01,the next working day is 8 October",
-        "日期,备注\n2027-10-01,10月9日上班",
         "date,status\n2027-10-01,closed\n2027-11-26,early close",
         "1955/1/1\n2027/10/1",
         "1959/4/10,休日（祝日扱い）\n2027/10/1,元日",
         &events(&["DTSTART:20271001|DTEND:20271001T050001Z"]),
-        r#"[{"date":"2027-10-01","countryCode":"GB"},{"date":"2027-11-30","countryCode":"GB","global":false,"counties":["GB-SCT"]}]"#,
         &events(&[
             "DTSTART:20271001|X-APPLE-SPECIAL-DAY:WORK-HOLIDAY",
             "DTSTART:20271008|SUMMARY:寒露",
-        ]),
-        &events(&[
-            "DTSTART:20271001",
-            "DTSTART:20271101|SUMMARY:All Saints (regional holiday)",
         ]),
     ] {
         assert_eq!(days(file), "2027-10-01", "{file}");
@@ -279,10 +272,10 @@ fn a_legacy_encoding_is_known_by_its_words() {
 fn flags_choose_the_region_the_order_of_a_date_and_the_encoding() {
     let [region, date_format, encoding] = ["by", "dmy", "latin1"].map(|flag| Some(flag.to_owned()));
     let reading = Reading {
-        meaning: None,
         region,
         date_format,
         encoding,
+        ..Reading::default()
     };
     let dates = import::parse(
         b"Datum;Name;Bundesland\n6.1.2027;K\xf6nige;BW,BY\n8.3.2027;Frauentag;BE",
@@ -302,4 +295,153 @@ fn a_file_of_workdays_removes_no_holiday() {
         .expect("valid")
         .replacing_span(&stored);
     assert_eq!(dates.applied_to(&stored).holidays, stored.holidays);
+}
+
+fn with_flag(file: &str, flag: &str) -> Result<Dates, String> {
+    #[derive(clap::Parser)]
+    struct Flags {
+        #[command(flatten)]
+        reading: Reading,
+    }
+    let (name, value) = flag.split_once(' ').expect("a flag and its value");
+    let flags = <Flags as clap::Parser>::try_parse_from(["import", name, value.trim_matches('\'')]);
+    import::parse(
+        file.as_bytes(),
+        &flags.expect(flag).reading,
+        &CalendarDefinition::default(),
+    )
+}
+
+/// Checks that the file is refused, that the suggested flag works, and that `flag` gives the wanted days of 2027.
+#[track_caller]
+fn asks(file: &str, flag: &str, wanted: &str) {
+    let question = refusal(file);
+    let (_, suggested) = question.rsplit_once("for example: ").expect(&question);
+    let next = with_flag(file, suggested).err().unwrap_or_default();
+    assert!(
+        next.is_empty() || next.contains("for example") && !next.ends_with(suggested),
+        "{next}"
+    );
+    assert_eq!(listed(&with_flag(file, flag).expect(flag)).replace("2027-", ""), wanted);
+}
+
+#[test]
+fn an_end_that_may_be_exclusive_is_asked_about() {
+    asks("start,end\n2027-03-03,2027-03-04", "--end exclusive", "03-03");
+    asks("start,end\n2027-03-03,2027-03-04", "--end inclusive", "03-03 03-04");
+    asks(
+        &events(&["DTSTART:20270101|DTEND:20270101", "DTSTART:20270303|DTEND:20270304"]),
+        "--end inclusive",
+        "01-01 03-03 03-04",
+    );
+}
+
+#[test]
+fn a_length_or_a_single_day_proves_that_ends_are_inclusive() {
+    assert_eq!(days("start,end,days\n2027-03-03,2027-03-04,2"), "2027-03-03 2027-03-04");
+    assert!(days("start,end\n2027-01-01,2027-01-01\n2027-03-03,2027-03-05").ends_with("03-05"));
+}
+
+#[test]
+fn an_unread_column_with_dates_or_durations_is_asked_about() {
+    asks("fecha,dias\n2027-03-03,2", "--column dias=days", "03-03 03-04");
+    asks("date,note\n2027-03-03,2 days", "--column note=days", "03-03 03-04");
+    asks(
+        "date,swap\n2027-03-03,\"2027-03-06,2027-03-13\"",
+        "--column swap=workday",
+        "03-03 +03-06 +03-13",
+    );
+    asks(
+        "holidays,days,swap\n2027-03-03,2,2027-03-06、2027-03-13",
+        "--column swap=workday",
+        "03-03 03-04 +03-06 +03-13",
+    );
+    asks("2027-10-01,共7天", "--as holidays", "10-01");
+}
+
+#[test]
+fn a_mix_of_kinds_is_asked_about_in_any_language() {
+    asks(
+        "date,name,laji\n2027-01-01,A,vapaa\n2027-01-06,B,vapaa\n2027-04-30,C,lyhyt",
+        "--kind *=holiday",
+        "01-01 01-06 04-30",
+    );
+    asks(
+        "date,type\n2027-01-01,public\n2027-01-04,bank",
+        "--kind bank=skip",
+        "01-01",
+    );
+    asks(
+        "2027-01-01,Újév\n2027-03-06,Munkanap\n2027-10-09,Munkanap",
+        "--kind munkanap=workday",
+        "01-01 +03-06 +10-09",
+    );
+    asks(
+        r#"{"holidays": ["2027-01-01"], "eves": ["2027-04-30"]}"#,
+        "--kind eves=skip",
+        "01-01",
+    );
+    asks(
+        "date,holiday\n2027-01-01,true\n2027-02-14,false\n2027-12-31,false",
+        "--kind *=skip",
+        "01-01",
+    );
+    asks(
+        &events(&["DTSTART:20270101", "DTSTART:20270104T120000"]),
+        "--kind *=skip",
+        "01-01",
+    );
+    asks(
+        &events(&["DTSTART:20270101", "DTSTART:20271101|SUMMARY:A (regional holiday)"]),
+        "--region none",
+        "01-01",
+    );
+}
+
+#[test]
+fn a_regional_holiday_without_regions_applies_in_all_of_them() {
+    let file = "Date;Type;Scope;Name;States\n2027-01-06;Public;Regional;A;BW,BY\n2027-12-25;Public;Regional;B;";
+    asks(file, "--region BY", "01-06 12-25");
+    asks(file, "--region none", "12-25");
+}
+
+#[test]
+fn the_regions_of_a_thunderbird_calendar_are_read() {
+    let event = |day, regions, kind| {
+        format!(
+            "DTSTART:2027{day}|UID:{:032}-2027-{regions}|CATEGORIES:Holidays|DESCRIPTION:{kind}",
+            0
+        )
+    };
+    let file = events(&[
+        &event("0106", "bw-by", "Local holiday -|SUMMARY:A (BW, BY)"),
+        &event("0201", "all-except-by", "Local holiday -|SUMMARY:B (All except BY)"),
+        &event("0308", "be", "Local holiday"),
+        &event("0326", "all", "Christian"),
+    ]);
+    asks(&file, "--region BY", "01-06 03-26");
+    asks(&file, "--region BE", "02-01 03-08 03-26");
+}
+
+#[test]
+fn the_order_of_day_and_month_is_asked_about_unless_a_date_proves_it() {
+    asks("01/05/2027", "--date-format mdy", "01-05");
+    assert_eq!(days("01/05/2027\n24/12/2027"), "2027-05-01 2027-12-24");
+}
+
+#[test]
+fn a_gap_in_a_list_of_all_weekends_is_asked_about() {
+    let weekends =
+        between(date("2027-01-01"), date("2027-03-01")).filter(|day| day.0.weekday().to_monday_one_offset() > 5);
+    let file = weekends
+        .map(|day| day.to_string() + "\n")
+        .collect::<String>()
+        .replace("2027-02-06\n", "");
+    assert!(refusal(&file).contains("--as days-off"));
+    assert!(listed(&with_flag(&file, "--as days-off").expect("valid")).ends_with("02-28 +2027-02-06"));
+}
+
+#[test]
+fn a_misspelt_kind_is_refused() {
+    assert!(with_flag("2027-01-01,Eve", "--kind evee=skip").is_err());
 }

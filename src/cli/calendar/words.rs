@@ -27,12 +27,17 @@ pub(super) enum Column {
     Observed,
     Kind,
     Region,
+    Name,
     Remark,
     Ignored,
     Other,
 }
 
-const COLUMNS: [(Column, &str); 13] = [
+const COLUMNS: [(Column, &str); 14] = [
+    (
+        Column::Name,
+        "title summary subject nom nome nombre bezeichnung 名称 节日",
+    ),
     (
         Column::Of(Mark::Off),
         "holiday holidays isholiday isoffday closed isclosed feiertag 节假日 放假日期 休市日期 是否放假 是否节假日 是否休市 休日 祝日 祝日名 officeclosed",
@@ -57,7 +62,7 @@ const COLUMNS: [(Column, &str); 13] = [
     (Column::Observed, "observed observance observeddate"),
     (
         Column::Kind,
-        "type types kind status category holidaytype daytype typ 类型 区分 種別 art 类别 状态",
+        "type types kind status category categories holidaytype daytype typ 类型 区分 種別 art 类别 状态",
     ),
     (
         Column::Region,
@@ -70,7 +75,7 @@ const COLUMNS: [(Column, &str); 13] = [
     ),
     (
         Column::Ignored,
-        "id no index row 序号 bunting alldayevent reminderonoff reminderdate private starttime fixed substitute weekday dayofweek pretradedate createdat updatedat",
+        "id uid uuid url no index row 序号 bunting alldayevent reminderonoff reminderdate private starttime endtime fixed substitute weekday dayofweek pretradedate createdat updatedat",
     ),
 ];
 
@@ -78,7 +83,7 @@ const MARKS: [(Mark, &str); 4] = [
     (
         Mark::Off,
         "holiday public publicholiday bank bankholiday national nationalholiday federal federalholiday statutory statutoryholiday closed off \
-     dayoff nonworkingday feiertag gesetzlicherfeiertag 休 休息 休息日 休市 休日 祝日 放假 休業 休業日 假期 节假日 公众假期 法定假日 法定节假日 非工作日",
+     dayoff nonworkingday substituteholiday feiertag gesetzlicherfeiertag 休 休息 休息日 休市 休日 祝日 放假 休業 休業日 假期 节假日 公众假期 法定假日 法定节假日 非工作日",
     ),
     (
         Mark::Worked,
@@ -92,14 +97,18 @@ const MARKS: [(Mark, &str); 4] = [
     ),
     (
         Mark::Regional,
-        "regional regionalholiday stateholiday localholiday regionalerfeiertag",
+        "local commonlocalholiday regional regionalholiday stateholiday localholiday regionalerfeiertag",
     ),
 ];
 
+/// The kind of a row with "no" in a column of holidays.
+pub(super) const NO_HOLIDAY: &str = "not a holiday";
+/// Texts that many holidays share without being another kind of day.
+pub(super) const NEUTRAL: &str = "observed substituteday fullday";
 /// Days that calendars for phones list beside the holidays, and that hardly any bank takes off.
 const CUSTOMS: &str = "valentinesday halloween mothersday fathersday groundhogday aprilfoolsday taxday palmsunday ashwednesday muttertag \
     valentinstag aschermittwoch rosenmontag 母亲节 父亲节 情人节 元宵节 七夕 七夕节 教师节 植树节 立春 大寒 母の日 節分";
-const WORK_WORDS: &str = "workday workingday makeup 补班 補班 上班 工作日 调休 出勤 営業";
+const WORK_WORDS: &str = "workday working open makeup 补班 補班 上班 工作日 调休 出勤 営業";
 const DOUBT_WORDS: &str =
     "observance earlyclos closesearly closeearly halfday halfworking regional optional notapublicholiday 半天 半日";
 
@@ -123,14 +132,22 @@ fn has_any(list: &str, text: &str) -> bool {
 }
 
 pub(super) fn column(heading: &str) -> Column {
+    let is_name = normal(heading).starts_with("name") || is_in("localname holidayname", heading);
     COLUMNS
         .iter()
         .find(|(_, list)| is_in(list, heading))
-        .map_or(Column::Other, |(column, _)| *column)
+        .map_or(if is_name { Column::Name } else { Column::Other }, |(column, _)| {
+            *column
+        })
 }
 
 pub(super) fn mark(cell: &str) -> Option<Mark> {
     MARKS.iter().find(|(_, list)| is_in(list, cell)).map(|(mark, _)| *mark)
+}
+
+/// The mark of a list such as `Public,Bank`. A day off outweighs the other items.
+pub(super) fn mark_of_list(list: &str) -> Option<Mark> {
+    list.split(',').filter_map(mark).min_by_key(|mark| *mark != Mark::Off)
 }
 
 pub(super) fn yes_or_no(cell: &str) -> Option<bool> {
@@ -167,13 +184,8 @@ pub(super) fn names_other_days(text: &str) -> bool {
     has_length || text.contains('月') && has_any("上班 补班 補班", text)
 }
 
-/// Why a date without a marker may be no holiday.
-pub(super) fn doubt(name: &str, is_weekend: bool) -> Option<String> {
-    if parts(name).any(|part| is_in(CUSTOMS, part)) {
-        return Some(format!(
-            "{name:?} is hardly a day off, so the file seems to have observances that it does not mark"
-        ));
-    }
+/// Whether a name suggests that its date may be no holiday.
+pub(super) fn is_doubtful(name: &str, is_weekend: bool) -> bool {
     let is_code = |word: &&str| (2..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
     let names_regions = name
         .split_once('(')
@@ -184,6 +196,9 @@ pub(super) fn doubt(name: &str, is_weekend: bool) -> Option<String> {
         .as_bytes()
         .windows(3)
         .any(|three| matches!(three, [b'0'..=b'9', b'a' | b'p', b'm']));
-    (has_hour || names_regions || has_any(DOUBT_WORDS, name) || is_weekend && has_any(WORK_WORDS, name))
-        .then(|| format!("it is unclear whether {name:?} is a day off"))
+    has_hour
+        || names_regions
+        || parts(name).any(|part| is_in(CUSTOMS, part))
+        || has_any(DOUBT_WORDS, name)
+        || is_weekend && has_any(WORK_WORDS, name)
 }

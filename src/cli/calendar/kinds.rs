@@ -1,0 +1,226 @@
+//! Finds out whether a file mixes kinds of days or regions, and asks about those that neither the file nor a flag explains. No I/O.
+//!
+//! A mix shows in the structure, whatever the language: a text that several differently named rows share, and that others lack, sorts
+//! the rows into kinds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::civil::Weekday;
+
+use crate::calendar::entry::{Entry, Field, Reading, assigned, question};
+use crate::calendar::words::{self, Mark, NEUTRAL, normal};
+use xcron_types::text::{counted, escaped};
+
+/// The most kinds or regions that a question lists.
+const LISTED_MAX: usize = 60;
+
+/// Removes the entries of other regions, and returns how many there were.
+pub(super) fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Result<usize, String> {
+    if entries
+        .iter()
+        .flat_map(|entry| &entry.country)
+        .collect::<BTreeSet<_>>()
+        .len()
+        > 1
+    {
+        for entry in &mut *entries {
+            entry.regions.extend(entry.country.take());
+        }
+    }
+    let all: BTreeSet<String> = entries.iter().flat_map(|entry| entry.regions.clone()).collect();
+    let none = entries.iter().any(|entry| entry.regions.is_empty()).then_some("none");
+    let ask = |why: String| {
+        let choices: Vec<_> = none
+            .into_iter()
+            .chain(all.iter().map(String::as_str))
+            .take(LISTED_MAX)
+            .collect();
+        let text = format!(
+            "{why}: pass --region with one or more of {}",
+            escaped(&choices.join(", "))
+        );
+        Err(question(&text, "--region", choices.first().unwrap_or(&"none")))
+    };
+    let before = entries.len();
+    if let Some(wanted) = wanted {
+        let has = |regions: &BTreeSet<String>, name: &str| regions.iter().any(|region| normal(region) == normal(name));
+        let names = || wanted.split(',').filter(|name| *name != "none");
+        if let Some(unknown) = names().find(|name| !has(&all, name)) {
+            return ask(format!("the file has no region {unknown:?}"));
+        }
+        entries.retain(|entry| {
+            entry.regions.is_empty() || names().any(|name| has(&entry.regions, name) != entry.excludes_regions)
+        });
+    } else if let Some(entry) = entries.iter().find(|entry| {
+        !entry.regions.is_empty()
+            && (none.is_some() || entry.excludes_regions || entry.regions != all)
+            && entry.mark != Some(Mark::Ordinary)
+    }) {
+        return ask(format!("{} applies only in some regions", entry.summary()));
+    }
+    for entry in entries.iter_mut().filter(|entry| entry.mark == Some(Mark::Regional)) {
+        if !entry.regions.is_empty() {
+            (entry.mark, entry.is_typed) = (Some(Mark::Off), false);
+        } else if wanted != Some("none") {
+            entry.doubt(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
+        }
+    }
+    Ok(before - entries.len())
+}
+
+/// The fields that sort the rows into kinds.
+fn sorting_fields(entries: &[Entry]) -> BTreeSet<Field> {
+    let mut groups = BTreeMap::<_, Vec<&Entry>>::new();
+    for entry in entries {
+        for unread in entry
+            .unread
+            .iter()
+            .filter(|(_, text)| !text.is_empty() && !words::is_in(NEUTRAL, text))
+        {
+            groups.entry(unread).or_default().push(entry);
+        }
+    }
+    let mut filled = BTreeMap::<_, usize>::new();
+    for ((field, _), rows) in &groups {
+        *filled.entry(field).or_default() += rows.len();
+    }
+    let sorting = groups.iter().filter(|((field, _), rows)| {
+        // "Spring Festival, day 2" is not another name than "Spring Festival, day 1".
+        let names: BTreeSet<_> = rows
+            .iter()
+            .map(|row| row.names.concat().replace(char::is_numeric, ""))
+            .collect();
+        rows.len() < entries.len()
+            && match field {
+                Field::Column(_) => names.len() >= 2 || filled[field] < entries.len(),
+                Field::Prose(_) => names.len() >= 3 && rows.iter().any(|row| row.mark.is_none()),
+            }
+    });
+    sorting.map(|((field, _), _)| field.clone()).collect()
+}
+
+/// Marks the entries that differ from the others in a way that is not understood.
+pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
+    let is_weekend = |entry: &Entry| {
+        entry
+            .spans
+            .iter()
+            .all(|(first, _)| weekend.contains(&first.0.weekday()))
+    };
+    let is_bank = |entry: &Entry| words::is_in("bank bankholiday", entry.kind.as_deref().unwrap_or_default());
+    let is_denied = |entry: &Entry| entry.kind.as_deref() == Some(words::NO_HOLIDAY);
+    let holidays = || {
+        entries
+            .iter()
+            .filter(|entry| entry.is_typed && entry.mark == Some(Mark::Off))
+    };
+    let (marks_holidays, has_public) = (holidays().next().is_some(), holidays().any(|entry| !is_bank(entry)));
+    let is_mixed = entries.iter().any(|entry| entry.kind != entries[0].kind);
+    // "Not a holiday" means work if it is only on weekends, or in a list of all days. Otherwise it may mean an observance.
+    let denied_weekdays = entries
+        .iter()
+        .filter(|entry| is_denied(entry) && !is_weekend(entry))
+        .count();
+    let lists_all_days = entries
+        .windows(2)
+        .all(|pair| match (&pair[0].spans[..], &pair[1].spans[..]) {
+            ([(one, _)], [(next, _)]) => (next.0 - one.0).get_days().abs() <= 3,
+            _ => false,
+        });
+    let (fields, weekend_names) = (sorting_fields(entries), weekend_names(entries, weekend));
+    for entry in entries {
+        let is_unmarked = entry.mark.is_none();
+        let text = entry.unread.iter().find(|(field, text)| {
+            // A long text tells of customs and of other days.
+            let may_mean_work = is_weekend(entry) && !text.contains(char::is_numeric) && !text.contains("调休");
+            (is_unmarked || entry.mark == Some(Mark::Off) && matches!(field, Field::Column(_)))
+                && !text.is_empty()
+                && !words::is_in(NEUTRAL, text)
+                && (fields.contains(field) || text.len() <= 40 && words::is_doubtful(text, may_mean_work))
+        });
+        let kind = match (&entry.kind, text) {
+            (Some(kind), _)
+                if is_unmarked && is_mixed
+                    || has_public && is_bank(entry)
+                    || is_denied(entry) && denied_weekdays > 0 && !lists_all_days =>
+            {
+                kind.clone()
+            }
+            (_, Some((Field::Column(heading), text))) => format!("{heading}: {text}"),
+            (_, Some((_, text))) => text.clone(),
+            _ if is_unmarked && weekend_names.contains(&entry.names) => entry.names.join(" "),
+            _ if is_unmarked && (marks_holidays || !fields.is_empty()) => "unmarked".to_owned(),
+            _ => continue,
+        };
+        entry.doubt(&kind);
+    }
+}
+
+/// The names that occur only on weekends, and in several months of one year. Such a name may mean "working Saturday".
+fn weekend_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>> {
+    let mut dates = BTreeMap::<_, Vec<_>>::new();
+    for entry in entries.iter().filter(|entry| !entry.names.is_empty()) {
+        dates
+            .entry(&entry.names)
+            .or_default()
+            .extend(entry.spans.iter().map(|(first, _)| first.0));
+    }
+    dates.retain(|_, dates| {
+        dates.iter().all(|date| weekend.contains(&date.weekday()))
+            && dates
+                .windows(2)
+                .any(|pair| pair[0].year() == pair[1].year() && pair[0].month() != pair[1].month())
+    });
+    dates.into_keys().cloned().collect()
+}
+
+/// Applies `--kind` and `--as`, and asks about all kinds that are still unclear.
+pub(super) fn settle(entries: &mut [Entry], reading: &Reading) -> Result<(), String> {
+    let (mut unclear, mut used) = (
+        BTreeMap::<String, (u64, String)>::new(),
+        BTreeSet::from(["*".to_owned()]),
+    );
+    for entry in &mut *entries {
+        let labels: Vec<_> = entry
+            .names
+            .iter()
+            .chain(&entry.kind)
+            .map(String::as_str)
+            .chain(entry.is_unclear.then_some("*"))
+            .collect();
+        used.extend(labels.iter().map(|label| label.trim().to_lowercase()));
+        if let Some(mark) = labels.iter().find_map(|label| assigned(&reading.kinds, label)) {
+            entry.mark = Some(mark);
+        } else if entry.is_unclear && reading.meaning.is_none() {
+            unclear
+                .entry(entry.kind.clone().unwrap_or_default())
+                .or_insert_with(|| (0, entry.summary()))
+                .0 += 1;
+        }
+    }
+    let Some((first, (count, _))) = unclear.first_key_value() else {
+        let unused = reading.kinds.iter().find(|(kind, _)| !used.contains(kind));
+        return unused.map_or(Ok(()), |(kind, _)| {
+            Err(format!("--kind: no row has the kind or name {kind:?}"))
+        });
+    };
+    let lines = unclear.iter().take(LISTED_MAX).map(|(kind, (count, example))| {
+        format!(
+            "    \"{}\": {}, such as {example}\n",
+            escaped(kind),
+            counted(*count, "row")
+        )
+    });
+    let text = format!(
+        "it is unclear whether these kinds of rows are days off:\n{}  Pass --kind KIND=holiday, KIND=workday or KIND=skip for each; the kind * stands for all the rest.\n  \
+         If a whole column is not understood, pass --column HEADING=region or HEADING=ignore instead.",
+        lines.collect::<Vec<_>>().concat()
+    );
+    // Skipping is the safer example for a rare kind, because the import lists every skipped row.
+    let is_usual = first == "unmarked" || *count * 2 > entries.len() as u64;
+    Err(question(
+        &text,
+        "--kind",
+        &format!("{first}={}", if is_usual { "holiday" } else { "skip" }),
+    ))
+}
