@@ -115,8 +115,8 @@ def settings(program: str) -> Iterator[Record]:
     for line in run(program, "config", "show").stdout.splitlines():
         if line.startswith("["):
             table = line.strip("[]") + "."
-        elif found := re.fullmatch(r"(\w+) = (.*) # default", line):
-            yield {"step": f"setting {table}{found[1]}", "setting": table + found[1], "result": found[2]}
+        elif found := re.fullmatch(r"(\w+) = (?:(.*) # default|.* # computed; default: (.*))", line):
+            yield {"step": f"setting {table}{found[1]}", "setting": table + found[1], "result": found[2] or found[3]}
 
 
 def flags(program: str, *path: str) -> Iterator[Record]:
@@ -125,7 +125,7 @@ def flags(program: str, *path: str) -> Iterator[Record]:
     found = re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+)", text, re.MULTILINE)
     names = [name for pair in found for name in pair if name]
     yield {"step": " ".join(["flags of xcron", *path]), "command": path, "flags": names, "result": []}
-    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    listed = "\n".join(re.findall(r"[Cc]ommands:\n(.*?)\n\n", text, re.DOTALL))
     for name in re.findall(r"^  (?!help )([\w-]+)", listed, re.MULTILINE):
         yield from flags(program, *path, name)
 

@@ -11,6 +11,7 @@ use hyper::header::HeaderValue;
 use url::Url;
 
 use xcron_types::limits::{BATCH_REQUEST_BYTES_MAX, BATCHED_RUNS_MAX, BODY_BYTES_MAX};
+use xcron_types::units::{read_bytes, read_secs};
 
 /// Delay of the first due time with `--pending`, in seconds. One day, so that no task is due during a run.
 const PENDING_DELAY_S: u64 = 86_400;
@@ -77,10 +78,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<f64>,
     /// Seconds until the first task is due. Must be longer than the creates take.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
+    #[arg(long, value_name = "SECONDS", value_parser = read_secs, default_value_t = 5)]
     delay: u64,
     /// Spread the due times evenly over this many seconds; 0 puts all in one second [default: 0, or see --rate].
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = read_secs)]
     spread: Option<u64>,
     /// Use millisecond due times, through /v1/tasks, instead of whole seconds.
     #[arg(long)]
@@ -93,6 +94,7 @@ pub struct BenchArgs {
     pub(super) compare: Option<PathBuf>,
     /// Size of the callback's JSON body, in bytes; fewer than 10 give `{}`.
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
+    #[arg(value_parser = |text: &str| usize::try_from(read_bytes(text)?).map_err(|_| "is too large"))]
     body_bytes: usize,
     /// Delivery guarantee of the tasks.
     #[arg(long, value_name = "HOW", default_value = AT_LEAST_ONCE, value_parser = [AT_LEAST_ONCE, AT_MOST_ONCE])]
@@ -105,7 +107,7 @@ pub struct BenchArgs {
     #[arg(long)]
     pending: bool,
     /// Seconds to wait for missing callbacks after the last due time.
-    #[arg(long, value_name = "SECONDS", default_value_t = 15)]
+    #[arg(long, value_name = "SECONDS", value_parser = read_secs, default_value_t = 15)]
     wait: u64,
     /// Where to listen for callbacks; nodes must be able to reach this address.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]

@@ -137,7 +137,7 @@ fn callbacks(callbacks: &Callbacks, interrupted: bool) -> Rows {
         ("repeated", thousands(callbacks.repeated)),
     ];
     let rare = [
-        ("repeated as another fire", callbacks.refired),
+        ("repeated as another run", callbacks.refired),
         ("first seen on a retry", callbacks.retried),
         ("called, create unknown", callbacks.unknown_called),
         ("called, create refused", callbacks.refused_called),

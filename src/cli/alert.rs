@@ -81,7 +81,7 @@ pub(super) struct Fields {
     /// Report jobs and requests that run longer than this
     #[arg(long, value_name = "DURATION")]
     running_longer_than: Option<Duration>,
-    /// Report recurring tasks without a delivered run for this long
+    /// Report recurring tasks without a successful run for this long
     #[arg(long, value_name = "DURATION")]
     no_success_for: Option<Duration>,
     /// Shortest time between two messages; events in between go into one digest [default: 1m]

@@ -94,8 +94,8 @@ enum Command {
         data: PathBuf,
         #[command(flatten)]
         restore: Restore,
-        /// Run no tasks until 'xcron cluster resume-firing'; always so for a continuous backup
-        #[arg(long)]
+        /// Run no tasks until 'xcron cluster resume-runs'; always so for a continuous backup
+        #[arg(long = "hold-runs", alias = "hold-firing")]
         hold_firing: bool,
     },
 }

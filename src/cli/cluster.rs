@@ -78,8 +78,9 @@ enum Command {
         #[arg(value_name = "COUNT")]
         count: String,
     },
-    /// Resume runs after a restore or recovery with --hold-firing
-    ResumeFiring(holds::Resume),
+    /// Resume runs after a restore or recovery with --hold-runs
+    #[command(alias = "resume-firing")]
+    ResumeRuns(holds::Resume),
     /// Hold all runs and refuse writes, so that a backup has everything
     Freeze,
     /// End a freeze
@@ -104,7 +105,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             Command::Drain { node, wait } => nodes::drain(&api, show, &node, wait).await,
             Command::Remove { node, wait } => nodes::remove(&api, show, &node, wait).await,
             Command::Replicas { count } => replicas(&api, show, &count).await,
-            Command::ResumeFiring(args) => holds::resume(&api, show, &args).await,
+            Command::ResumeRuns(args) => holds::resume(&api, show, &args).await,
             Command::Freeze => holds::freeze(&api, show).await,
             Command::Unfreeze => show.done(
                 "cluster",

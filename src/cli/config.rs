@@ -17,7 +17,7 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print all settings as TOML, with the source of each value
+    /// Print the effective settings as TOML, with the source of each value
     Show(Flags),
     /// Check a configuration file; exits with 2 if it is invalid
     Check { file: PathBuf },
@@ -25,15 +25,21 @@ enum Command {
 
 /// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    match args.command {
-        Command::Show(flags) => match flags.load() {
-            Ok(loaded) => print(&config::show(&loaded))?,
-            Err(error) => return Ok(refuse(&error)),
-        },
-        Command::Check { file } => match config::check_file(&file) {
-            Ok(()) => print(&format!("{}: ok\n", file.display()))?,
-            Err(error) => return Ok(refuse(&error)),
-        },
+    let result = match args.command {
+        Command::Show(flags) => flags
+            .load()
+            .map(|loaded| (config::show(&loaded), loaded.config.warnings())),
+        Command::Check { file } => {
+            config::file_warnings(&file).map(|warnings| (format!("{}: ok\n", file.display()), warnings))
+        }
+    };
+    let (text, warnings) = match result {
+        Ok(result) => result,
+        Err(error) => return Ok(refuse(&error)),
+    };
+    print(&text)?;
+    for warning in warnings {
+        complain(&format!("warning: {warning}"));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -75,6 +75,7 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
             .0
             .map(|address| ("metrics_listen", port(address, false))),
     );
+    found.extend(config.warnings().into_iter().map(|text| ("settings", Warning(text))));
     found.extend(proxy(&config).map(|finding| ("proxy", finding)));
     found.extend(config.peer_listen.0.map(|address| ("peer_listen", port(address, true))));
     found.extend(config.join.0.iter().map(|peer| ("join", resolved(peer))));

@@ -164,7 +164,9 @@ fn problem_advice(code: &Code) -> Option<&'static str> {
         Code::Deleted => "choose another --id, or take this one back with --revive",
         Code::Finished => "'xcron task run ID' runs it once more; 'xcron task update ID' gives it a new schedule",
         Code::Firing => "try again when the run has finished; 'xcron task explain ID' shows its progress",
-        Code::Past => "--after 5s is relative to now; a timestamp needs an offset, or Z for UTC",
+        Code::Past => {
+            "check the date and its time zone; to count from now, use a duration, as in 'task create --after 5s'"
+        }
         Code::BadSchedule => "'xcron cron next EXPRESSION --human' checks a cron expression without a node",
         Code::UnknownCalendar | Code::CalendarNotFound => "'xcron calendar list' lists the calendars",
         Code::NodeNotFound => "'xcron cluster status' lists the nodes",

@@ -47,7 +47,7 @@ const PARTS_AT_ONCE: usize = 8;
 const EXAMPLES: &str = "\
 Examples:
   xcron import tasks.ndjson
-  xcron export --all --data old/xcron-data | xcron import --overdue fire
+  xcron export --all --data old/xcron-data | xcron import --overdue run
   xcron import --from crontab crontab.txt --worker jobs.toml
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
@@ -63,7 +63,7 @@ pub(super) struct Args {
     #[command(flatten)]
     foreign: Foreign,
     /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
-    #[arg(long, value_name = "WHAT", value_parser = ["skip", "fire"], conflicts_with = "from")]
+    #[arg(long, value_name = "WHAT", value_parser = ["skip".into(), clap::builder::PossibleValue::new("run").alias("fire")], conflicts_with = "from")]
     overdue: Option<String>,
     /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
     #[arg(value_name = "FILE")]
@@ -110,7 +110,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     let frozen = reading.map(|reading| xcron_runtime::clock::FrozenClock::at(reading.now.as_millis()));
     let clock = frozen.as_ref().map_or(clock, |frozen| frozen as &dyn Clock);
     let overdue = match args.overdue.as_deref() {
-        Some("fire") => Overdue::Fire,
+        Some("run" | "fire") => Overdue::Fire,
         _ => Overdue::Skip,
     };
     let tally = runtime.block_on(import(
@@ -128,7 +128,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     }
     if tally.past > 0 {
         complain(match overdue {
-            Overdue::Skip => "next: import again with --overdue fire to run the overdue one-shot tasks",
+            Overdue::Skip => "next: import again with --overdue run to run the overdue one-shot tasks",
             Overdue::Fire => "one-shot tasks that are overdue by more than their misfire.grace do not run",
         });
     }
@@ -251,9 +251,7 @@ fn in_words(loss: Loss) -> &'static str {
         Loss::MissedRun => {
             "recurring runs that were due before the import are skipped; run them with 'xcron task backfill'"
         }
-        Loss::OpenFailures => {
-            "open failures are not imported; 'xcron task failed --open' lists them in the old cluster"
-        }
+        Loss::OpenFailures => "open failures are not imported; 'xcron runs --failed' lists them in the old cluster",
         Loss::OtherNextRun => "the next run is not the exported one; check it with 'xcron task explain'",
         Loss::DisplacedRun => "a postponed run replaces the next regular run of its schedule",
         Loss::EndedInPause => "paused tasks whose schedule has ended are not imported",

@@ -22,6 +22,7 @@ mod exit;
 mod export;
 mod flow;
 mod forecast;
+mod help;
 mod import;
 mod listen;
 mod logging;
@@ -44,6 +45,7 @@ mod task;
 mod terminal;
 mod tls;
 mod token;
+mod values;
 mod worker;
 
 use std::ffi::OsString;
@@ -80,15 +82,15 @@ enum Command {
     Serve(serve::Args),
     /// Make this machine the first node of a secure cluster
     Setup(setup::SetupArgs),
-    /// Make this machine a node of the cluster that 'xcron setup' has made
+    /// Add this machine to the cluster that 'xcron setup' has made
     Join(setup::JoinArgs),
-    /// Create, list, show, update, pause, run and delete tasks
+    /// Create, list, change, run and retry tasks
     Task(task::Args),
-    /// List the runs of all tasks: those in progress, then the finished ones, newest first
+    /// List runs and open failures
     Runs(runs::Args),
-    /// Count the runs of the last 7 days, by verdict and time
+    /// Count the runs of the last 7 days, by status and time
     Stats(stats::Args),
-    /// Benchmark a cluster: create tasks, receive their callbacks, report throughput and lateness
+    /// Measure the throughput and lateness of a cluster
     Bench(xcron_bench::BenchArgs),
     /// Preview the run times of a cron expression
     Cron(cron::CronArgs),
@@ -98,31 +100,32 @@ enum Command {
     Profile(profile::Args),
     /// Create, verify and restore backups
     Backup(backup::Args),
-    /// Report cluster health as one line and an exit code, for monitoring
+    /// Report health as one line and an exit code, for monitoring
     Check(check::Args),
-    /// Check disk, clock, limits and ports before starting a node; takes the same options as `serve`
+    /// Check disk, clock, limits and ports before starting a node
+    #[command(after_help = "The options are those of 'xcron serve'.")]
     Doctor(xcron_server::config::Flags),
     /// Export the tasks of a cluster or data directory as NDJSON
     Export(export::Args),
     /// Forecast the callbacks of the next 24 hours
     Forecast(forecast::Args),
-    /// Import tasks from an export, a crontab or dkron; existing tasks are not changed
+    /// Import tasks from an export, a crontab or dkron
     Import(import::Args),
-    /// Rebuild a cluster from a surviving data directory after a permanent loss of quorum
+    /// Rebuild a cluster that has permanently lost its quorum
     Recover(recover::Args),
-    /// Show a node's time, accept a jump of its clock, or advance the test clock
+    /// Show a node's time, accept a jump, or advance the test clock
     Clock(clock::Args),
-    /// Run a local playground cluster, with a receiver that prints every callback
+    /// Run a local playground cluster that prints every callback
     Dev(dev::Args),
     /// Run a test receiver that prints every callback
     Listen(listen::Args),
     /// Run the commands in a file as long jobs
     Worker(worker::Args),
-    /// Print the secret that receivers use to verify callback signatures
+    /// Print the secret with which receivers verify callbacks
     Secret(secret::Args),
-    /// Show how the cluster differs from a file of tasks, calendars, flows, channels and alert rules
+    /// Show how the cluster differs from a file of tasks and resources
     Plan(apply::PlanArgs),
-    /// Make the cluster match such a file
+    /// Make the cluster match a file of tasks and resources
     Apply(apply::ApplyArgs),
     /// Set up the business days that schedules can follow
     #[command(after_help = calendar::EXAMPLES)]
@@ -130,7 +133,7 @@ enum Command {
     /// Rate-limit or pause the callbacks of a group of tasks
     #[command(after_help = flow::EXAMPLES)]
     Flow(Remote<flow::Command>),
-    /// Set up and test the chats, webhooks and mailboxes that alerts are sent to
+    /// Set up the chats, webhooks and mailboxes that get alerts
     #[command(after_help = channel::EXAMPLES)]
     Channel(Remote<channel::Command>),
     /// Choose which failures and delays are sent to which channels
@@ -158,6 +161,8 @@ Examples:
   xcron listen                              print every callback received
   xcron task create --after 5s --to URL     send a callback in five seconds
   xcron task list                           list tasks
+  xcron runs --failed                       list the failures that are still open
+  xcron task retry ID                       retry a failed run
   xcron cron next '0 8 * * MON-FRI'         preview a cron expression
   xcron config show                         show each setting, its value and its source
   xcron bench --tasks 1000                  benchmark the local node
@@ -249,7 +254,7 @@ impl<C: Subcommand> Remote<C> {
 
 /// All commands and their options.
 fn definition() -> clap::Command {
-    with_conventions(Cli::command())
+    help::arranged(with_conventions(Cli::command()))
 }
 
 /// Applies what holds for every command: `ls` means `list`, `--tz` means `--timezone`, and global options have their own heading.
@@ -268,7 +273,12 @@ fn with_conventions(command: clap::Command) -> clap::Command {
 
 /// Without a command, `serve` runs. It is parsed from no arguments, so that environment variables apply.
 fn parse(arguments: &[OsString]) -> Result<Command, clap::Error> {
-    match Cli::from_arg_matches(&definition().try_get_matches_from(arguments)?)?.command {
+    let mut definition = definition();
+    let matches = definition.try_get_matches_from_mut(arguments)?;
+    for warning in values::warnings(&definition, &matches) {
+        complain(&format!("warning: {warning}"));
+    }
+    match Cli::from_arg_matches(&matches)?.command {
         Some(command) => Ok(command),
         None => Ok(Command::Serve(serve::Args::parse_from_environment()?)),
     }
@@ -346,5 +356,22 @@ mod tests {
     #[test]
     fn no_command_means_serve() {
         assert!(matches!(parse(&["xcron".into()]), Ok(Command::Serve(_))));
+    }
+
+    #[test]
+    fn every_command_is_in_a_group_of_the_help_unless_it_is_superseded() {
+        for mut command in [
+            definition(),
+            definition().find_subcommand("task").expect("defined").clone(),
+        ] {
+            let help = command.render_help().to_string();
+            for listed in command.get_subcommands().filter(|listed| listed.get_name() != "help") {
+                assert_eq!(
+                    help.contains(&format!("\n  {listed} ")),
+                    !listed.is_hide_set(),
+                    "{listed}"
+                );
+            }
+        }
     }
 }

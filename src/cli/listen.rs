@@ -17,7 +17,7 @@ use xcron_bench::callback::{ReceivedCallback, shown};
 use xcron_bench::callback::{batched_runs, lateness};
 use xcron_bench::receiver::{Receive, serve};
 use xcron_runtime::clock::Clock;
-use xcron_types::instant::{duration_ms, rfc3339_ms};
+use xcron_types::instant::{read_duration, rfc3339_ms};
 use xcron_types::limits::BATCHED_BYTES_MAX;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
@@ -46,13 +46,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "STATUS", default_value = "204")]
     answer: StatusCode,
     /// Delay before every response, such as 500ms or 15s
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = delay)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = |text: &str| read_duration(text).map(Duration::from_millis))]
     after: Duration,
-}
-
-fn delay(text: &str) -> Result<Duration, &'static str> {
-    let ms = duration_ms(text).ok_or("must be a duration such as 500ms or 15s")?;
-    Ok(Duration::from_millis(ms))
 }
 
 fn signing_secret(text: &str) -> Result<SigningSecret, &'static str> {

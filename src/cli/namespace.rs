@@ -50,7 +50,7 @@ pub(super) struct Limits {
     #[arg(long, value_name = "COUNT")]
     creates_per_second: Option<u64>,
     /// Maximum size of a task, including its URL, headers and body
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = xcron_types::units::read_bytes)]
     task_bytes: Option<u64>,
     /// Maximum attempts started per second, across the cluster
     #[arg(long, value_name = "COUNT")]

@@ -16,6 +16,7 @@ use xcron_types::text::{escaped, escaped_json};
 mod fields;
 pub(super) mod table;
 pub(super) mod times;
+pub(super) mod words;
 pub(super) mod yaml;
 
 /// The flags that select the output format.
@@ -36,7 +37,7 @@ pub(super) struct Show {
     json: bool,
     /// Show times in UTC instead of the task's time zone; piped output always uses UTC
     #[arg(long, global = true)]
-    utc: bool,
+    pub(super) utc: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

@@ -17,7 +17,7 @@ use xcron_types::id::GroupId;
 const EXAMPLES: &str = "\
 Examples:
   xcron recover --as-sole-voter --data /var/lib/xcron          show what survived, and confirm
-  xcron recover --as-sole-voter --data /var/lib/xcron --yes --hold-firing
+  xcron recover --as-sole-voter --data /var/lib/xcron --yes --hold-runs
 
 Use this only when the other nodes are permanently lost. Writes that did not reach this directory are lost.
 Never restart another node with its old data: its tasks would run twice.";
@@ -35,8 +35,8 @@ pub(super) struct Args {
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Run no tasks until 'xcron cluster resume-firing', so that missing flows and their pauses can be imported first
-    #[arg(long)]
+    /// Run no tasks until 'xcron cluster resume-runs', so that missing flows and their pauses can be imported first
+    #[arg(long = "hold-runs", alias = "hold-firing")]
     hold_firing: bool,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         let cluster = directory.become_sole_voter().await?;
         print(&done(cluster, &survey))?;
         if args.hold_firing {
-            print("Runs are on hold until you run 'xcron cluster resume-firing'\n")?;
+            print("Runs are on hold until you run 'xcron cluster resume-runs'\n")?;
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -151,7 +151,7 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
         );
         if !holds_firing {
             lines.push(
-                "  Tasks of paused flows run as soon as this node starts, unless you add --hold-firing.".to_owned(),
+                "  Tasks of paused flows run as soon as this node starts, unless you add --hold-runs.".to_owned(),
             );
         }
         lines.push(
@@ -161,7 +161,7 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
     let all = if has_directory { "" } else { " --all" };
     lines.extend([
         "To restore what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
-        format!("  xcron export --data DIR --only-groups {to_import}{all} | xcron import --overdue fire"),
+        format!("  xcron export --data DIR --only-groups {to_import}{all} | xcron import --overdue run"),
     ]);
     lines.join("\n") + "\n"
 }

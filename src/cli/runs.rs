@@ -7,23 +7,28 @@ use crate::complain;
 use crate::online::{Api, Online};
 use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional};
-use crate::task::failed::since;
+use crate::output::words::{api_word, for_people};
+use crate::task::failed;
 use crate::task::paging::{Items, require_all_groups};
-use crate::task::schedule::look_up_zone;
+use crate::task::schedule::{in_zone_of, look_up_zone};
+use crate::values::past_time;
 use xcron_types::common::Label;
-use xcron_types::json::{Duration, Timestamp};
+use xcron_types::fires::{FailedFilter, FailedVerdict};
+use xcron_types::instant::Written;
+use xcron_types::json::{Duration, ScheduleTime, Timestamp};
 use xcron_types::runs::{Run, RunFilter, RunPage, RunStatus};
 use xcron_types::task::Verdict;
 
 const EXAMPLES: &str = "\
 Examples:
   xcron runs                                     what is going on, and the latest results
-  xcron runs --since 12h --verdict failed        what failed last night
+  xcron runs --failed                            what still needs 'task retry' or 'task resolve'
+  xcron runs --since 12h --status failed         what failed last night
   xcron runs --status running
   xcron runs --task clearing -o wide
   xcron runs --label team=billing -o json
 
-Runs are kept for 7 days. One-shots that were delivered, or deleted before any attempt, are only counted: see 'xcron stats'.";
+Runs are kept for 7 days. One-shots that succeeded, or were deleted before any attempt, are only counted: see 'xcron stats'.";
 
 /// The most running runs, and the most retrying ones, that are shown before the finished ones.
 const IN_PROGRESS_SHOWN: u32 = 10;
@@ -32,11 +37,17 @@ const IN_PROGRESS_SHOWN: u32 = 10;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// Only `running`, `retrying` or `finished` runs [default: up to 10 running and 10 retrying ones, then the finished ones]
-    #[arg(long)]
-    status: Option<RunStatus>,
-    /// Only `delivered`, `failed`, `skipped` or `cancelled` runs
-    #[arg(long)]
+    /// List the open failures, however old: runs that still need a retry or to be resolved, oldest first
+    #[arg(long, conflicts_with_all = ["status", "verdict", "until"])]
+    failed: bool,
+    /// With --failed: show the last attempt of each run with its response, error and job output
+    #[arg(long, requires = "failed")]
+    responses: bool,
+    /// Only runs with this status [default: up to 10 running and 10 retrying ones, then the finished ones]
+    #[arg(long, value_parser = ["running", "retrying", "finished", "succeeded", "failed", "skipped", "cancelled"])]
+    status: Option<String>,
+    /// Superseded by --status
+    #[arg(long, hide = true, value_parser = api_word::<Verdict>)]
     verdict: Option<Verdict>,
     /// Only runs of this task
     #[arg(long, value_name = "ID")]
@@ -48,11 +59,11 @@ pub(super) struct Args {
     #[arg(long, value_name = "URL")]
     target: Option<String>,
     /// Only runs that ended since this time, or within this duration, such as 12h
-    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
-    since: Option<Timestamp>,
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_time)]
+    since: Option<ScheduleTime>,
     /// Only runs that ended before this time, or more than this duration ago
-    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
-    until: Option<Timestamp>,
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_time)]
+    until: Option<ScheduleTime>,
     /// Maximum number of runs to list for each status
     #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
@@ -73,12 +84,12 @@ const RUNS: Table<Run> = Table {
         Column::text("response", response),
         Column::time("ended", |run: &Run| optional(run.ended_at)).wide(),
         Column::time("retry at", |run: &Run| optional(run.retry_at)).wide(),
-        Column::text("trigger", |run: &Run| run.trigger.to_string()).wide(),
+        Column::text("trigger", |run: &Run| for_people(run.trigger.name()).to_owned()).wide(),
         Column::text("target", |run: &Run| optional(run.target.as_ref())).wide(),
         Column::id("webhook-id", |run: &Run| optional(run.fire_id.as_ref())).wide(),
     ],
     id: |run| optional(run.fire_id.as_ref()),
-    if_empty: "no runs; one-shots that were delivered are only counted: see 'xcron stats'",
+    if_empty: "no runs; one-shots that succeeded are only counted: see 'xcron stats'",
 };
 
 /// Runs the command.
@@ -90,15 +101,16 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 impl Args {
     /// The lists to print, each with its limit.
-    fn lists(&self) -> Vec<(RunFilter, u32)> {
+    fn lists(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
+        let status = self.status.as_deref().unwrap_or_default();
         let asked = RunFilter {
-            status: self.status,
-            verdict: self.verdict,
+            status: status.parse().ok(),
+            verdict: api_word(status).ok().or(self.verdict),
             task: self.task.clone(),
             label: self.labels.clone(),
             target: self.target.clone(),
-            since: self.since,
-            until: self.until,
+            since,
+            until,
         };
         // A run in progress ends after any `--since`.
         let in_progress = |status| RunFilter {
@@ -115,8 +127,26 @@ impl Args {
     }
 
     async fn list(&self, api: &Api) -> anyhow::Result<()> {
+        let task = self.task.as_deref();
+        let instant = async |time| match time {
+            Some(ScheduleTime(Written::Local(ms))) if self.show.utc => Ok(Some(Timestamp::from_millis(ms))),
+            time => in_zone_of(api, task, time).await,
+        };
+        let (since, until) = (instant(self.since).await?, instant(self.until).await?);
+        if self.failed {
+            let mut request = api.sdk().list_open_failures(&FailedFilter {
+                verdict: Some(FailedVerdict::Failed),
+                since,
+                label: self.labels.clone(),
+                target: self.target.clone(),
+            });
+            if let Some(task) = task {
+                request = request.param("task", task);
+            }
+            return failed::list(api, self.show, request, self.limit, self.responses).await;
+        }
         let (mut rows, mut notes, mut missing_groups) = (Vec::new(), Vec::new(), 0);
-        for (filter, limit) in self.lists() {
+        for (filter, limit) in self.lists(since, until) {
             let mut truncated = None;
             let note = |page: &RunPage| truncated = truncated.max(page.truncated_before);
             let mut runs = Items::read_with(api.sdk().list_runs(&filter), "runs", limit, note).await?;
@@ -158,9 +188,9 @@ impl Args {
 }
 
 fn status(run: &Run) -> String {
-    match (run.verdict, run.progress) {
+    match (run.verdict.map(|verdict| for_people(verdict.name())), run.progress) {
         (Some(verdict), _) if run.dues > 1 => format!("{verdict} ({} runs)", run.dues),
-        (Some(verdict), _) => verdict.to_string(),
+        (Some(verdict), _) => verdict.to_owned(),
         (None, Some(progress)) => format!("{} {:.0}%", run.status, progress * 100.0),
         (None, None) => run.status.to_string(),
     }
@@ -196,7 +226,9 @@ mod tests {
 
     fn queries(flags: &str) -> Vec<String> {
         let cli = Cli::try_parse_from(["runs"].into_iter().chain(flags.split_whitespace()));
-        let lists = cli.expect("valid").args.lists().into_iter();
+        let args = cli.expect("valid").args;
+        let [since, until] = [args.since, args.until].map(|time| time?.timestamp());
+        let lists = args.lists(since, until).into_iter();
         (lists.map(|(filter, limit)| format!("{} {limit}", xcron_types::query::encode(&filter)))).collect()
     }
 
@@ -214,6 +246,7 @@ mod tests {
     fn a_status_a_verdict_or_an_end_selects_one_list() {
         assert_eq!(queries("--status running --limit 70"), ["status=running 70"]);
         assert_eq!(queries("--verdict failed"), ["verdict=failed 50"]);
+        assert_eq!(queries("--status succeeded"), ["verdict=delivered 50"]);
         assert_eq!(queries("--until 1h").len(), 1);
     }
 }

@@ -23,8 +23,7 @@ Examples:
   xcron secret billing --api https://10.0.0.1:8000          # from a node, with an admin token
   xcron task create --sign-with billing --after 5s --to http://127.0.0.1:9000/
 
-The secret is requested from a node if you pass --api, --profile or --token-file, or if there is no ./xcron-data and you have
-a token, XCRON_API or a current profile.
+The secret is requested from a node if you pass --api, --profile or --token-file, or if there is no ./xcron-data.
 While the cluster secret is being rotated, two secrets are printed: receivers should accept both.";
 
 #[derive(Debug, clap::Args)]
@@ -55,10 +54,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let is_named = file.secret_file.is_some() || file.data != Path::new(DATA);
     let has_file = file.data.join(SECRET_FILE).exists();
     let has_node = api.has_token() || Online::has_default_node();
-    let secrets = if !is_named && (args.online.has_node_flag() || (has_node && !has_file)) {
+    let secrets = if !is_named && (args.online.has_node_flag() || !has_file) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime
-            .block_on(api.sdk().get_secret(name.as_str()).into_future())?
+            .block_on(api.sdk().get_secret(name.as_str()).into_future())
+            .context("cannot get the secret from a node (to compute it locally, pass --data or --secret-file)")?
             .secrets
     } else {
         if !is_named && has_node {

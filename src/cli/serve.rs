@@ -33,6 +33,7 @@ const _: () = assert!(BLOCKING_END_TIMEOUT.as_millis() < signals::END_GRACE.as_m
 
 pub(super) const EXAMPLES: &str = "\
 Each setting can be a flag, an environment variable, or an entry in the configuration file, in that order of precedence.
+Sizes and durations may have a unit, such as 2GiB or 30s.
 
 Examples:
   xcron serve
@@ -92,6 +93,9 @@ pub(super) fn run_with(config: Config, clock: Arc<dyn Clock>, until_stdin_ends: 
 
 fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> anyhow::Result<()> {
     process::fit(&mut config, process::raise_open_files())?;
+    for warning in config.warnings() {
+        warn!("{warning}");
+    }
     if config.allow_remote && !config.require_token && !config.listen.ip().to_canonical().is_loopback() {
         warn!(
             listen = %config.listen,

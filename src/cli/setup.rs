@@ -140,6 +140,7 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
             );
         }
         node.found(&mut cluster).await?;
+        cluster.checksum = Some(cluster.checksum_of_keys());
         let file = node.files.write(
             "join.json",
             Readers::Operator,
@@ -169,15 +170,22 @@ pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {
     } else {
         &args.file
     };
-    let text = text_file::read(path, Comments::None).with_context(|| format!("cannot read {}", path.display()))?;
-    // The parser's own message could quote a key.
-    let cluster: JoinFile = serde_json::from_str(&text).map_err(|error| {
+    let bytes = text_file::bytes_at(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let cluster = JoinFile::parse(&bytes).map_err(|why| {
         usage(format!(
-            "{} is not a whole join.json of 'xcron setup' (line {})",
-            path.display(),
-            error.line()
+            "the join file {} is damaged: {why}. Copy join.json again from the machine that ran 'xcron setup'",
+            path.display()
         ))
     })?;
+    if cluster
+        .checksum
+        .as_ref()
+        .is_some_and(|written| *written != cluster.checksum_of_keys())
+    {
+        complain(
+            "warning: a key in the join file is not as 'xcron setup' wrote it: unless you have changed it, the file is damaged",
+        );
+    }
     block_on(async {
         let mut node = NewNode::write(&args.machine, &cluster)?;
         if let Some(warning) = zone::warning(args.machine.zone.as_deref(), &node.zones_of_others(&cluster).await) {
@@ -262,7 +270,6 @@ struct NewNode {
 
 impl NewNode {
     fn write(machine: &Machine, cluster: &JoinFile) -> anyhow::Result<Self> {
-        ClusterSecret::parse(&cluster.secret).context("the cluster secret cannot be used")?;
         let own = cluster.find_self(machine.host.as_ref())?;
         let mut files = NewFiles::begin(&machine.directory, &machine.data)?;
         let settings = files.write(

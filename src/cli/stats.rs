@@ -4,10 +4,11 @@ use std::process::ExitCode;
 
 use crate::online::{Api, Online};
 use crate::output::table::{Column, Table, rows};
+use crate::output::words::for_people;
 use crate::output::{Form, Show};
 use crate::print;
-use crate::task::failed::since;
 use crate::task::paging::require_all_groups;
+use crate::values::since;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::runs::{StatsBucket, StatsQuery, VerdictCounts};
 use xcron_types::text::thousands;
@@ -73,10 +74,11 @@ impl Args {
             let [delivered, failed, skipped, cancelled] =
                 [total.delivered, total.failed, total.skipped, total.cancelled].map(thousands);
             print(&format!(
-                "from {} to {}, by {}:\n{delivered} delivered, {failed} failed, {skipped} skipped, {cancelled} cancelled\n",
+                "from {} to {}, by {}:\n{delivered} {}, {failed} failed, {skipped} skipped, {cancelled} cancelled\n",
                 times.format(stats.since),
                 times.format(stats.until),
                 stats.step,
+                for_people("delivered"),
             ))?;
         }
         require_all_groups(stats.incomplete.len())

@@ -15,11 +15,12 @@ use update::Update;
 
 use crate::online::{Api, Online};
 use crate::output::Show;
+use crate::values::{future_time, period_label};
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::explain::ExplainQuery;
 use xcron_types::jobs::CancelRunRequest;
-use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
+use xcron_types::json::{Duration, RawJson, ScheduleTime};
 use xcron_types::operations::BulkAction;
 use xcron_types::periods::RunPeriod;
 use xcron_types::task::NewTask;
@@ -62,10 +63,10 @@ Examples:
   xcron task pause hello clearing
   xcron task pause --label team=billing
   xcron task run clearing --wait
-  xcron task failed --since 24h
+  xcron runs --failed --since 24h
   xcron task retry clearing --wait
   xcron task resolve clearing --note 'cleared by hand'
-  xcron task redrive --since 24h --label team=billing
+  xcron task retry --since 24h --label team=billing
 
 With several ids, each one is tried, and the exit code is that of the worst failure.";
 
@@ -90,7 +91,7 @@ enum Command {
     /// Show the definition, state and latest runs of tasks
     #[command(alias = "get")]
     Show(Ids),
-    /// Describe when a task runs, what it is waiting for, and how its latest runs ended
+    /// Describe when a task runs, what it waits for, and how it is doing
     Explain {
         #[command(flatten)]
         tasks: Ids,
@@ -100,15 +101,15 @@ enum Command {
     },
     /// List the past runs of a task, newest first
     History(History),
-    /// List the days, weeks or months of a task with --period, newest first
+    /// List the days, weeks or months of a task with --period
     Periods(periods::Periods),
-    /// List the ledgers of tasks that were deleted or have lost their --period
+    /// List the ledgers of tasks that were deleted or lost --period
     Ledgers {
         /// Maximum number of ledgers to list
         #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
-    /// Discard the ledger of a task that was deleted or has lost its --period, with its unfinished periods
+    /// Discard a retired ledger, with its unfinished periods
     PurgeLedger {
         #[command(flatten)]
         tasks: Ids,
@@ -134,9 +135,9 @@ enum Command {
         /// Reason for the pause, shown with the task
         #[arg(long)]
         note: Option<String>,
-        /// Resume automatically at this time, such as 2100-01-01T08:00:00Z
-        #[arg(long, value_name = "TIMESTAMP")]
-        until: Option<Timestamp>,
+        /// Resume automatically after a duration such as 2h, or at a time such as 2100-01-01T08:00:00Z; without an offset, it is in the task's zone
+        #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = future_time)]
+        until: Option<ScheduleTime>,
     },
     /// Resume paused tasks
     Resume(Selection),
@@ -164,22 +165,25 @@ enum Command {
     },
     /// Skip the next run
     SkipNext(Ids),
-    /// Cancel the runs that are running as long jobs or waiting for a retry, and the rest of a backfill; the schedule continues
+    /// Cancel the runs in progress; the schedule continues
+    #[command(after_help = "This cancels long jobs, runs that wait for a retry, and the rest of a backfill.")]
     CancelRun {
         #[command(flatten)]
         tasks: Ids,
         /// Cancel only the run with this webhook-id
-        #[arg(long, value_name = "ID")]
+        #[arg(long = "webhook-id", alias = "fire-id", value_name = "ID")]
         fire_id: Option<String>,
     },
-    /// Run a task again for each scheduled time in a past range, or run the open periods that begin in it
+    /// Run a past range of scheduled times, or its open periods
     Backfill(Backfill),
-    /// List the failed runs of all tasks, oldest first
+    /// List the failed runs of all tasks; superseded by 'xcron runs --failed'
+    #[command(hide = true)]
     Failed(Failed),
-    /// Retry failed runs with their original webhook-id
+    /// Retry failed runs; superseded by 'xcron task retry'
+    #[command(hide = true)]
     Redrive(Redrive),
-    /// Retry a task's failed run now, with its original webhook-id and day, even if it is waiting for its next attempt
-    Retry(retry::Retry),
+    /// Retry failed runs now, with their original webhook-id and day
+    Retry(failed::RetryArgs),
     /// Close open failures without sending anything
     #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
     #[command(mut_arg("in_doubt", |flag| flag.hide(true)))]
@@ -194,7 +198,7 @@ enum Command {
         #[arg(long)]
         note: String,
         /// The period to close, such as 2027-03-02
-        #[arg(long, value_name = "LABEL", conflicts_with_all = ["since", "dry_run"])]
+        #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with_all = ["since", "dry_run"])]
         period: Option<String>,
     },
 }
@@ -207,12 +211,12 @@ struct Create {
     #[arg(long)]
     id: Option<String>,
     /// Create the task paused
-    #[arg(long, conflicts_with_all = ["revive", "restart"])]
+    #[arg(long, conflicts_with_all = ["revive", "restart"], help_heading = "Task options")]
     paused: bool,
     /// Only check the task, and show its next runs and the request with its placeholders replaced
     #[arg(long, conflicts_with_all = ["revive", "restart"])]
     dry_run: bool,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Task options")]
     arming: lifecycle::ArmingFlags,
     #[command(flatten)]
     definition: DefinitionFlags,
@@ -251,19 +255,13 @@ impl Command {
             Self::Update(update) => update.run(api, show).await,
             Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
             Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,
-            Self::Pause { selection, note, until } => {
-                let pause = PauseRequest { until, note };
-                if selection.is_filter() {
-                    return selection.apply(api, BulkAction::Pause, Some(pause)).await;
-                }
-                act(show, &selection.ids, "paused", |id| sdk.pause_task(id, &pause)).await
-            }
+            Self::Pause { selection, note, until } => pause(api, show, &selection, note, until).await,
             Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.resume_task(id)).await,
             Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request(), wait).await,
             Self::Touch { tasks, at, after } => {
                 let touch = async |id: &str| {
-                    let at = schedule::in_zone_of(api, id, at).await?;
+                    let at = schedule::in_zone_of(api, Some(id), at).await?;
                     let response = sdk.touch_task(id, &TouchRequest { at, after }).raw().await?;
                     written::report_notes(&response.body);
                     show.done(id, &response.body, &format!("rescheduled {id}"))
@@ -294,6 +292,27 @@ impl Command {
             },
         }
     }
+}
+
+async fn pause(
+    api: &Api,
+    show: Show,
+    tasks: &Selection,
+    note: Option<String>,
+    until: Option<ScheduleTime>,
+) -> anyhow::Result<()> {
+    if tasks.is_filter() {
+        let until = schedule::in_zone_of(api, None, until).await?;
+        return tasks
+            .apply(api, BulkAction::Pause, Some(PauseRequest { until, note }))
+            .await;
+    }
+    let pause = async |id: &str| {
+        let (until, note) = (schedule::in_zone_of(api, Some(id), until).await?, note.clone());
+        let response = api.sdk().pause_task(id, &PauseRequest { until, note }).raw().await?;
+        show.done(id, &response.body, &format!("paused {id}"))
+    };
+    for_each(&tasks.ids, pause).await
 }
 
 async fn resolve_expired(api: &Api, show: Show, note: &str) -> anyhow::Result<()> {
@@ -344,7 +363,7 @@ async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
 }
 
 async fn explain(api: &Api, show: Show, id: &str, due: Option<ScheduleTime>, has_heading: bool) -> anyhow::Result<()> {
-    let due = schedule::in_zone_of(api, id, due).await?;
+    let due = schedule::in_zone_of(api, Some(id), due).await?;
     let query = ExplainQuery { due, language: None };
     let response = api.sdk().explain_task(id, &query).send().await?;
     if !show.is_for_people() {

@@ -340,7 +340,7 @@ fn named(fire: FireKey, language: Language) -> Phrase<'static> {
         Trigger::Schedule => language.t("The run scheduled for {}"),
         Trigger::Manual => language.t("The manual run of {}"),
         Trigger::Backfill => language.t("The backfill of {}"),
-        Trigger::Redrive(_) => language.t("The redrive of the failed run of {}"),
+        Trigger::Redrive(_) => language.t("The retry of the failed run of {}"),
         Trigger::Result => language.t("The result notification of {}"),
         Trigger::Period(run) => return language.t("Period {}").with(run.label()),
     }
@@ -409,7 +409,7 @@ fn outcome(outcome: &Outcome, language: Language) -> String {
         _ if matches!(outcome.reason, Reason::Missed | Reason::Restored) => {
             return why(outcome.reason, language).with(fire).into();
         }
-        Verdict::Delivered => language.t("{}: delivered at {} after {} ({})."),
+        Verdict::Delivered => language.t("{}: succeeded at {} after {} ({})."),
         Verdict::Failed => language.t("{}: failed at {} after {} ({})."),
         Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
     };

@@ -77,7 +77,7 @@ impl Chart {
             let step_ms = stats.step.as_millis();
             let until = Timestamp::from_millis((at.as_millis() / step_ms + 1) * step_ms);
             let title = v
-                .t("{}: {} delivered, {} failed, {} skipped")
+                .t("{}: {} succeeded, {} failed, {} skipped")
                 .with(v.times.absolute(at));
             let title = [counts.delivered, counts.failed, counts.skipped]
                 .map(grouped)

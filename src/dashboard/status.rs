@@ -62,7 +62,7 @@ impl Visit {
 
     pub(crate) fn verdict(&self, verdict: impl Arg<Verdict>) -> Badge {
         let text = match verdict.value() {
-            Verdict::Delivered => self.t("Delivered"),
+            Verdict::Delivered => self.t("Succeeded"),
             Verdict::Failed => self.t("Failed"),
             Verdict::Skipped => self.t("Skipped"),
             Verdict::Cancelled => self.t("Cancelled"),
@@ -97,7 +97,7 @@ impl Visit {
     pub(crate) fn tally(&self, task: &TaskInfo) -> String {
         let runs = runs_of(task);
         let count = |verdict| grouped(runs.iter().filter(|run| run.verdict == verdict).count());
-        let text = self.t("Last {} runs: {} delivered, {} failed").with(runs.len());
+        let text = self.t("Last {} runs: {} succeeded, {} failed").with(runs.len());
         text.with(count(Verdict::Delivered)).with(count(Verdict::Failed)).into()
     }
 

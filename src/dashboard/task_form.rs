@@ -263,7 +263,7 @@ fn responses(v: &Visit) -> Vec<Field> {
         Kind::Choices,
         v.t("Notify it of these results"),
     )
-    .option("delivered", v.t("Delivered"))
+    .option("delivered", v.t("Succeeded"))
     .option("failed", v.t("Failed"))
     .option("skipped", v.t("Skipped"));
     vec![

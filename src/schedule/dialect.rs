@@ -75,6 +75,22 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
         notes.push(note.with(item).with(item.replace('~', "-")).into());
     }
     let read = |dialect| Some(line::parse(expression, dialect, Seed::default()).ok()?.fields);
+    if let [_, _, dates, _, weekdays] = fields[..]
+        && dates != "*"
+        && weekdays != "*"
+        && let Some(linux) = read(Dialect::Linux)
+    {
+        // Kubernetes (robfig/cron) requires both fields if any item is a star without a step. Linux looks only at the first character.
+        let needs_both = dates
+            .split(',')
+            .chain(weekdays.split(','))
+            .any(|item| matches!(item, "*" | "?" | "*/1"));
+        match (linux.day_rule(), needs_both) {
+            (DayRule::Both, false) => notes.push(language.t("The task runs only on days that match both day fields, as in Linux cron. Kubernetes runs this line on days that match either: for that, write a range such as 1-31/2 instead of */2.").into()),
+            (DayRule::Either, true) => notes.push(language.t("The task runs on days that match either day field, as in Linux cron. Kubernetes runs this line only on days that match both: for that, replace the list that contains * with a single *.").into()),
+            _ => {}
+        }
+    }
     // Most expressions have no day of the week, and are not read again.
     if fields.len() == 6
         && fields[5] != "*"

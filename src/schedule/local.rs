@@ -7,7 +7,7 @@ use jiff::{Span, Timestamp, Zoned};
 use crate::Cron;
 use crate::calendar::{CalendarVersion, Day};
 use crate::error::CronError;
-use crate::zone::{Zone, timestamp};
+use crate::zone::{LAST_SECOND, Zone, timestamp};
 use xcron_types::instant::rfc3339_ms;
 
 /// Such as `2027-01-05 01:00:00 +08:00 (Asia/Shanghai)`. Without a known zone, such as `2027-01-04 17:00:00 UTC`.
@@ -60,6 +60,12 @@ impl LocalClock {
             AmbiguousOffset::Gap { after, .. } => self.0.stretch(local - i64::from(after.seconds())).end * 1_000,
         };
         at_ms.max(0).unsigned_abs()
+    }
+
+    /// Whether the zone has a standing rule that changes its clocks, such as daylight saving time.
+    pub fn changes_regularly(&self) -> bool {
+        // 2050-01-01: no single change is announced that far ahead.
+        self.0.stretch(2_524_608_000).end <= LAST_SECOND
     }
 
     pub fn day(&self, at_ms: u64) -> Day {

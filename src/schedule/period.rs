@@ -4,6 +4,8 @@ use jiff::civil::{Date, ISOWeekDate, Weekday};
 use serde::{Deserialize, Serialize};
 
 use crate::calendar::Day;
+use xcron_types::instant::read_date;
+use xcron_types::text::plain;
 
 /// Periods are numbered from 1970 on. A business day has the number of its date. Stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,23 +50,33 @@ impl Unit {
         }
     }
 
-    /// The reverse of [`Self::label`]. An error completes a sentence about the label.
+    /// Reads a [label](Self::label), in any spelling that dates may have. An error completes a sentence about the label.
     pub fn parse(self, label: &str) -> Result<u32, String> {
-        let week =
-            |(year, week): (&str, &str)| ISOWeekDate::new(year.parse().ok()?, week.parse().ok()?, Weekday::Monday).ok();
+        let label = plain(label).trim().to_ascii_lowercase();
+        let week = |(year, week): (&str, &str)| {
+            ISOWeekDate::new(
+                year.trim_end_matches(['-', ' ']).parse().ok()?,
+                week.parse().ok()?,
+                Weekday::Monday,
+            )
+            .ok()
+        };
         let (date, what) = match self {
-            Self::Day | Self::BusinessDay => (label.parse().ok(), "a date such as 2027-03-02"),
+            Self::Day | Self::BusinessDay => (read_date(&label).ok(), "a date such as 2027-03-02"),
             Self::Week => (
-                label.split_once("-W").and_then(week).map(ISOWeekDate::date),
+                label.split_once('w').and_then(week).map(ISOWeekDate::date),
                 "a week such as 2027-W09",
             ),
-            Self::Month => (format!("{label}-01").parse().ok(), "a month such as 2027-03"),
+            Self::Month => {
+                let first_days = [format!("{label}-01"), format!("{label}01"), format!("1 {label}")];
+                (
+                    first_days.iter().find_map(|day| read_date(day).ok()),
+                    "a month such as 2027-03",
+                )
+            }
         };
-        let index = date
-            .filter(|date| date.year() < 9_000)
-            .map(|date| self.index(Day::of(date)));
-        index
-            .filter(|index| self.label(*index) == label)
+        date.filter(|date| date.year() < 9_000 && Day::of(*date) >= self.first_day(0))
+            .map(|date| self.index(Day::of(date)))
             .ok_or_else(|| format!("must be {what}"))
     }
 }
@@ -89,5 +101,26 @@ mod tests {
     fn a_week_has_the_year_of_its_thursday() {
         assert_eq!(Unit::Week.label(Unit::Week.index(Day::new_year(2027))), "2026-W53");
         assert!(Unit::Week.parse("2027-W53").is_err());
+    }
+
+    #[test]
+    fn a_label_may_be_spelled_like_any_date_but_not_like_another_unit() {
+        let spellings = [
+            (
+                Unit::Day,
+                ["2027-03-02", "2027/3/2", "20270302", "2 March 2027", "2027年3月2日"],
+            ),
+            (Unit::Week, ["2027-W09", "2027W09", "2027-w9", "2027 W9", " 2027-W09"]),
+            (Unit::Month, ["2027-03", "2027/3", "202703", "March 2027", "2027年3月"]),
+        ];
+        for (unit, _) in spellings {
+            for (own, labels) in spellings {
+                for label in labels {
+                    let read = unit.parse(label).ok().map(|index| unit.label(index));
+                    assert_eq!(read.as_deref(), (unit == own).then_some(labels[0]), "{unit:?} {label}");
+                }
+            }
+        }
+        assert!(Unit::Day.parse("1969-12-31").is_err());
     }
 }

@@ -13,6 +13,7 @@ mod macros;
 mod memory;
 mod origins;
 mod show;
+mod units;
 mod values;
 mod watchdog;
 
@@ -36,7 +37,7 @@ pub use check::InvalidSetting;
 pub use cluster::{OptionalAddress, Seeds, parse_groups};
 pub use downgrade::EarlierRelease;
 pub use listen::{HostNames, NotAListen};
-pub use load::{Flags, LoadError, Loaded, Source, check_file};
+pub use load::{Flags, LoadError, Loaded, Source, check_file, file_warnings};
 pub use memory::memory_budget;
 pub use origins::{NotOrigins, PublicOrigins};
 pub use show::show;
@@ -60,7 +61,7 @@ settings! {
         allow_remote: bool = false, "BOOL";
         /// Additional address for /metrics, /healthz and /readyz, over plain HTTP and without a token
         metrics_listen: OptionalAddress = OptionalAddress::default(), "IP:PORT";
-        /// URL that this node requests once a minute while every group can fire, for a monitor that alerts on silence.
+        /// URL that this node requests once a minute while every group can start runs, for a monitor that alerts on silence.
         /// It is never shown
         #[arg(hide_env_values = true)]
         watchdog_url: WatchdogUrl = WatchdogUrl::default(), "URL";
@@ -80,6 +81,7 @@ settings! {
         sign_on_tokens: String = String::new(), "NAME[,NAME]";
         /// Memory budget, which sizes the cache, the memtables and prepared bursts unless they are set. 0: the cgroup's limit, or else a
         /// quarter of the machine's memory
+        #[serde(deserialize_with = "units::bytes")]
         memory_bytes: u64 = 0, "BYTES", in 0..=1 << 50;
         /// When started on a drained directory, wait instead of failing, so that a pod does not restart in a loop
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
@@ -123,8 +125,10 @@ settings! {
         /// Replicas of each task, given enough nodes: 1, 3, 5 or 7
         replicas: u8 = REPLICAS_DEFAULT, "COUNT";
         /// How long a node must be down before its replicas are rebuilt on other nodes
+        #[serde(deserialize_with = "units::secs")]
         replace_after_secs: u64 = 5 * 60, "SECS", in 10..=30 * DAY_SECS;
         /// How long runs are held after a wall clock jump of more than five minutes that no other node can confirm
+        #[serde(deserialize_with = "units::secs")]
         clock_hold_secs: u64 = CLOCK_HOLD_SECS_DEFAULT, "SECS", in 1..=DAY_SECS;
         /// API rate limit per token, or per address for requests without a token. 0 means no limit
         requests_per_second: u32 = 0, "COUNT", in 0..=1_000_000;
@@ -135,10 +139,13 @@ settings! {
         /// Maximum concurrent API connections. At the limit, the longest-idle one is closed
         connections_max: u32 = 10_000, "COUNT", in 1..=1_000_000;
         /// Timeout for an API request, from its first byte to the response
+        #[serde(deserialize_with = "units::millis")]
         request_timeout_ms: u64 = 10_000, "MS", in 1..=TIMEOUT_MS_MAX;
         /// Timeout for a client to send the request headers
+        #[serde(deserialize_with = "units::millis")]
         header_timeout_ms: u64 = 5_000, "MS", up to request_timeout_ms;
         /// How long an API connection may stay idle between requests
+        #[serde(deserialize_with = "units::millis")]
         keep_alive_ms: u64 = 75_000, "MS", in 1..=DAY_MS;
         /// Host names that a node on loopback accepts, for example behind a proxy. `.example.com` matches all
         /// subdomains
@@ -148,10 +155,13 @@ settings! {
         public_url: PublicOrigins = PublicOrigins::default(), "URL[,URL]";
         /// Graceful shutdown timeout, counted from the signal. Unfinished work is aborted and repeated by the next
         /// leader
+        #[serde(deserialize_with = "units::millis")]
         stop_timeout_ms: u64 = 8_000, "MS", in 100..=TIMEOUT_MS_MAX;
         /// How long finished and deleted tasks remain readable and their ids reserved
+        #[serde(deserialize_with = "units::secs")]
         retention_secs: u64 = DAY_SECS, "SECS", in 1..=10 * 366 * DAY_SECS;
-        /// How long finished tasks with failed runs are kept for redrive. `retention_secs` applies if it is longer
+        /// How long finished tasks with failed runs are kept for a retry. `retention_secs` applies if it is longer
+        #[serde(deserialize_with = "units::secs")]
         failed_retention_secs: u64 = FAILED_MS_MAX / 1_000, "SECS", in 1..=10 * 366 * DAY_SECS;
     }
     tables {
@@ -180,12 +190,15 @@ settings! {
         /// Maximum concurrent callbacks to one target (scheme, host and port)
         in_flight_per_target_max: u32 = 256, "COUNT", up to in_flight_max;
         /// Timeout for one attempt, including connecting
+        #[serde(deserialize_with = "units::millis")]
         timeout_ms: u64 = 10_000, "MS", in 1..=TIMEOUT_MS_MAX;
         /// Connection timeout for one attempt
+        #[serde(deserialize_with = "units::millis")]
         connect_timeout_ms: u64 = 3_000, "MS", up to timeout_ms;
         /// Which attempts keep their response or error, unless the task sets `callback.capture`: failures, always or never
         capture: Capture = Capture::Failures, "WHEN";
         /// Maximum size of each namespace's kept responses and job output. Beyond it, the oldest are dropped
+        #[serde(deserialize_with = "units::bytes")]
         output_bytes_max: u64 = 1 << 30, "BYTES", in 1 << 20..=1 << 40;
         /// Whether callbacks may go to private addresses and this machine. auto: only if the API requires no token
         private_targets: PrivateTargets = PrivateTargets::Auto, "CHOICE";
@@ -204,15 +217,19 @@ settings! {
         /// Networks, hosts and ports that bypass `fire.proxy`
         proxy_exceptions: Targets = Targets::default(), "TARGET[,TARGET]";
         /// How far ahead upcoming runs are loaded into memory
+        #[serde(deserialize_with = "units::millis")]
         window_ms: u64 = 60_000, "MS", in 1_000..=DAY_MS;
         /// Maximum upcoming runs in memory, regardless of `fire.window_ms`
         window_tasks_max: u32 = 100_000, "COUNT", in 1..=10_000_000;
         /// How long before its due time a task is read into memory. 0 turns this off
+        #[serde(deserialize_with = "units::millis")]
         prepare_ms: u64 = 10_000, "MS", in 0..=600_000;
         /// Maximum memory for those tasks. Unless it is set, `memory_bytes` decides
+        #[serde(deserialize_with = "units::bytes")]
         prepared_bytes: u64 = 512 << 20, "BYTES", in 0..=1 << 40;
         /// How long before a due time a connection to its target may be opened. Keep it below the receivers' idle timeout. 0 turns
         /// this off
+        #[serde(deserialize_with = "units::millis")]
         preconnect_ms: u64 = 1_500, "MS", in 0..=30_000;
         /// Maximum delivered one-shots whose outcomes are recorded up to a second later during a burst. A crash repeats them. 0
         /// records each at once
@@ -228,10 +245,12 @@ settings! {
         /// Maximum attempts per run, including the first
         attempts_max: u16 = RetryPolicy::default().attempts_max, "COUNT", in 1..=ATTEMPTS_MAX.into();
         /// Delay before the second attempt
+        #[serde(deserialize_with = "units::millis")]
         first_delay_ms: u64 = RetryPolicy::default().first_delay_ms, "MS", up to delay_max_ms;
         /// Backoff multiplier in percent: 300 triples the delay after each attempt
         factor_percent: u16 = RetryPolicy::default().factor_percent, "PERCENT", in 100..=1_000;
         /// Maximum delay between attempts, unless the target requests a longer one
+        #[serde(deserialize_with = "units::millis")]
         delay_max_ms: u64 = RetryPolicy::default().delay_max_ms, "MS", in 1..=DELAY_MS_MAX;
         /// Random share of each delay, so that runs that failed together are not retried together
         jitter_percent: u8 = RetryPolicy::default().jitter_percent, "PERCENT", in 0..=100;
@@ -242,10 +261,13 @@ settings! {
     /// How the state is stored.
     pub struct Store in "store." {
         /// Block cache size. Unless it is set, `memory_bytes` decides
+        #[serde(deserialize_with = "units::bytes")]
         cache_bytes: u64 = 64 << 20, "BYTES", in 1 << 20..=1 << 40;
         /// Size of each of three memtables. 0: as `store.cache_bytes` up to 64 MiB if that is set, or else by `memory_bytes`
+        #[serde(deserialize_with = "units::bytes")]
         memtable_bytes: u64 = 0, "BYTES", in 0..=1 << 30;
         /// Interval between consistency checks of each group's replicas, plus the time a check takes at 2% of a core
+        #[serde(deserialize_with = "units::secs")]
         verify_interval_secs: u64 = 3_600, "SECS", in 1..=30 * 86_400;
     }
 }

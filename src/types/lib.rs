@@ -39,5 +39,6 @@ pub mod test_call;
 pub mod text;
 pub mod text_file;
 pub mod tokens;
+pub mod units;
 pub mod webhook;
 pub mod widened;

@@ -255,8 +255,7 @@ impl std::str::FromStr for DateOrTime {
     type Err = <Timestamp as std::str::FromStr>::Err;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let date = text.parse().ok().filter(|_| text.len() == "2000-01-01".len());
-        date.map_or_else(|| text.parse().map(Self::Time), |date| Ok(Self::Date(date)))
+        text.parse().map(Self::Date).or_else(|_| text.parse().map(Self::Time))
     }
 }
 

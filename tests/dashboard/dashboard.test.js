@@ -156,7 +156,7 @@ story("what failed last night, what the receiver said, and a retry", "write", as
   await sees("#state", "The retry starts when the task's running job ends.");
   await fetch(`${baseURL}/v1/tasks/clearing/cancel-run`, { method: "POST", body: "{}" });
   await sees("#said", "cleared 18204 payments");
-  await sees("h1", "Delivered");
+  await sees("h1", "Succeeded");
 });
 
 story("whether it runs on 1 October", "read", async ({ page, click, sees, link }) => {

@@ -113,7 +113,7 @@ fn a_killed_node_loses_no_task() {
         std::thread::sleep(Duration::from_secs(1));
     };
     assert!(
-        summary.starts_with("40 tasks created: 40 fired, 0 still to come, 0 missing, 0 early"),
+        summary.starts_with("40 tasks created: 40 ran, 0 still to come, 0 missing, 0 early"),
         "{summary}"
     );
     // A node that cannot become ready alone does not block the others.

@@ -8,10 +8,8 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/golden/help.tx
 fn help(command: &str) -> String {
     let (code, text, errors) = xcron(&format!("{command} --help"), &[("COLUMNS", "100")]);
     assert_eq!(code, 0, "{command}: {errors}");
-    let listed = text
-        .lines()
-        .skip_while(|line| *line != "Commands:")
-        .take_while(|line| !line.is_empty());
+    let groups = text.split("\n\n").filter_map(|block| block.split_once("ommands:\n"));
+    let listed = groups.flat_map(|(_, commands)| commands.lines());
     let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let below: String = names
         .filter(|name| !["", "help"].contains(name))

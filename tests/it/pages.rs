@@ -79,7 +79,7 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     );
 
     let (_, run) = submit(&mut browsers[1], &made, &[("do", "run")]).await;
-    shows(&mut browsers[2], &run, "</svg>Delivered</span>").await;
+    shows(&mut browsers[2], &run, "</svg>Succeeded</span>").await;
     assert_eq!(sink.of("clearing")[0].body, r#"{"a":1}"#);
     submit(
         &mut browsers[2],

@@ -82,7 +82,7 @@ async fn follow(steps: Vec<(String, String)>) {
 }
 
 /// Commands that change nothing, so they can be repeated.
-const READS: [&str; 3] = ["xcron task explain", "xcron task list", "xcron task failed"];
+const READS: [&str; 3] = ["xcron task explain", "xcron task list", "xcron runs --failed"];
 
 /// The text with one instant for all instants, and one id for all ids of fires.
 fn plain(text: &str) -> String {

@@ -120,3 +120,22 @@ async fn join_warns_of_a_missing_zone_and_of_one_that_differs_only_in_case() {
     })
     .await;
 }
+
+#[test]
+fn a_damaged_join_file_is_named_as_such() {
+    let first = Machine(Place::new());
+    first.install(&format!("setup {}", host(8)), 0);
+    let path = first.file("join.json");
+    let whole = fs::read_to_string(&path).expect("there");
+    for (damaged, code) in [
+        (whole[..whole.len() / 2].to_owned(), 2),
+        (whole.replace("CERTIFICATE-----\\nMI", "CERTIFICATE-----\\nAA"), 2),
+        (whole.replace("KEY-----\\nMI", "KEY-----\\n"), 2),
+        // A changed secret may also be a rotated one, so it only gets a warning.
+        (whole.replace(r#""secret": ""#, r#""secret": "x"#), 0),
+    ] {
+        fs::write(&path, damaged).expect("writable");
+        let said = Machine(Place::new()).install(&format!("join {path} --host {}", host(9)), code);
+        assert!(said.contains("join file") && said.contains("is damaged"), "{said}");
+    }
+}

@@ -25,10 +25,10 @@ The directory has the same digest, and is the only node of a new cluster.
   next: stop the old cluster, or both will run the tasks. Start this node with the old secret, and the others with empty directories and --join.
 ";
 const FIRES: &str = "        Tasks that were due since the backup run then, even if they have already run.\n        Periods wait until you retry or resolve them.\n";
-const HELD: &str = "        Runs are on hold until you run 'xcron cluster resume-firing'.\n";
+const HELD: &str = "        Runs are on hold until you run 'xcron cluster resume-runs'.\n";
 const RISK: &str = "warning: tasks that were deleted after the backup, such as the timers of paid orders, run as soon as this node starts. \
-    To review them first, empty the directory and restore with --hold-firing";
-const REVIEW: &str = "        Tasks that were deleted after the backup are back: 'xcron cluster resume-firing --dry-run' lists what is overdue.\n";
+    To review them first, empty the directory and restore with --hold-runs";
+const REVIEW: &str = "        Tasks that were deleted after the backup are back: 'xcron cluster resume-runs --dry-run' lists what is overdue.\n";
 const EXACT: &str = "        The old cluster was frozen, so nothing is lost or repeated. If it has run since, restore again with --ran-since.\n";
 /// A step is repeated so often while the node does not respond.
 const TRIES_MAX: u32 = 240;

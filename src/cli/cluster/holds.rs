@@ -1,4 +1,4 @@
-//! `xcron cluster freeze` and `xcron cluster resume-firing`.
+//! `xcron cluster freeze` and `xcron cluster resume-runs`.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ pub(super) struct Resume {
     /// Only list the overdue runs, one on each line
     #[arg(long)]
     dry_run: bool,
-    /// With fail, overdue runs become open failures instead of running, for you to retry or resolve [default: fire]
-    #[arg(long, value_parser = ["fire", "fail"])]
+    /// With fail, overdue runs become open failures instead of running, for you to retry or resolve [default: run]
+    #[arg(long, value_parser = [clap::builder::PossibleValue::new("run").alias("fire"), "fail".into()])]
     overdue: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Resu
     let (request, message) = match args.overdue.as_deref() {
         Some("fail") => (
             api.sdk().resume_firing().param("overdue", "fail"),
-            "runs resumed; those that were overdue are open failures: see 'xcron task failed'",
+            "runs resumed; those that were overdue are open failures: see 'xcron runs --failed'",
         ),
         _ => (
             api.sdk().resume_firing(),

@@ -100,7 +100,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} tasks created: {} fired, {} still to come, {} missing, {} early, {} repeated",
+            "{} tasks created: {} ran, {} still to come, {} missing, {} early, {} repeated",
             self.created, self.fired, self.ahead, self.missing, self.early, self.again
         )
     }
@@ -139,7 +139,7 @@ mod tests {
             ..wanted
         };
         assert_eq!(tally.summary(1_000 + MISSING_MS), later);
-        let text = "5 tasks created: 3 fired, 1 still to come, 1 missing, 1 early, 1 repeated";
+        let text = "5 tasks created: 3 ran, 1 still to come, 1 missing, 1 early, 1 repeated";
         assert_eq!(later.to_string(), text);
     }
 }

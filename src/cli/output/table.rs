@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::output::fields;
 use crate::output::times::Times;
+use crate::output::words::for_people;
 use xcron_types::json::JsonMembers;
 use xcron_types::text::escaped;
 
@@ -191,7 +192,7 @@ impl<T> Grid<T> {
         let mut table = comfy_table::Table::new();
         table
             .load_style(NOTHING)
-            .set_header(self.columns.iter().map(|column| column.name.to_uppercase()))
+            .set_header(self.columns.iter().map(|column| for_people(column.name).to_uppercase()))
             .add_rows(&self.cells);
         let Some(widths) = self.widths(&table.column_max_content_widths(), width) else {
             return (self.records(), Vec::new());
@@ -205,7 +206,10 @@ impl<T> Grid<T> {
             row.max_height(ROW_LINES_MAX);
         }
         let hidden = self.columns.iter().zip(widths).filter(|(_, width)| width.is_none());
-        (table.trim_fmt() + "\n", hidden.map(|(column, _)| column.name).collect())
+        (
+            table.trim_fmt() + "\n",
+            hidden.map(|(column, _)| for_people(column.name)).collect(),
+        )
     }
 
     /// The width of each column, with `None` for a hidden one. `None` if the columns that cannot be hidden do not fit.
@@ -241,7 +245,7 @@ impl<T> Grid<T> {
     /// Each row as a block with one line for each cell.
     fn records(&self) -> String {
         let record = |cells: &Vec<String>| {
-            let names = self.columns.iter().map(|column| column.name.to_owned());
+            let names = self.columns.iter().map(|column| for_people(column.name).to_owned());
             let pairs: Vec<_> = names.zip(cells.clone()).filter(|(_, cell)| !cell.is_empty()).collect();
             fields::aligned(&pairs)
         };

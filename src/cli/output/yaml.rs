@@ -7,6 +7,7 @@ use std::fmt::Write;
 use serde_json::value::RawValue;
 
 use xcron_types::json::JsonMembers;
+use xcron_types::text::is_control;
 
 /// Words that YAML may read as something else than a text.
 const WORDS: &[&str] = &["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
@@ -97,11 +98,8 @@ fn scalar(text: &str) -> anyhow::Result<String> {
     }
     let mut quoted = String::new();
     for c in serde_json::to_string(text)?.chars() {
-        // JSON leaves these as they are, and YAML does not take them.
-        if matches!(
-            c,
-            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
-        ) {
+        // JSON leaves these characters unescaped. YAML refuses some, and bidirectional controls would reorder the text in a review.
+        if is_control(c) || matches!(c, '\u{feff}' | '\u{fffe}' | '\u{ffff}') {
             write!(quoted, "\\u{:04x}", u32::from(c))?;
         } else {
             quoted.push(c);
@@ -124,6 +122,7 @@ mod tests {
             ("2027-01-01T00:00:00Z", "\"2027-01-01T00:00:00Z\""),
             ("a: b", "\"a: b\""),
             ("* * * * *", "\"* * * * *\""),
+            ("\u{202e}\u{2066}", "\"\\u202e\\u2066\""),
             ("", "\"\""),
             ("a\n\u{7f}", "\"a\\n\\u007f\""),
         ] {

@@ -5,10 +5,12 @@ use std::time::Duration;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
+use rustls::server::ParsedCertificate;
 
 use xcron_core::backup::file::checksum;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
+use xcron_runtime::trust::certificates_in;
 
 const DAY: Duration = Duration::from_hours(24);
 const AUTHORITY_DAYS: u32 = 30 * 365;
@@ -44,6 +46,15 @@ fn authority_params(key: &KeyPair) -> anyhow::Result<CertificateParams> {
 pub(super) fn authority(key: &str) -> anyhow::Result<String> {
     let key = KeyPair::from_pem(key)?;
     Ok(authority_params(&key)?.self_signed(&key)?.pem())
+}
+
+/// Whether both texts can be read, and the certificate has this key's public half.
+pub(super) fn is_pair(certificate: &str, key: &str) -> bool {
+    let (Some(chain), Ok(key)) = (certificates_in(certificate.as_bytes()), KeyPair::from_pem(key)) else {
+        return false;
+    };
+    let mut parsed = chain.iter().filter_map(|der| ParsedCertificate::try_from(der).ok());
+    parsed.any(|certificate| certificate.subject_public_key_info().ends_with(key.public_key_raw()))
 }
 
 pub(super) fn issue(authority_key: &str, key: &str, hosts: Vec<String>) -> anyhow::Result<String> {

@@ -8,7 +8,12 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::exit::usage;
+use crate::setup::certificates;
+use xcron_core::backup::file::checksum;
+use xcron_outbound::target_rules::Targets;
+use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::NODE_NAME_BYTES_MAX;
+use xcron_types::text_file::{self, Comments};
 
 /// From the port of the API to that of the peers.
 pub(super) const PEER_PORT_OFFSET: u16 = 100;
@@ -30,6 +35,8 @@ pub(super) struct JoinFile {
     pub backup_key: Option<String>,
     /// The variables of the follower.
     pub backup: BTreeMap<String, String>,
+    /// Reveals a damaged key that still looks valid. A mismatch only warns, because people edit the file when they rotate keys.
+    pub checksum: Option<String>,
 }
 
 pub(super) fn parse_host(text: &str) -> Result<String, &'static str> {
@@ -70,6 +77,41 @@ fn own_address(host: &str) -> Option<IpAddr> {
 }
 
 impl JoinFile {
+    /// Reads and checks the file. An error never quotes the content, which has keys.
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = text_file::decode(bytes, Comments::None).map_err(|_| "it is not text")?;
+        let file: Self = serde_json::from_str(&text)
+            .map_err(|error| format!("it is incomplete or invalid in line {}", error.line()))?;
+        let checks = [
+            (
+                "`hosts`",
+                !file.hosts.is_empty() && file.hosts.iter().all(|host| parse_host(host).is_ok()),
+            ),
+            ("`port`", (1..=u16::MAX - PEER_PORT_OFFSET).contains(&file.port)),
+            ("`allow_targets`", file.allow_targets.parse::<Targets>().is_ok()),
+            ("`secret`", ClusterSecret::parse(&file.secret).is_ok()),
+            (
+                "`authority` or `authority_key`",
+                certificates::is_pair(&file.authority, &file.authority_key),
+            ),
+            ("`token`", file.token.starts_with(xcron_core::access::TOKEN_PREFIX)),
+        ];
+        match checks.iter().find(|(_, is_valid)| !is_valid) {
+            Some((field, _)) => Err(format!("{field} is invalid")),
+            None => Ok(file),
+        }
+    }
+
+    pub(super) fn checksum_of_keys(&self) -> String {
+        let keys = [
+            &self.secret,
+            &self.authority,
+            &self.token,
+            self.backup_key.as_deref().unwrap_or_default(),
+        ];
+        checksum(keys.concat().as_bytes())
+    }
+
     /// Which of the hosts this machine is, and the address to listen on.
     pub(super) fn find_self(&self, given: Option<&String>) -> anyhow::Result<(String, IpAddr)> {
         let hosts = given.map_or(&self.hosts[..], std::slice::from_ref);

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use crate::complain;
-use crate::exit::Exit;
+use crate::exit::{Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::checked;
+use crate::task::schedule::in_zone_of;
 use xcron_types::periods::{BackfillRange, DateOrTime};
 
 /// How long to wait when the task's queue of runs is full.
@@ -16,12 +17,12 @@ const BUSY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Backfill {
     /// Task id
     id: String,
-    /// Start of the range, inclusive: 2026-01-01T08:00:00Z, or a date in the task's zone
-    #[arg(long, value_name = "TIMESTAMP")]
-    from: DateOrTime,
+    /// Start of the range, inclusive: 2026-01-01T08:00:00Z, or a date or time in the task's zone
+    #[arg(long, value_name = "DATE|TIME")]
+    from: String,
     /// End of the range, exclusive
-    #[arg(long, value_name = "TIMESTAMP")]
-    to: DateOrTime,
+    #[arg(long, value_name = "DATE|TIME")]
+    to: String,
     /// Only say what would run
     #[arg(long)]
     dry_run: bool,
@@ -30,7 +31,17 @@ pub(super) struct Backfill {
 impl Backfill {
     /// Repeats the request until the whole range is queued: the server takes a limited number of runs at a time.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let (id, mut from, to, mut runs) = (checked(&self.id)?, self.from, self.to, 0);
+        let (id, mut runs) = (checked(&self.id)?, 0);
+        let bound = async |flag: &str, text: &str| {
+            if let Ok(bound) = text.parse() {
+                return anyhow::Ok(bound);
+            }
+            let local = text.parse().map_err(|why| usage(format!("{flag} {text:?} {why}")))?;
+            Ok(DateOrTime::Time(
+                in_zone_of(api, Some(id), Some(local)).await?.unwrap_or_default(),
+            ))
+        };
+        let (mut from, to) = (bound("--from", &self.from).await?, bound("--to", &self.to).await?);
         if api.refuse_curl().is_ok()
             && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
             && let Ok(task) = api.lookup().read_task(id).await

@@ -8,6 +8,7 @@ use std::str::FromStr;
 use clap::ValueEnum;
 
 use crate::exit::usage;
+use crate::output::words::api_word;
 use crate::task::body;
 use crate::task::periods::PeriodFlags;
 use crate::task::schedule::ScheduleFlags;
@@ -20,12 +21,6 @@ use xcron_types::task::{
 
 #[derive(Debug, clap::Args)]
 pub(super) struct DefinitionFlags {
-    #[command(flatten)]
-    schedule: ScheduleFlags,
-    #[command(flatten)]
-    callback: CallbackFlags,
-    #[command(flatten)]
-    period: PeriodFlags,
     /// Retry policy: `none`, `quick` (for seconds) or `patient` (for a day)
     #[arg(long, value_name = "PRESET")]
     retry: Option<RetryPreset>,
@@ -53,6 +48,12 @@ pub(super) struct DefinitionFlags {
     /// Deliver each callback at most once: never retry one whose outcome is unknown
     #[arg(long)]
     at_most_once: bool,
+    #[command(flatten, next_help_heading = "Schedule options")]
+    schedule: ScheduleFlags,
+    #[command(flatten, next_help_heading = "Callback options")]
+    callback: CallbackFlags,
+    #[command(flatten, next_help_heading = "Period options")]
+    period: PeriodFlags,
 }
 
 #[derive(Debug, clap::Args)]
@@ -102,8 +103,8 @@ struct CallbackFlags {
     /// URL to notify of the outcome of each run
     #[arg(long, value_name = "URL")]
     on_result: Option<String>,
-    /// Comma-separated outcomes to notify of: `delivered`, `failed`, `skipped`
-    #[arg(long, value_name = "OUTCOMES", value_delimiter = ',')]
+    /// Comma-separated outcomes to notify of: `succeeded`, `failed`, `skipped`
+    #[arg(long, value_name = "OUTCOMES", value_delimiter = ',', value_parser = api_word::<NotifyOn>)]
     on_result_when: Vec<NotifyOn>,
 }
 

@@ -1,4 +1,4 @@
-//! `xcron task failed`, `redrive` and `resolve`: lists the failed runs of all tasks, and retries or closes them.
+//! Lists, retries and resolves the failed runs of all tasks. The superseded `task failed` and `task redrive` are also here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +8,15 @@ use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::task::attempts::{block, excerpt};
 use crate::task::paging::{Items, require_all_groups};
-use crate::task::retry::only_unfinished;
+use crate::task::retry::{Retry, only_unfinished};
 use crate::task::schedule::look_up_zone;
+use crate::values::{period_label, since};
 use crate::{complain, print};
-use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_client::Request;
 use xcron_types::common::Label;
 use xcron_types::failures::{ResolveRequest, TrackedOutcome};
-use xcron_types::fires::{FailedFilter, FailedVerdict, Fire, FireRef, RedriveRequest};
-use xcron_types::json::{Duration, Timestamp};
+use xcron_types::fires::{FailedFilter, FailedPage, FailedVerdict, Fire, FireRef, RedriveRequest};
+use xcron_types::json::Timestamp;
 use xcron_types::limits::LIST_TASKS_MAX;
 use xcron_types::task::Verdict;
 use xcron_types::text::escaped;
@@ -37,7 +38,7 @@ pub(super) struct Failed {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Redrive {
-    /// A single run: its task id and its webhook-id, as 'xcron task failed' lists them
+    /// Task id; if the task has several open failures, add a webhook-id from 'xcron runs --failed'
     #[arg(num_args = 1..=2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
     pub(super) run: Vec<String>,
     #[command(flatten)]
@@ -48,6 +49,49 @@ pub(super) struct Redrive {
     /// With --since, also retry the runs that are in doubt, whose work may be done already
     #[arg(long, requires = "since")]
     in_doubt: bool,
+}
+
+/// Arguments of `xcron task retry`: one run of a task, or all failed runs that match a filter.
+#[derive(Debug, clap::Args)]
+#[command(after_help = RETRY_EXAMPLES)]
+#[command(mut_arg("run", |run| run.conflicts_with_all(["label", "target", "in_doubt"])))]
+pub(super) struct RetryArgs {
+    #[command(flatten)]
+    runs: Redrive,
+    /// The period to retry, such as 2027-03-02
+    #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with = "since")]
+    period: Option<String>,
+    /// Follow the run, print its response or output, and exit with 1 unless it succeeds
+    #[arg(long, conflicts_with_all = ["since", "dry_run"])]
+    wait: bool,
+}
+
+const RETRY_EXAMPLES: &str = "\
+Examples:
+  xcron task retry clearing --wait
+  xcron task retry clearing --period 2027-03-02
+  xcron task retry --since 24h --label team=billing --dry-run
+
+With a task id, this also brings forward a run that is waiting for its next attempt.
+Name the run or its period if its job may have done its work.";
+
+impl RetryArgs {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let (id, fire_id) = match (&self.runs.run[..], self.period) {
+            ([], _) => return self.runs.run(api, show, None).await,
+            ([id], period) => (id.clone(), period),
+            ([id, name], None) => (id.clone(), Some(period_label(name).unwrap_or_else(|_| name.clone()))),
+            _ => return Err(usage("name one run, by its webhook-id or by --period")),
+        };
+        Retry {
+            id,
+            fire_id,
+            wait: self.wait,
+            dry_run: self.runs.dry_run,
+        }
+        .run(api, show)
+        .await
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -122,24 +166,8 @@ fn reason(FailedFire { outcome, .. }: &FailedFire) -> String {
     }
 }
 
-pub(crate) fn since(text: &str) -> Result<Timestamp, &'static str> {
-    match text.parse::<Duration>() {
-        Ok(ago) => Ok(Timestamp::from_millis(
-            SystemClock::default().wall_ms().saturating_sub(ago.as_millis()),
-        )),
-        Err(_) => {
-            (text.parse()).map_err(|_| "must be a duration such as 24h, or a timestamp such as 2027-01-01T08:00:00Z")
-        }
-    }
-}
-
 impl Failed {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        if self.responses && !show.is_for_people() {
-            return Err(usage(
-                "--responses prints text; 'xcron task history ID -o json' has the responses as JSON",
-            ));
-        }
         let filter = FailedFilter {
             verdict: Some(FailedVerdict::Failed),
             since: self.filter.since,
@@ -151,7 +179,6 @@ impl Failed {
         } else {
             api.sdk().list_failed(&filter).decode_as()
         };
-        let mut runs = Items::read(request, "fires", self.limit).await?;
         if !self.open {
             note_open(
                 api,
@@ -161,45 +188,62 @@ impl Failed {
             )
             .await;
         }
-        let mut zones = BTreeMap::new();
-        for run in &mut runs.rows {
-            let id = &run.value.task;
-            if !zones.contains_key(id) {
-                zones.insert(id.clone(), look_up_zone(api, show, id).await);
-            }
-            run.zone.clone_from(&zones[id]);
-        }
-        if runs.rows.is_empty() || !(self.responses || show.is_interactive()) {
-            return runs.print(show, &FAILED);
-        }
-        let mut histories = BTreeMap::new();
-        let mut rows = Vec::new();
-        for run in std::mem::take(&mut runs.rows) {
-            let id = &run.value.task;
-            if !histories.contains_key(id) {
-                histories.insert(id.clone(), latest_runs(api, id).await);
-            }
-            let found = histories[id]
-                .iter()
-                .find(|other| other.outcome == run.value.outcome.outcome);
-            let last = Vec::from_iter(found.and_then(|found| found.log.last()).cloned());
-            if self.responses {
-                let (times, outcome) = (show.times(run.zone.as_deref()), &run.value.outcome);
-                let heading = format!(
-                    "{id}, run due {}: failed ({})",
-                    times.format(outcome.due_at),
-                    outcome.reason
-                );
-                print(&block(&heading, &last, &times))?;
-            } else {
-                rows.push(run.map(|run| (run, excerpt(&last))));
-            }
-        }
-        if !rows.is_empty() {
-            show.table(&rows, &WITH_RESPONSES)?;
-        }
-        runs.finish()
+        list(api, show, request, self.limit, self.responses).await
     }
+}
+
+/// Prints the failed runs that `request` lists.
+pub(crate) async fn list(
+    api: &Api,
+    show: Show,
+    request: Request<FailedPage<TrackedOutcome>>,
+    limit: u32,
+    responses: bool,
+) -> anyhow::Result<()> {
+    if responses && !show.is_for_people() {
+        return Err(usage(
+            "--responses prints text; 'xcron task history ID -o json' has the responses as JSON",
+        ));
+    }
+    let mut runs = Items::read(request, "fires", limit).await?;
+    let mut zones = BTreeMap::new();
+    for run in &mut runs.rows {
+        let id = &run.value.task;
+        if !zones.contains_key(id) {
+            zones.insert(id.clone(), look_up_zone(api, show, id).await);
+        }
+        run.zone.clone_from(&zones[id]);
+    }
+    if runs.rows.is_empty() || !(responses || show.is_interactive()) {
+        return runs.print(show, &FAILED);
+    }
+    let mut histories = BTreeMap::new();
+    let mut rows = Vec::new();
+    for run in std::mem::take(&mut runs.rows) {
+        let id = &run.value.task;
+        if !histories.contains_key(id) {
+            histories.insert(id.clone(), latest_runs(api, id).await);
+        }
+        let found = histories[id]
+            .iter()
+            .find(|other| other.outcome == run.value.outcome.outcome);
+        let last = Vec::from_iter(found.and_then(|found| found.log.last()).cloned());
+        if responses {
+            let (times, outcome) = (show.times(run.zone.as_deref()), &run.value.outcome);
+            let heading = format!(
+                "{id}, run due {}: failed ({})",
+                times.format(outcome.due_at),
+                outcome.reason
+            );
+            print(&block(&heading, &last, &times))?;
+        } else {
+            rows.push(run.map(|run| (run, excerpt(&last))));
+        }
+    }
+    if !rows.is_empty() {
+        show.table(&rows, &WITH_RESPONSES)?;
+    }
+    runs.finish()
 }
 
 /// Names the tasks with such failures among the first open ones. An older node has no such list.
@@ -241,7 +285,7 @@ impl Redrive {
         }
         if self.run.len() == 1 {
             return Err(usage(
-                "give the run's webhook-id after the task id, as 'xcron task failed' lists it, or use --since",
+                "give the run's webhook-id after the task id, as 'xcron runs --failed' lists it, or use --since",
             ));
         }
         if note.is_none() && self.run.is_empty() && !self.in_doubt {
@@ -295,22 +339,13 @@ impl Redrive {
             }
         }
         show.table(&redriven, &REDRIVEN)?;
+        if note.is_some() && !self.dry_run && show.is_interactive() {
+            complain(&format!("resolved: {}", redriven.len()));
+        }
         if refused > 0 {
-            let done = note.map_or("redriven", |_| "resolved");
+            let done = note.map_or("retried", |_| "resolved");
             return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be {done}")).into());
         }
         require_all_groups(missing_groups)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn since_takes_a_timestamp_or_a_duration() {
-        assert_eq!(since("1970-01-01T00:00:01Z"), Ok(Timestamp::from_millis(1_000)));
-        assert!(since("24h").expect("a duration") < since("0s").expect("a duration"));
-        assert!(since("yesterday").is_err());
     }
 }

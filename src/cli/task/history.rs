@@ -4,6 +4,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional, rows};
 use crate::output::times::Times;
+use crate::output::words::for_people;
 use crate::task::attempts::{block, excerpt, reason};
 use crate::task::ids::checked;
 use crate::task::paging::Items;
@@ -29,8 +30,11 @@ type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 /// A pipe gets all but the last.
 const COLUMNS: &[Column<Fire>] = &[
     Column::lines("due", due),
-    Column::text("trigger", |run: &Fire| run.outcome.trigger.to_string()).minor(),
-    Column::text("verdict", |run| run.outcome.verdict.to_string()),
+    Column::text("trigger", |run: &Fire| {
+        for_people(run.outcome.trigger.name()).to_owned()
+    })
+    .minor(),
+    Column::text("verdict", |run| for_people(run.outcome.verdict.name()).to_owned()),
     Column::text("reason", |run| {
         reason(&run.outcome.reason, run.outcome.cause.as_deref())
     }),
@@ -88,7 +92,11 @@ impl History {
         if is_text && !runs.rows.is_empty() {
             for Row { value: run, .. } in &runs.rows {
                 let (due, outcome) = (due(run, &times).concat(), &run.outcome);
-                let heading = format!("run due {due}: {} ({})", outcome.verdict, outcome.reason);
+                let heading = format!(
+                    "run due {due}: {} ({})",
+                    for_people(outcome.verdict.name()),
+                    outcome.reason
+                );
                 print(&block(&heading, &run.log, &times))?;
             }
             return runs.finish();

@@ -16,7 +16,7 @@ pub(super) struct List {
     /// Only `scheduled`, `running`, `retrying`, `failing`, `paused`, `succeeded`, `failed` or `skipped` tasks
     #[arg(long)]
     health: Option<Health>,
-    /// Only tasks with failed runs that have not been redriven ('xcron task failed' lists the runs)
+    /// Only tasks with open failures ('xcron runs --failed' lists the runs)
     #[arg(long)]
     failed: bool,
     /// Only tasks whose id starts with this prefix

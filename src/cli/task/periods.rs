@@ -7,6 +7,7 @@ use crate::output::Show;
 use crate::output::table::{Column, Table, optional};
 use crate::task::ids::checked;
 use crate::task::paging::Items;
+use crate::values::period_label;
 use xcron_types::json::Duration;
 use xcron_types::language::Language;
 use xcron_types::ledgers::RetiredLedger;
@@ -21,7 +22,7 @@ pub(super) struct PeriodFlags {
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true)]
     period_offset: Option<i32>,
     /// First period that is owed, such as 2027-03-02, 2027-W09 or 2027-03
-    #[arg(long, value_name = "LABEL")]
+    #[arg(long, value_name = "LABEL", value_parser = period_label)]
     first_period: Option<String>,
     /// How many periods one due time may start; older ones are missed [default: 31]
     #[arg(long, value_name = "COUNT")]
@@ -56,7 +57,7 @@ impl PeriodFlags {
 #[derive(Debug, clap::Args)]
 pub(super) struct RunFlags {
     /// For a task with periods: the one to run, such as 2027-03-02 [default: the oldest open one]
-    #[arg(long, value_name = "LABEL", conflicts_with_all = ["labels", "prefix", "status"])]
+    #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with_all = ["labels", "prefix", "status"])]
     period: Option<String>,
     /// Do the work of a closed period once more, under a new webhook-id
     #[arg(long, requires_all = ["period", "note"])]
@@ -90,7 +91,7 @@ pub(super) struct Periods {
     #[arg(long, value_delimiter = ',')]
     state: Vec<PeriodState>,
     /// Start at this period or date instead of the newest
-    #[arg(long, value_name = "LABEL")]
+    #[arg(long, value_name = "LABEL", value_parser = period_label)]
     until: Option<String>,
     /// Maximum number of periods to list
     #[arg(long, default_value_t = 31, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]

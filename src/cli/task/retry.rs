@@ -15,16 +15,12 @@ use xcron_types::problem::Code;
 use xcron_types::task::Trigger;
 use xcron_types::tasks::StartedRun;
 
-#[derive(Debug, clap::Args)]
 pub(super) struct Retry {
-    /// Task id
-    id: String,
-    /// The run, or its period; needed if the task has several open failures, or its job may have done its work
-    #[arg(value_name = "WEBHOOK-ID")]
-    fire_id: Option<String>,
-    /// Follow the run, print its response or output, and exit with 1 unless it succeeds
-    #[arg(long)]
-    wait: bool,
+    pub(super) id: String,
+    /// The run's webhook-id, or the label of its period.
+    pub(super) fire_id: Option<String>,
+    pub(super) wait: bool,
+    pub(super) dry_run: bool,
 }
 
 /// An open failure, or a run that waits for its next attempt.
@@ -88,6 +84,7 @@ impl Retry {
             .sdk()
             .redrive(&RedriveRequest {
                 fires,
+                dry_run: self.dry_run.then_some(true),
                 ..RedriveRequest::default()
             })
             .send()
@@ -102,8 +99,13 @@ impl Retry {
         }
         let period = failure.as_ref().and_then(|failure| failure.period.clone());
         let due_at = failure.map(|failure| failure.due_at).unwrap_or_default();
-        let message = period.map_or(format!("retrying the run of {id} due at {due_at}"), |label| {
-            format!("retrying period {label} of {id}")
+        let verb = if self.dry_run {
+            "dry run: would retry"
+        } else {
+            "retrying"
+        };
+        let message = period.map_or(format!("{verb} the run of {id} due at {due_at}"), |label| {
+            format!("{verb} period {label} of {id}")
         });
         if !self.wait {
             return show.done(id, &response.body, &message);

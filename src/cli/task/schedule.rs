@@ -137,11 +137,17 @@ pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<Stri
     zone(&task.definition.schedule).map(str::to_owned)
 }
 
-/// The instant of a time that may be local to a task.
-pub(super) async fn in_zone_of(api: &Api, id: &str, time: Option<ScheduleTime>) -> anyhow::Result<Option<Timestamp>> {
+/// The instant of a time that may be local to a task. `id` is `None` if the command covers many tasks.
+pub(crate) async fn in_zone_of(
+    api: &Api,
+    id: Option<&str>,
+    time: Option<ScheduleTime>,
+) -> anyhow::Result<Option<Timestamp>> {
     let Some(ScheduleTime(Written::Local(local_ms))) = time else {
         return Ok(time.and_then(ScheduleTime::timestamp));
     };
+    let id =
+        id.ok_or_else(|| usage("tasks may have different time zones: add an offset, as in 2027-01-01T08:00:00+08:00"))?;
     let schedule = api.lookup().get_task(id).await?.definition.schedule;
     let zone = zone(&schedule)
         .ok_or_else(|| usage("the task has no time zone: add an offset, as in 2027-01-01T08:00:00+08:00"))?;

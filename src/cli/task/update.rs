@@ -24,8 +24,6 @@ pub(super) const BODY_HELP: &str = "JSON that is merged into the existing body: 
 pub(super) struct Update {
     /// Task id
     id: String,
-    #[command(flatten)]
-    pub(super) definition: DefinitionFlags,
     /// JSON that replaces the whole body; it cannot add null fields. Exits with 4 if the task is updated concurrently
     #[arg(long, value_name = "JSON|@FILE", conflicts_with = "body")]
     replace_body: Option<String>,
@@ -38,6 +36,8 @@ pub(super) struct Update {
     /// Only check the update, and show the next runs
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    pub(super) definition: DefinitionFlags,
 }
 
 impl Update {

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
+use crate::output::words::for_people;
 use crate::task::ids::checked;
 use crate::{complain, print};
 use xcron_client::Client;
@@ -196,7 +197,7 @@ fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     let decisive = last.filter(|_| *verdict != Verdict::Cancelled);
     let explanation = decisive.and_then(explanation).or(cause.as_deref());
     let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
-    let summary = format!("{verdict}: {reason}{explanation}");
+    let summary = format!("{}: {reason}{explanation}", for_people(verdict.name()));
     if *verdict != Verdict::Delivered {
         let error = CliError::new(Exit::Failed, summary);
         let may_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&reason.as_str());

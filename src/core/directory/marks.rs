@@ -144,7 +144,7 @@ impl Directory {
         }
         let since = rfc3339_ms(self.firing_held_ms?);
         Some(format!(
-            "Runs are on hold since {since}. To resume them, run 'xcron cluster resume-firing'"
+            "Runs are on hold since {since}. To resume them, run 'xcron cluster resume-runs'"
         ))
     }
 

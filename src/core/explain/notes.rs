@@ -2,8 +2,12 @@
 
 use crate::task::{BodyForm, Bounds, Callback, Definition, Schedule};
 use crate::template::{formats_year_with, has_placeholder};
-use xcron_schedule::other_meanings;
+use xcron_schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_types::language::Language;
+use xcron_types::task::Dialect;
+use xcron_types::text::plain;
+
+const DAY_MS: u64 = 86_400_000;
 
 /// Every create asks for them, so the usual schedule costs next to nothing.
 pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<String> {
@@ -11,11 +15,7 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
     for entry in schedule.entries() {
         match (entry, bounds.start_ms) {
             (Schedule::Cron { expression, .. }, start_ms) => {
-                if start_ms.is_some()
-                    && ["rate(", "@every"]
-                        .iter()
-                        .any(|form| xcron_types::text::plain(expression).to_ascii_lowercase().contains(form))
-                {
+                if start_ms.is_some() && interval_ms(entry).is_some() {
                     notes.push(language.t("The interval counts from the task's creation, not from `start_at` as in EventBridge. To begin exactly then, use `every` with `anchor`.").into());
                 }
                 notes.extend(other_meanings(expression, bounds.dialect, language));
@@ -39,6 +39,16 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
             language.t("{} is behind UTC: these names have the opposite sign. For a zone ahead of UTC, write {}.");
         notes.push(note.with(zone).with(zone.replace('+', "-")).into());
     }
+    if let Some(zone) = zone
+        && schedule
+            .entries()
+            .iter()
+            .filter_map(interval_ms)
+            .any(|ms| ms.is_multiple_of(DAY_MS))
+        && LocalClock::new(zone).is_ok_and(|clock| clock.changes_regularly())
+    {
+        notes.push(language.t("The interval counts days of 24 hours, so its local time shifts when clocks change in {}, and a date can be repeated or left out. To keep the local time, use a cron expression.").with(zone).into());
+    }
     if bounds.jitter_ms != 0 && bounds.end_ms.is_some() {
         notes.push(
             language
@@ -48,6 +58,20 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
     }
     notes.dedup();
     notes
+}
+
+/// The interval of `every`, or of `rate(...)` or `@every` in a cron expression.
+fn interval_ms(entry: &Schedule) -> Option<u64> {
+    match entry {
+        Schedule::Every { interval_ms, .. } => Some(*interval_ms),
+        Schedule::Cron { expression, .. } if plain(expression).contains(['(', '@']) => {
+            match Series::parse(expression, "UTC", Dialect::Linux, Seed::default(), 0) {
+                Ok(Series::Every { interval_ms, .. }) => Some(interval_ms),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
 }
 
 /// Points out what a task has that will have no effect. `has_limits` tells that of a flow.
@@ -134,5 +158,36 @@ mod tests {
             let notes = notes_of(json!({field: "a=1", "content_type": content_type}));
             assert_eq!(notes.contains("body_text"), has_note, "{field} as {content_type}");
         }
+    }
+
+    fn schedule_notes(schedule: &Value) -> String {
+        let given = serde_json::from_str(&schedule.to_string()).expect("a schedule");
+        let (schedule, bounds) = crate::form::schedule::read(given, 0).expect("valid");
+        notes(&schedule, &bounds, Language::English).concat()
+    }
+
+    #[test]
+    fn whole_days_have_a_note_only_where_clocks_change() {
+        for (field, value, zone, has_note) in [
+            ("every", "1d", "Europe/Berlin", true),
+            ("every", "168h", "America/New_York", true),
+            ("cron", "rate(1 day)", "Europe/Berlin", true),
+            ("cron", "@daily", "Europe/Berlin", false),
+            ("every", "1h", "Europe/Berlin", false),
+            ("every", "1d", "Asia/Shanghai", false),
+        ] {
+            let notes = schedule_notes(&json!({field: value, "timezone": zone}));
+            assert_eq!(notes.contains("clocks change"), has_note, "{value} in {zone}");
+        }
+    }
+
+    #[test]
+    fn only_day_fields_that_kubernetes_reads_differently_have_a_note() {
+        let has_note = |days| schedule_notes(&json!({"cron": format!("0 3 {days}")})).contains("Kubernetes");
+        assert_eq!(["*/2 * 1", "1-7 * */2", "1,* * 1"].map(has_note), [true; 3]);
+        assert_eq!(
+            ["*/2 * *", "*/1 * 1", "1-31/2 * 1", "13 * FRI"].map(has_note),
+            [false; 4]
+        );
     }
 }

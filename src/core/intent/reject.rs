@@ -46,7 +46,7 @@ pub enum Rejection {
     #[error("{0}")]
     Invalid(Invalid),
     /// A redrive: the task has no failed fire with this id.
-    #[error("failed run not found: it was already redriven, or has expired")]
+    #[error("failed run not found: it was already retried, or has expired")]
     NotFailed,
     /// Replaces [`Self::Taken`] and [`Self::Deleted`] for a deleted id, once every node can read it.
     #[error("the id belongs to a deleted task, and is reserved until {}", rfc3339_ms(*until_ms))]
@@ -64,14 +64,12 @@ pub enum Rejection {
     #[error("the callback was or may have been sent, so this request has not deleted the task or stopped its retries")]
     AlreadySent,
     /// A redrive of a task that uses `last_success`.
-    #[error("the run due at {} is not done either, and its period includes this one's: redrive that run, or wait for it", rfc3339_ms(*due_ms))]
+    #[error("the run due at {} is not done either, and its period includes this one's: retry that run, or wait for it", rfc3339_ms(*due_ms))]
     Narrower { due_ms: u64 },
     /// A redrive, or a second resolution.
     #[error("this failure is no longer open: it was resolved by {}", .0.words())]
     Resolved(ResolvedBy),
-    #[error(
-        "this entry only counts failures that are too old to redrive: backfill those that you need, then resolve it"
-    )]
+    #[error("this entry only counts failures that are too old to retry: backfill those that you need, then resolve it")]
     OnlyCounted,
     #[error("{0}")]
     NothingToRun(String),

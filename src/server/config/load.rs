@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
+use crate::config::units::with_parser;
 use crate::config::values::values;
 use crate::config::watchdog::without_urls;
 use crate::config::{Config, InvalidSetting};
@@ -150,7 +151,8 @@ impl Args for Flags {
             Some((key, default)) => {
                 let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
                 // clap needs static names. A command is built only once or twice, so the leak is small.
-                arg.long(flag(key).leak().trim_start_matches("--"))
+                with_parser(arg)
+                    .long(flag(key).leak().trim_start_matches("--"))
                     .env(&*variable(key).leak())
                     .help(format!("{help} [default: {}]", default.trim_matches('"')))
             }
@@ -183,10 +185,16 @@ impl FromArgMatches for Flags {
 
 /// Checks a file without flags and variables.
 pub fn check_file(path: &Path) -> Result<(), LoadError> {
+    file_warnings(path).map(drop)
+}
+
+/// Like [`check_file`], but returns the [warnings](Config::warnings) about a valid file.
+pub fn file_warnings(path: &Path) -> Result<Vec<String>, LoadError> {
     let (config, _) = read_file(path)?;
     let from = format!("in {}", path.display());
     config
         .validate()
+        .map(|()| config.warnings())
         .map_err(|invalid| LoadError::Invalid { invalid, from })
 }
 

@@ -6,12 +6,15 @@ use crate::config::load::{flag, variable};
 use crate::config::values::values;
 use crate::config::{Loaded, Source};
 
-/// The settings as TOML. A comment names the source of each value.
+/// The effective settings as TOML, with the sizes that follow from the memory budget. A comment names the source of each value.
 pub fn show(loaded: &Loaded) -> String {
     let mut text = String::new();
     let mut table = "";
-    let values = values(&loaded.config);
-    for (key, value) in &values {
+    let mut effective = loaded.config.clone();
+    effective.divide_memory(|key| loaded.sources.get(key) == Some(&Source::Default));
+    effective.store.memtable_bytes = effective.store.memory().memtable_bytes;
+    let (values, given) = (values(&effective), values(&loaded.config));
+    for ((key, value), (_, given)) in values.iter().zip(&given) {
         let (of, name) = key.rsplit_once('.').unwrap_or(("", key));
         if of != table {
             writeln!(text, "\n[{of}]").expect("a String takes any text");
@@ -22,6 +25,11 @@ pub fn show(loaded: &Loaded) -> String {
             Some(Source::Environment) => variable(key),
             Some(Source::File) => "file".to_owned(),
             Some(Source::Default) | None => "default".to_owned(),
+        };
+        let from = if value == given {
+            from
+        } else {
+            format!("computed; {from}: {given}")
         };
         writeln!(text, "{name} = {value} # {from}").expect("a String takes any text");
     }

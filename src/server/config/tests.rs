@@ -257,7 +257,9 @@ fn what_show_prints_can_be_read_back() {
         "{shown}"
     );
     let again = load_file(&shown, &[]).expect("valid");
-    assert_eq!(again.config, loaded.config);
+    let mut effective = loaded.config;
+    effective.divide_memory(|_| true);
+    assert_eq!(again.config, effective);
     assert_eq!(again.sources["connections_max"], Source::File);
 }
 
@@ -346,4 +348,36 @@ fn whoever_lowers_a_setting_need_not_know_what_it_bounds() {
     }
     let refused = flags(&["--fire-in-flight-max=64", "--fire-in-flight-per-target-max=65"]).load();
     assert!(refused.is_err(), "what somebody has set is not changed");
+}
+
+#[test]
+fn every_size_and_duration_takes_a_unit_as_a_flag_and_in_the_file() {
+    for Number { key, value, .. } in Config::default().numbers() {
+        for (_, unit) in [("_bytes", "B"), ("_ms", "ms"), ("_secs", "s")]
+            .iter()
+            .filter(|(part, _)| key.contains(part))
+        {
+            let value = format!("{value}{unit}");
+            let loaded = load_file(&format!("{key} = '{value}'"), &[&load::flag(key), &value]);
+            assert_eq!(loaded.expect(key).config, Config::default());
+        }
+    }
+}
+
+#[test]
+fn show_prints_the_sizes_that_follow_from_the_budget() {
+    let shown = show(&load_file("memory_bytes = '768MiB'", &[]).expect("valid"));
+    assert!(shown.contains("cache_bytes = 33554432 # computed"), "{shown}");
+}
+
+#[test]
+fn a_number_that_seems_to_lack_its_unit_gets_one_warning() {
+    let warnings = |file| load_file(file, &[]).expect("valid").config.warnings().len();
+    let files = [
+        "memory_bytes = 2048",
+        "fire.timeout_ms = 30",
+        "memory_bytes = '2GiB'",
+        "",
+    ];
+    assert_eq!(files.map(warnings), [1, 1, 0, 0]);
 }

@@ -18,6 +18,7 @@ use crate::http::routes::{RouteState, Routes};
 use crate::http::signature::Signature;
 use xcron_runtime::readiness::Readiness;
 use xcron_types::cluster::NodeHealth;
+use xcron_types::problem::Code;
 
 mod accept;
 
@@ -30,6 +31,7 @@ static READY: Operation = Operation {
     id: "readyz",
     summary: "Check that the node can serve requests",
     description: "The status is 503 while the node starts, stops or cannot serve. `reason` then says why.",
+    problems: &[&[Code::Malformed]],
     ..Operation::public(READY_PATH)
 };
 static METRICS: Operation = Operation {

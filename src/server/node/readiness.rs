@@ -139,7 +139,7 @@ impl Watched {
                 "this node does not trust its clock",
             ),
             (seen.is_stalled, "this node's store is stalled"),
-            (is_hung, "this node's firing loops hang"),
+            (is_hung, "this node's scheduling loops hang"),
         ];
         causes.into_iter().find_map(|(holds, cause)| holds.then_some(cause))
     }

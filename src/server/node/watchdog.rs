@@ -23,7 +23,7 @@ pub(super) async fn run(node: &Node, verdicts: &Verdicts, client: Option<HttpDel
         verdicts
             .obstacle
             .lock()
-            .or((!can_fire).then_some("a group has no leader that responds and can fire"))
+            .or((!can_fire).then_some("a group has no leader that responds and can start runs"))
     };
     Box::pin(keep_calling(obstacle, || client.ping(url.clone()))).await
 }

@@ -290,8 +290,17 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
             object["headers"][name] = json!({"description": description, "schema": {"type": "string"}});
         }
     }
+    if !operation.is_v1() {
+        for (status, response) in problems(operation.problems.concat().iter(), schemas) {
+            own[status.to_string()] = response;
+        }
+    }
     for (status, response) in own.as_object().into_iter().flatten() {
         responses[status] = response.clone();
+        // A request can still be refused with this status before it reaches the handler.
+        if !operation.is_v1() && REFUSALS.iter().any(|(own, _)| own == status) && response["content"][JSON].is_null() {
+            responses[status]["content"][JSON]["schema"] = schemas.responses.subschema_for::<Envelope<'_>>().into();
+        }
     }
     responses
 }

@@ -65,7 +65,10 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
         !content.is_null(),
         "the description of the call lacks {media_type}: {shown}"
     );
-    if let Some(codes) = response["x-problem-codes"].as_array() {
+    if let Some(codes) = response["x-problem-codes"]
+        .as_array()
+        .filter(|_| media_type.ends_with("problem+json"))
+    {
         assert!(
             codes.contains(&answer.json()["code"]),
             "the operation lacks this problem code: {shown}"
@@ -298,4 +301,22 @@ async fn an_unknown_parameter_is_refused_as_described_or_named_in_a_header() {
         };
         assert_eq!((response.status.as_u16(), named), wanted, "{method} {path}");
     }
+}
+
+/// `send` compares each response with the document.
+#[tokio::test]
+async fn the_refusal_of_every_invalid_parameter_is_described() {
+    let (app, _readiness) = app_with(has(clearing()));
+    let mut refused = Vec::new();
+    for (path, method, operation) in operations().filter(|(path, ..)| *path != "/v1/events") {
+        for mut parameter in parameters(operation)
+            .filter(|parameter| parameter["in"] != "path")
+            .cloned()
+        {
+            parameter["example"] = "? ?".into();
+            let response = send(&app, example(path, &method, operation, Some(&parameter), "")).await;
+            refused.extend(response.status.is_client_error().then_some(path));
+        }
+    }
+    assert!(refused.contains(&"/readyz"), "{refused:?}");
 }

@@ -100,7 +100,7 @@ async fn resolve(
     Json(request): Json<ResolveRequest>,
 ) -> Result<Extended<Json<ResolveResponse>, Change>, ApiError> {
     let (request, note) = request.into_parts();
-    check_note(&note, "why no redrive is needed")?;
+    check_note(&note, "why no retry is needed")?;
     let is_dry_run = request.dry_run == Some(true);
     let response = act(&api, (limit, key), namespace, request, Some(note.clone()), true).await?;
     // A write whose result is unknown may have resolved its run too.

@@ -13,6 +13,7 @@ const BAD_OFFSET: &str =
     "must end with Z or an offset such as +08:00, not with AM, PM or the name of a zone; in a URL, write + as %2B";
 const YEAR_NOT_FIRST: &str = "must begin with the year, as in 2027-01-05: otherwise day and month are ambiguous";
 const NO_SUCH_DATE: &str = "names a date that does not exist";
+const WRONG_WEEKDAY: &str = "names a day of the week that does not match the date";
 const NO_SUCH_TIME: &str = "names a time that does not exist: hours are 0 to 23, minutes and seconds 0 to 59";
 const BAD_NUMBER: &str =
     "is ambiguous: Unix time has 10 digits in seconds and 13 in milliseconds, or write 2027-01-01T08:00:00Z";
@@ -21,6 +22,8 @@ const NOT_A_DURATION: &str = r#"must be a duration, such as "90s" or "1h30m""#;
 const NO_UNIT: &str = r#"must be a duration with a unit, such as "90s" or "1h30m""#;
 const MONTHS: &str =
     r#"cannot count in months or years, whose length varies: write "30d" for days or "30m" for minutes"#;
+const MONTH_NAMES: &str = "january february march april may june july august september october november december";
+const WEEKDAY_NAMES: &str = "monday tuesday wednesday thursday friday saturday sunday";
 
 /// What a text says of an instant, in milliseconds since 1970-01-01T00:00:00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +60,7 @@ pub fn read_instant(text: &str) -> Result<Written, &'static str> {
     Ok(offset_minutes.map_or(Written::Local(ms), |_| Written::Absolute(ms)))
 }
 
-/// Reads a date whose year comes first. Spreadsheets add the time 00:00.
+/// Reads a date whose year comes first, or whose month has its English name. Spreadsheets add the time 00:00.
 pub fn read_date(text: &str) -> Result<Date, &'static str> {
     let text = plain(text);
     let mut rest = Rest(text.trim());
@@ -143,6 +146,54 @@ impl<'t> Rest<'t> {
     }
 
     fn date(&mut self, malformed: &'static str) -> Result<Date, &'static str> {
+        let start = *self;
+        self.numeric_date(malformed).or_else(|error| {
+            *self = start;
+            self.named_date().unwrap_or(Err(error))
+        })
+    }
+
+    /// Reads the next number or word, after any separators.
+    fn token(&mut self) -> &'t str {
+        self.0 = self.0.trim_start_matches([' ', ',', '-', '/', '.']);
+        let mut token = self.digits();
+        if token.is_empty() {
+            (token, self.0) = self
+                .0
+                .split_at(self.0.bytes().take_while(u8::is_ascii_alphabetic).count());
+        } else if let Some(rest) = ["st", "nd", "rd", "th"].iter().find_map(|end| self.0.strip_prefix(end)) {
+            self.0 = rest;
+        }
+        token
+    }
+
+    /// Reads a date with an English month name, such as `Tue, 5 Jan 2027`. `None` if the text has another form.
+    fn named_date(&mut self) -> Option<Result<Date, &'static str>> {
+        let number_in = |names: &str, word: &str| {
+            let word = word.to_ascii_lowercase();
+            (1..)
+                .zip(names.split(' '))
+                .find_map(|(number, name)| (word.len() >= 3 && name.starts_with(&word)).then_some(number))
+        };
+        let first = self.token();
+        let weekday = number_in(WEEKDAY_NAMES, first);
+        let [year, month, day] = match [weekday.map_or(first, |_| self.token()), self.token(), self.token()] {
+            [year, month, day] | [day, month, year] | [month, day, year] if year.len() == 4 && day.len() <= 2 => {
+                [year, month, day]
+            }
+            _ => return None,
+        };
+        Some(
+            match Date::new(year.parse().ok()?, number_in(MONTH_NAMES, month)?, day.parse().ok()?) {
+                Ok(date) if weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_one_offset()) => {
+                    Err(WRONG_WEEKDAY)
+                }
+                date => date.map_err(|_| NO_SUCH_DATE),
+            },
+        )
+    }
+
+    fn numeric_date(&mut self, malformed: &'static str) -> Result<Date, &'static str> {
         let first = self.digits();
         let [year, month, day] = if first.len() == 8 {
             [&first[..4], &first[4..6], &first[6..]]
@@ -273,6 +324,9 @@ mod tests {
             ("2027-01-05T08:00[Asia/Shanghai]", BAD_OFFSET),
             ("20270105", BAD_NUMBER),
             ("20270105080000", BAD_NUMBER),
+            ("Mon, 5 Jan 2027 08:00Z", WRONG_WEEKDAY),
+            ("30 Feb 2027", NO_SUCH_DATE),
+            ("5 Jan 27", NOT_AN_INSTANT),
             ("tomorrow", NOT_AN_INSTANT),
         ] {
             assert_eq!(read_instant(text), Err(cause), "{text}");
@@ -286,6 +340,11 @@ mod tests {
             "2027/1/5",
             "20270105",
             "2027.01.05",
+            "5 Jan 2027",
+            "05-JAN-2027",
+            "2027-Jan-05",
+            "January 5th, 2027",
+            "Tuesday, 5 January 2027",
             "2027-01-05 00:00:00",
         ] {
             assert_eq!(read_date(text), Ok(Date::constant(2027, 1, 5)), "{text}");

@@ -106,7 +106,7 @@ async fn an_overdue_one_shot_fires_once_on_request_with_its_exact_body() {
     let past_ms = wall_ms() + 1_000;
     let (import, _) = export(&old, "", &places[0], &new);
     eventually("both are past", async || (wall_ms() > past_ms).then_some(())).await;
-    assert!(ends(&import, 1, "--overdue fire").starts_with("tasks: 1 imported"));
+    assert!(ends(&import, 1, "--overdue run").starts_with("tasks: 1 imported"));
     for _ in 0..2 {
         ends(&format!("{import} --overdue fire"), 0, "tasks: 2 imported");
         assert_eq!(sink.wait_for("due", 1).await[0].body, body);

@@ -136,7 +136,7 @@ async fn a_node_that_has_the_directory_keeps_it_and_can_hold_firing() {
         "recover --as-sole-voter --yes --hold-firing --data {}",
         place.data().display()
     );
-    assert!(!ends(&recover, 0, "resume-firing").contains("MISSING"));
+    assert!(!ends(&recover, 0, "resume-runs").contains("MISSING"));
     let node = place.node().set("groups", 1).start().await;
     let mut client = node.client();
     eventually("it holds", async || {

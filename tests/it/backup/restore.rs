@@ -50,10 +50,10 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
     fs::create_dir_all(cluster.data(0)).expect("writable");
     cluster.wipe(0);
     let restore = format!(
-        "backup restore {backup} --groups 16 --hold-firing --data {}",
+        "backup restore {backup} --groups 16 --hold-runs --data {}",
         cluster.data(0).display()
     );
-    ends(&restore, 0, "resume-firing");
+    ends(&restore, 0, "resume-runs");
     cluster.heal().await;
     cluster.at_rest().await;
     cluster.kill_all();
@@ -87,7 +87,7 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
     let explained = get(&mut client, "/v1/tasks/t0/explain").await.to_string();
     assert!(explained.contains("are on hold"), "{explained}");
     ends(
-        &format!("cluster resume-firing --api {}", cluster.apis()[2]),
+        &format!("cluster resume-runs --api {}", cluster.apis()[2]),
         0,
         "runs resumed",
     );

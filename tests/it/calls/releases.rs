@@ -168,6 +168,8 @@ fn defaults() -> BTreeMap<String, String> {
     let (mut table, mut defaults) = (String::new(), BTreeMap::new());
     for line in run(&["config", "show"]).1.lines() {
         if let Some((key, value)) = line.trim_end_matches(" # default").split_once(" = ") {
+            // A size that follows from the memory budget has its default in the comment.
+            let value = value.rsplit("# computed; default: ").next().unwrap_or(value);
             defaults.insert(format!("{table}{key}"), value.to_owned());
         } else if line.starts_with('[') {
             table = format!("{}.", line.trim_matches(['[', ']']));

@@ -185,3 +185,86 @@ async fn replace_body_does_not_overwrite_a_concurrent_update() {
     assert!(response.contains(r#""status":412"#), "{write}: {response}");
     assert!(xcron.json("a").contains(r#""body":{"old":1,"theirs":1}"#));
 }
+
+#[test]
+fn the_short_help_of_create_fits_one_screen() {
+    let help = xcron("task create -h", &[("COLUMNS", "80")]).1;
+    assert!(help.lines().count() < 24 && help.contains("--cron <"), "{help}");
+    ends("task create --help", 0, "--job-heartbeat");
+}
+
+#[test]
+fn only_unix_time_that_looks_like_a_date_gets_a_warning() {
+    let warns = |at| {
+        xcron(&format!("task create --curl --at {at} --to {TARGET}"), &[])
+            .2
+            .contains("Unix time")
+    };
+    assert_eq!(["2027040108", "1799107200"].map(warns), [true, false]);
+}
+
+#[test]
+fn a_period_may_be_spelled_like_any_date() {
+    ends(
+        "task resolve a --period 2027/3/2 --note x --curl",
+        0,
+        "/periods/2027-03-02/",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_local_time_is_in_the_zone_of_the_task() {
+    let xcron = Fixture::start().await;
+    xcron.create_in_tokyo("a");
+    for command in ["pause a --until", "backfill a --from 2026/1/1 --to"] {
+        let request = xcron.ok(&format!("task {command} 2100-01-01T09:30 --curl"));
+        assert!(request.contains("2100-01-01T00:30:00"), "{request}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_and_retry_select_the_same_failures_as_the_superseded_commands() {
+    let xcron = Fixture::start().await;
+    for id in ["first", "second"] {
+        xcron.create_in_tokyo(id);
+        xcron.fail(id).await;
+    }
+    xcron.ok("task retry first --dry-run");
+    assert_eq!(
+        xcron.ok("runs --failed -o json"),
+        xcron.ok("task failed --open -o json")
+    );
+    assert_eq!(xcron.ok("runs --failed --task first -o id").lines().count(), 1);
+    let selected = xcron.ok("task redrive --since 1h --dry-run -o id");
+    assert_eq!(selected.lines().count(), 2);
+    assert_eq!(xcron.ok("task retry --since 1h -o id"), selected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_calendar_import_prints_the_dates_that_it_adds_and_removes() {
+    let xcron = Fixture::start().await;
+    let file = xcron.place.path("holidays.csv");
+    std::fs::write(&file, "2100-05-03,May Day").expect("writable");
+    xcron.ok("calendar set c --holiday 2099-01-01,2-Jan-2099");
+    let output = xcron.ok(&format!("calendar import c {} --replace", file.display()));
+    assert!(
+        output.starts_with("+ 2100-05-03 holiday May Day\n- 2099-01-01\n- 2099-01-02\n"),
+        "{output}"
+    );
+}
+
+#[test]
+fn secret_asks_the_default_node_if_there_is_no_data_directory() {
+    let empty = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_xcron"));
+    command
+        .env_clear()
+        .env("HOME", empty.path())
+        .current_dir(&empty)
+        .args(["secret", "shop", "--curl"]);
+    let (code, request, errors) = told(&command.output().expect("it is built"));
+    assert!(
+        code == 0 && request.contains("127.0.0.1:8000/v1/secrets/shop"),
+        "{request}{errors}"
+    );
+}

@@ -95,7 +95,7 @@ async fn show_prints_the_latest_runs_as_a_table() {
     xcron.fail("broken").await;
     let screen = screen(&xcron, 80, "task show broken");
     assert!(
-        screen.contains("VERDICT") && !screen.contains(['{', '[', '"']),
+        screen.contains("STATUS") && !screen.contains(['{', '[', '"']),
         "{screen}"
     );
     assert!(width(&screen) <= 80, "{screen}");

@@ -38,7 +38,7 @@ async fn life_of_a_task(browser: &mut Browser, nodes: &[String], sink: &Sink) {
     browser.write("[name=url]", &sink.url("/ok")).await;
     browser.write("[name=id]", "watched").await;
     browser.press("[value=create]").await;
-    browser.shows("#fires", "Delivered").await;
+    browser.shows("#fires", "Succeeded").await;
     // Each node shows the fires, whichever has made them.
     for node in nodes {
         browser.open(node).await;

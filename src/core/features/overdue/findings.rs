@@ -168,7 +168,7 @@ impl WorkSummary {
                     "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
                     "task resolve --expired --note TEXT",
                 ),
-                _ => ("Open failures of further tasks", "task failed --open"),
+                _ => ("Open failures of further tasks", "runs --failed"),
             };
             let mut rest = HealthFinding::new(*kind, Some(namespace), format!("{what}: {others}"));
             (rest.count, rest.command) = (*others, Some(command(namespace, verb, "", "")));

@@ -129,7 +129,7 @@ impl Owed {
             Cause::Held => (
                 "held",
                 "all runs are on hold".into(),
-                "xcron cluster resume-firing --dry-run".into(),
+                "xcron cluster resume-runs --dry-run".into(),
             ),
             Cause::Frozen => (
                 "frozen",

@@ -1,0 +1,87 @@
+//! Arranges the help: groups the commands by purpose, and keeps `xcron task create -h` to one screen.
+
+use std::fmt::Write;
+
+use clap::{Arg, Command};
+
+/// Headings, each with the names of its commands.
+type Groups = [(&'static str, &'static str)];
+
+const COMMANDS: &Groups = &[
+    ("Everyday", "task runs stats check cron"),
+    ("Getting started", "serve dev listen profile"),
+    ("Scheduling", "plan apply calendar flow forecast worker secret"),
+    ("Alerting", "channel alert"),
+    ("Cluster", "setup join cluster token namespace config doctor clock"),
+    ("Data", "backup export import recover"),
+    ("Other", "bench completion man"),
+];
+const TASK_COMMANDS: &Groups = &[
+    (
+        "Everyday",
+        "create list show explain history update pause resume delete",
+    ),
+    ("Run", "run retry resolve cancel-run skip-next touch backfill"),
+    ("Period", "periods ledgers purge-ledger"),
+];
+
+/// The options of `task create -h`, each with a summary that fits one line.
+const CREATE_OPTIONS: [(&str, &str); 10] = [
+    ("id", "Task id [default: generated]"),
+    ("dry-run", "Only show the next runs and the request"),
+    ("cron", "Run on a schedule, such as '0 8 * * MON-FRI'"),
+    ("at", "Run once, such as at '2100-01-01 08:00' in --tz"),
+    ("after", "Run once after a delay, such as 30m"),
+    ("every", "Run at an interval, such as 5m"),
+    ("timezone", "Such as Europe/Berlin"),
+    ("to", "Callback URL"),
+    ("body", "JSON body of the callback"),
+    ("retry", "none, quick (for seconds) or patient (for a day)"),
+];
+const CREATE_EXAMPLES: &str = "\
+Examples:
+  xcron task create --after 30m --to URL --body '{\"order\":7}'
+  xcron task create --id report --cron '0 9 * * *' --tz Europe/Berlin --to URL";
+
+pub(super) fn arranged(xcron: Command) -> Command {
+    grouped(xcron, COMMANDS).mut_subcommand("task", |task| {
+        let globals = task.get_arguments().cloned().collect();
+        grouped(task, TASK_COMMANDS).mut_subcommand("create", |create| shortened(create, globals))
+    })
+}
+
+/// clap has only one heading for subcommands, so the groups are written into the help's template.
+fn grouped(command: Command, groups: &Groups) -> Command {
+    let (style, mut list) = (*command.get_styles().get_header(), String::new());
+    for (heading, names) in groups {
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(list, "\n{style}{heading} commands:{style:#}");
+        for listed in names.split(' ').filter_map(|name| command.find_subcommand(name)) {
+            let _ = writeln!(
+                list,
+                "  {:12}  {}",
+                listed.get_name(),
+                listed.get_about().unwrap_or_default()
+            );
+        }
+    }
+    command.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{style}Options:{style:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+/// The command gets its own copies of the global options, so that only its short help hides them.
+fn shortened(create: Command, globals: Vec<Arg>) -> Command {
+    let shorten = |option: Arg| match CREATE_OPTIONS.iter().find(|(name, _)| option.get_long() == Some(name)) {
+        Some((_, summary)) => {
+            let details = option.get_help().cloned().unwrap_or_default();
+            option.help(summary).long_help(details).help_heading(None)
+        }
+        None => option.hide_short_help(true),
+    };
+    create
+        .args(globals)
+        .mut_args(shorten)
+        .override_usage("xcron task create <--cron|--at|--after|--every|--manual> --to <URL> ...")
+        .after_help(CREATE_EXAMPLES)
+}

@@ -1,0 +1,59 @@
+//! Lets sizes and durations in settings have units, and warns about numbers that seem to be meant in another unit.
+
+use clap::Arg;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+use crate::config::Config;
+use xcron_types::units::{read_bytes, read_millis, read_secs};
+
+/// The smallest plausible value of settings whose keys end like this, and the unit that a smaller one was probably meant in.
+const PLAUSIBLE: [(&str, u64, &str, &str); 4] = [
+    ("memory_bytes", 16 << 20, "bytes", "MiB"),
+    ("_bytes", 64 << 10, "bytes", "MiB"),
+    ("timeout_ms", 100, "milliseconds", "s"),
+    ("keep_alive_ms", 100, "milliseconds", "s"),
+];
+
+/// Gives a flag the parser for the unit in its declaration.
+pub(super) fn with_parser(flag: Arg) -> Arg {
+    match flag.get_value_names() {
+        Some([unit]) if unit == "BYTES" => flag.value_parser(read_bytes),
+        Some([unit]) if unit == "MS" => flag.value_parser(read_millis),
+        Some([unit]) if unit == "SECS" => flag.value_parser(read_secs),
+        _ => flag,
+    }
+}
+
+pub(super) fn bytes<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
+    read_bytes(&text(value)?).map_err(Error::custom)
+}
+
+pub(super) fn millis<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
+    read_millis(&text(value)?).map_err(Error::custom)
+}
+
+pub(super) fn secs<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
+    read_secs(&text(value)?).map_err(Error::custom)
+}
+
+fn text<'de, D: Deserializer<'de>>(value: D) -> Result<String, D::Error> {
+    Ok(match serde_json::Value::deserialize(value)? {
+        serde_json::Value::String(text) => text,
+        other => other.to_string(),
+    })
+}
+
+impl Config {
+    /// A sentence for each value that is valid, but so small that its unit was probably left out.
+    pub fn warnings(&self) -> Vec<String> {
+        let warnings = self.numbers().into_iter().filter_map(|number| {
+            let (key, value) = (number.key, number.value);
+            let (_, least, unit, meant) = PLAUSIBLE.iter().find(|(end, ..)| key.ends_with(end))?;
+            // A setting that was lowered to its bound would repeat the bound's warning.
+            ((1..*least).contains(&value) && value != *number.range.end())
+                .then(|| format!("{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{meant}"))
+        });
+        warnings.collect()
+    }
+}

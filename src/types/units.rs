@@ -1,0 +1,73 @@
+//! Reads sizes, and durations for the flags and settings whose bare numbers have a fixed unit. Each error completes a sentence about the field.
+
+use crate::instant::read_duration;
+use crate::text::plain;
+
+/// Reads a number of bytes, or a size such as `2GiB` or `1.5 GB`. `kB`, `MB`, `GB` and `TB` are powers of 1,000, and all other units
+/// (`GiB`, `Gi`, `G`) are powers of 1,024.
+pub fn read_bytes(text: &str) -> Result<u64, &'static str> {
+    let text = plain(text).trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let (whole, fraction) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), ""));
+    let bytes = || {
+        let power = |prefix| u32::try_from("kmgt".find(prefix)? + 1).ok();
+        let factor: u128 = match unit.split_at_checked(1) {
+            _ if matches!(unit, "" | "b") && fraction.is_empty() => 1,
+            Some((prefix, "b")) => 1_000_u128.pow(power(prefix)?),
+            Some((prefix, "" | "i" | "ib")) => 1_024_u128.pow(power(prefix)?),
+            _ => return None,
+        };
+        let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
+        u64::try_from(u128::from(digits) * factor / 10_u128.checked_pow(fraction.len().try_into().ok()?)?).ok()
+    };
+    bytes().ok_or("must be a number of bytes, or a size such as 512MiB or 2GB")
+}
+
+/// Reads a number of milliseconds, or a duration such as `10s`.
+pub fn read_millis(text: &str) -> Result<u64, &'static str> {
+    text.parse().or_else(|_| read_duration(text))
+}
+
+/// Reads a number of seconds, or a duration such as `7d`.
+pub fn read_secs(text: &str) -> Result<u64, &'static str> {
+    text.parse().or_else(|_| {
+        let ms = read_duration(text)?;
+        ms.is_multiple_of(1_000)
+            .then_some(ms / 1_000)
+            .ok_or("must be whole seconds")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_decimal_and_binary_units() {
+        for (text, bytes) in [
+            ("2048", 2_048),
+            ("2GiB", 2 << 30),
+            ("2g", 2 << 30),
+            ("1.5 Mi", 3 << 19),
+            ("2 MB", 2_000_000),
+        ] {
+            assert_eq!(read_bytes(text), Ok(bytes), "{text}");
+        }
+    }
+
+    #[test]
+    fn unclear_and_oversized_sizes_are_refused() {
+        for text in ["", "GiB", "1.5", "1,5GB", "-1k", "2 Gbit", "1e9", "2兆", "99999999TiB"] {
+            assert!(read_bytes(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_bare_number_has_the_unit_of_its_setting() {
+        assert_eq!(["90", "90s"].map(read_millis), [Ok(90), Ok(90_000)]);
+        assert_eq!(
+            ["90", "2m", "1500ms"].map(read_secs),
+            [Ok(90), Ok(120), Err("must be whole seconds")]
+        );
+    }
+}
