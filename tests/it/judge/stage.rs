@@ -67,7 +67,11 @@ pub async fn play(scripts: &[Script]) -> Vec<Report> {
 /// Returns when all that is due by then has been sent and recorded.
 pub async fn advance(clock: &mut Client, to: Timestamp) {
     let body = json!({"to": to.to_string(), "wait": "0s"}).to_string();
-    let reply = clock.request(Method::POST, "/v1/clock/advance", body).await;
+    let mut reply = clock.request(Method::POST, "/v1/clock/advance", body.clone()).await;
+    // After a slow tick the node has closed the idle connection. An advance to a fixed time is safe to repeat.
+    if reply.is_err() {
+        reply = clock.request(Method::POST, "/v1/clock/advance", body).await;
+    }
     let lines = reply.expect("the node runs").text();
     assert!(lines.contains(r#""event":"done""#), "{lines}");
 }
