@@ -179,7 +179,7 @@ fn summary(report: &HealthReport) -> String {
 fn names(report: &HealthReport, kind: FindingKind, heading: &str) -> Option<String> {
     let name = |finding: &HealthFinding| {
         let namespace = finding.namespace.as_deref().unwrap_or(DEFAULT);
-        match finding.task.as_ref().or(finding.name.as_ref()) {
+        match finding.name.as_ref().or(finding.task.as_ref()) {
             Some(name) if namespace == DEFAULT => name.clone(),
             Some(name) => format!("{namespace}/{name}"),
             None => namespace.to_owned(),

@@ -175,7 +175,7 @@ fn wording(
 }
 
 fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {
-    let (Some(task), Some(since)) = (&finding.task, finding.since) else {
+    let (Some(task), Some(since)) = (finding.name.as_ref().or(finding.task.as_ref()), finding.since) else {
         return finding.message.clone();
     };
     let why = match finding.cause.as_deref().unwrap_or_default() {

@@ -74,7 +74,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     } else {
         "id_prefix"
     };
-    let all_timers = v.to(&format!("/timers?{filter}={}", encoded(text)));
+    let all_timers = v.to(format!("/timers?{filter}={}", encoded(text)));
     for found in by_key {
         for timer in found?.entries {
             if timers.entries.iter().all(|known| known.id != timer.id) {

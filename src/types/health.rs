@@ -138,7 +138,7 @@ pub struct HealthFinding {
     /// Whether the task is recurring.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recurring: bool,
-    /// The name of the channel, calendar, flow or node.
+    /// The name of the channel, calendar, flow or node, or the key of a transactional timer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub name: Option<String>,
     /// The number of runs or periods.

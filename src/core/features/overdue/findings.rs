@@ -52,12 +52,16 @@ impl Assessment<'_> {
         all.into_iter().flatten().collect()
     }
 
+    fn timer_key(&self) -> Option<&str> {
+        self.state.timer_key(&self.task?.definition)
+    }
+
     /// Names the items for a sentence that goes on with the cause of the oldest, such as `Period 2027-03-02`.
     pub(super) fn subject(&self, items: &[&Owed], count: u64) -> String {
         let labels = labels(items);
         let more = if count > labels.len() as u64 { ", …" } else { "" };
         match (&labels[..], count) {
-            ([], 1) => match self.task.and_then(|task| self.state.timer_key(&task.definition)) {
+            ([], 1) => match self.timer_key() {
                 Some(key) => format!("Timer {key}"),
                 None => "One run".to_owned(),
             },
@@ -79,6 +83,7 @@ impl Assessment<'_> {
             advice.why
         );
         let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
+        finding.name = self.timer_key().map(str::to_owned);
         finding.periods = labels(items);
         finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
         (finding.task, finding.count) = (Some(id.id().to_owned()), count);

@@ -3371,7 +3371,7 @@ export interface components {
             kind: components["schemas"]["FindingKind"];
             /** @description The finding in English. The wording may change. */
             message: string;
-            /** @description The name of the channel, calendar, flow or node. */
+            /** @description The name of the channel, calendar, flow or node, or the key of a transactional timer. */
             name?: string | null;
             /** @description Omitted for a finding about the whole cluster. */
             namespace?: string | null;
