@@ -80,11 +80,7 @@ struct Cell<'r> {
     date: Option<Date>,
 }
 
-pub(super) fn roles<'r>(
-    rows: &'r [Row],
-    reading: &Reading,
-    format: Option<&str>,
-) -> Result<BTreeMap<&'r str, Column>, String> {
+fn by_heading<'r>(rows: &'r [Row], format: Option<&str>) -> BTreeMap<&'r str, Vec<Cell<'r>>> {
     let mut columns = BTreeMap::<&str, Vec<Cell<'_>>>::new();
     for (place, cells) in rows {
         let date = cells.iter().find_map(|(_, text)| read_date(text, format));
@@ -92,28 +88,52 @@ pub(super) fn roles<'r>(
             columns.entry(heading).or_default().push(Cell { text, place, date });
         }
     }
+    columns
+}
+
+/// The number of different texts with letters.
+fn variety(cells: &[Cell<'_>]) -> usize {
+    cells
+        .iter()
+        .map(|cell| cell.text)
+        .filter(|text| text.contains(char::is_alphabetic))
+        .collect::<BTreeSet<_>>()
+        .len()
+}
+
+fn is_length(cell: &Cell<'_>) -> bool {
+    length(cell.text).is_some() || cell.text.parse::<f64>().is_ok_and(|days| days < 1.0)
+}
+
+fn has_dates(cells: &[Cell<'_>], format: Option<&str>) -> bool {
+    cells.iter().any(|cell| {
+        cell.text
+            .split(SEPARATORS)
+            .chain([cell.text])
+            .any(|text| read_date(text, format).is_some())
+    })
+}
+
+pub(super) fn roles<'r>(
+    rows: &'r [Row],
+    reading: &Reading,
+    format: Option<&str>,
+) -> Result<BTreeMap<&'r str, Column>, String> {
+    let columns = by_heading(rows, format);
     if columns.len() > COLUMNS_MAX {
         return Err(format!("it has more than {COLUMNS_MAX} columns"));
     }
-    let has_dates = |cells: &[Cell<'_>]| {
-        cells.iter().any(|cell| {
-            cell.text
-                .split(SEPARATORS)
-                .chain([cell.text])
-                .any(|text| read_date(text, format).is_some())
-        })
-    };
     let mut roles = BTreeMap::new();
     for (&heading, cells) in &columns {
         let role = match words::column(heading) {
-            Column::Ignored if words::is_in("id index", heading) && has_dates(cells) => Column::Other,
+            Column::Ignored if words::is_in("id index", heading) && has_dates(cells, format) => Column::Other,
             role => role,
         };
         roles.insert(heading, assigned(&reading.columns, heading).unwrap_or(role));
     }
     // The start is in the column whose heading says so, or else in the fullest column of dates, or else in the one that begins earliest.
     let dated = columns.iter().filter(|(heading, cells)| {
-        matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed)) && has_dates(cells)
+        matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed)) && has_dates(cells, format)
     });
     let start = dated
         .min_by_key(|(heading, cells)| {
@@ -125,10 +145,8 @@ pub(super) fn roles<'r>(
         })
         .map(|(heading, _)| *heading);
     for (&heading, cells) in columns.iter().filter(|(heading, _)| Some(**heading) != start) {
-        let is_length =
-            |cell: &Cell<'_>| length(cell.text).is_some() || cell.text.parse::<f64>().is_ok_and(|days| days < 1.0);
         let (what, choices) = match roles[heading] {
-            Column::Other | Column::Remark if has_dates(cells) => {
+            Column::Other | Column::Remark if has_dates(cells, format) => {
                 ("further dates", "end, observed (instead of the date), holiday, workday")
             }
             Column::Other if cells.len() == rows.len() && is_redundant(cells) => {
@@ -156,14 +174,6 @@ pub(super) fn roles<'r>(
         }
     }
     // Without a heading for names, the column with the most different texts has them.
-    let variety = |cells: &[Cell<'_>]| {
-        cells
-            .iter()
-            .map(|cell| cell.text)
-            .filter(|text| text.contains(char::is_alphabetic))
-            .collect::<BTreeSet<_>>()
-            .len()
-    };
     let others = columns
         .iter()
         .rev()

@@ -135,7 +135,7 @@ impl Cells {
             (Column::Last, ..) => return Err(unreadable()),
             (Column::Of(mark), dates @ [_, ..], _) => self.dates.extend(dates.iter().map(|date| (*date, Some(mark)))),
             (_, dates @ [_, ..], _) if column != Column::Name => {
-                self.dates.extend(dates.iter().map(|date| (*date, None)))
+                self.dates.extend(dates.iter().map(|date| (*date, None)));
             }
             (Column::Observed, ..) if cell.contains(char::is_numeric) => return Err(unreadable()),
             (Column::Length, ..) if cell.contains(char::is_numeric) => match columns::length(cell) {
@@ -144,7 +144,7 @@ impl Cells {
             },
             (Column::IsNational, _, Some(false)) => self.add_mark(Mark::Regional, &labelled),
             (Column::IsPublic, _, Some(false)) | (Column::Of(Mark::Ordinary), ..) => {
-                self.add_mark(Mark::Ordinary, &labelled)
+                self.add_mark(Mark::Ordinary, &labelled);
             }
             (Column::Of(mark), _, Some(is_yes)) => {
                 // A Sunday is no holiday and no workday.
@@ -167,7 +167,7 @@ impl Cells {
             (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
                 if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
             {
-                self.entry.doubt(&labelled)
+                self.entry.doubt(&labelled);
             }
             _ => self.add_text(column, heading, cell),
         }

@@ -5492,6 +5492,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
+                    "application/json": components["schemas"]["Envelope"];
                     "text/html; charset=utf-8": string;
                 };
             };
@@ -5690,6 +5691,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
+                    "application/json": components["schemas"]["Envelope"];
                     "text/html; charset=utf-8": string;
                 };
             };
@@ -5730,7 +5732,16 @@ export interface operations {
                     "application/json": components["schemas"]["NodeHealth"];
                 };
             };
-            400: components["responses"]["Refusal400"];
+            /** @description `malformed`: Malformed request */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Envelope"];
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
             401: components["responses"]["Refusal401"];
             403: components["responses"]["Refusal403"];
             404: components["responses"]["Refusal404"];
