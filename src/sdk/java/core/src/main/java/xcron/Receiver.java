@@ -12,6 +12,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
+import java.util.stream.Stream;
 
 /** Calls handlers for authentic callbacks, once for each run, behind any HTTP server. */
 public final class Receiver {
@@ -116,10 +117,13 @@ public final class Receiver {
                         ? reply(202, "accepted") : reply(409, "the run is still in progress");
                 case NEW -> job == null ? call(handler, run) : start(handler, run, job);
             };
-        } catch (XcronException.KeyLocked e) {
+        } catch (XcronException.Busy e) {
             return reply(409, e.getMessage());
         } catch (Throwable e) {
-            Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed", e);
+            // Timers attach their key in this way, so that the handler's exception keeps its type.
+            String where = Stream.of(e.getSuppressed()).filter(XcronException.class::isInstance)
+                    .map(note -> " " + note.getMessage()).findFirst().orElse("");
+            Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed" + where, e);
             // The text of any other exception may hold secrets, and is in the log.
             return reply(500, e instanceof XcronException ? e.getMessage() : e.getClass().getSimpleName());
         }

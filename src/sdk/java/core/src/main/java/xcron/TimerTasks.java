@@ -7,6 +7,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** The tasks that stand for timers in xcron. */
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
@@ -42,8 +45,10 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
 
     /** Whether the task calls this application at its current URL. */
     boolean callsUs(JsonNode task) {
-        return task.at("/callback/url").asText().equals(url.get())
-                && task.at("/callback/sign_with").asText().equals(signWith);
+        // xcron may show a secret in the query as "***".
+        String shown = Stream.of(task.at("/callback/url").asText().split("=\\*{3}", -1)).map(Pattern::quote)
+                .collect(Collectors.joining("=[^&]*"));
+        return url.get().matches(shown) && task.at("/callback/sign_with").asText().equals(signWith);
     }
 
     /** The flow that limits how many of this application's timers run at once. */
@@ -63,14 +68,21 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return client.call("GET", "/v1/clock", null).path("frozen").asBoolean();
     }
 
-    /** With a null {@code concurrency}, a limit that an operator has set stays. So does any flow with an owner. */
-    void limitFlow(Integer concurrency) {
+    /**
+     * Sets the flow's limit, and returns the limit in force. With a null {@code concurrency}, a limit that an operator
+     * has set stays. A flow with an owner is never changed.
+     */
+    int limitFlow(Integer concurrency) {
         String path = Xcron.path("flows", flow());
         JsonNode stored = client.call("GET", path, null);
+        if (stored.hasNonNull("owner")) {
+            return stored.path("concurrency").asInt(Integer.MAX_VALUE);
+        }
         int wanted = concurrency == null ? stored.path("concurrency").asInt(DEFAULT_CONCURRENCY) : concurrency;
-        if (!stored.hasNonNull("owner") && wanted != stored.path("concurrency").asInt()) {
+        if (wanted != stored.path("concurrency").asInt()) {
             client.call("PUT", path, Json.object().put("concurrency", wanted).set("rate", stored.get("rate")));
         }
+        return wanted;
     }
 
     void putReconciler(Duration every) {

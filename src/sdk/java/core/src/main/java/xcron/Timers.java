@@ -14,6 +14,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 
@@ -49,6 +50,7 @@ public final class Timers implements Handler, AutoCloseable {
     private final Map<String, TimerHandler> handlers = new ConcurrentHashMap<>();
     /** In these, {@code checkMs} is when the wait for their commit ends. */
     private final BlockingQueue<TimerRow> obsolete = new LinkedBlockingQueue<>(OBSOLETE_MAX);
+    private final RunningTimers running = new RunningTimers();
     private final Database database;
     private final Database bookkeeping;
     private final Table<TimerRow> table;
@@ -59,6 +61,7 @@ public final class Timers implements Handler, AutoCloseable {
     private final ExecutorService upkeep;
     private volatile boolean isDown;
     private volatile Integer concurrency;
+    private volatile BooleanSupplier isStarted = () -> true;
     private boolean hasWarnedOfFlow;
     private long nextPutMs;
 
@@ -98,6 +101,14 @@ public final class Timers implements Handler, AutoCloseable {
             throw new IllegalArgumentException("the concurrency of timers must be at least 1");
         }
         concurrency = limit;
+    }
+
+    /**
+     * Creates the reconciler's task only while the condition holds, so that a failed start leaves no task behind. Call
+     * this right after the constructor.
+     */
+    public void registerWhen(BooleanSupplier condition) {
+        isStarted = condition;
     }
 
     /** Creates the table unless it exists. Several processes may call this at once. */
@@ -179,11 +190,16 @@ public final class Timers implements Handler, AutoCloseable {
                 table.replace(tx, stored.id(), marker);
                 JsonNode definition = stored.parsed();
                 Timer timer = new Timer(stored.id(), definition.path("body"));
+                if (!definition.hasNonNull("flow")) {
+                    running.admit(marker.id(), System.nanoTime());
+                }
                 try {
                     find(definition.path("handler").asText()).handle(tx, timer);
                 } catch (Exception e) {
                     e.addSuppressed(new XcronException("in the timer " + Json.tree(timer.key()), null));
                     throw e;
+                } finally {
+                    running.remove(marker.id());
                 }
                 table.removeMarker(tx, marker.id());
             }
@@ -197,7 +213,8 @@ public final class Timers implements Handler, AutoCloseable {
         try {
             return dialect.withShortLockWait(tx, same -> table.lock(same, TimerRow.blank(key)));
         } catch (SQLException e) {
-            throw dialect.isLockTimeout(e) || Dialect.isConflict(e) ? new XcronException.KeyLocked(e) : e;
+            throw dialect.isLockTimeout(e) || Dialect.isConflict(e)
+                    ? new XcronException.Busy("another transaction holds the timer's key", e) : e;
         }
     }
 
@@ -254,7 +271,7 @@ public final class Timers implements Handler, AutoCloseable {
 
     private void limitFlow() {
         try {
-            tasks.limitFlow(concurrency);
+            running.setLimit(tasks.limitFlow(concurrency));
         } catch (XcronException.Rejected e) {
             Background.LOG.log(hasWarnedOfFlow ? Level.DEBUG : Level.WARNING, "the concurrency of timers was not set ("
                     + e.getMessage() + "). Run: xcron flow set " + tasks.flow() + " --concurrency "
@@ -264,7 +281,7 @@ public final class Timers implements Handler, AutoCloseable {
     }
 
     private Void keepUp() throws Exception {
-        if (isDown || System.currentTimeMillis() > nextPutMs) {
+        if (isStarted.getAsBoolean() && (isDown || System.currentTimeMillis() > nextPutMs)) {
             try {
                 // On the test clock, the reconciler would add thousands of callbacks to each day.
                 if (!tasks.isOnTestClock()) {

@@ -12,10 +12,10 @@ public class XcronException extends RuntimeException {
         return this instanceof Rejected rejected && rejected.problem.isFinal();
     }
 
-    /** Another transaction holds a timer's key. The receiver asks xcron to try again. */
-    static final class KeyLocked extends XcronException {
-        KeyLocked(Throwable cause) {
-            super("another transaction holds the timer's key", cause);
+    /** A timer cannot be handled now. The receiver asks xcron to try again, and logs no error. */
+    static final class Busy extends XcronException {
+        Busy(String message, Throwable cause) {
+            super(message, cause);
         }
     }
 

@@ -73,7 +73,8 @@ record HandlerMethod(Object bean, Method method, Method invocable, TransactionAt
                 || AnnotatedElementUtils.hasAnnotation(type, Async.class)
                 || Future.class.isAssignableFrom(result) || CompletionStage.class.isAssignableFrom(result)
                 || ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null) {
-            throw new IllegalStateException(method + " must not be asynchronous: its return counts as its success");
+            throw new IllegalStateException(method + " must not be asynchronous: its return counts as its success. "
+                    + "Remove @Async, and return void");
         }
         Method invocable = AopUtils.selectInvocableMethod(method, bean.getClass());
         ReflectionUtils.makeAccessible(invocable);

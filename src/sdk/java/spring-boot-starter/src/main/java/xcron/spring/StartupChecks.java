@@ -36,7 +36,7 @@ final class StartupChecks {
             warn(ignored);
         }
         Stream.of("Scheduled", "XxlJob").filter(annotations::contains).forEach(other -> warn(method + " still has @"
-                + other + ", so two schedulers may run it. Remove that annotation, and throw an exception to fail"));
+                + other + ", so two schedulers may run it. Remove that annotation"));
     }
 
     /** The arguments are those of an {@link XcronJob}, with their placeholders resolved. */

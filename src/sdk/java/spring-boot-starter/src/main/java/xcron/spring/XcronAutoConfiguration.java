@@ -23,6 +23,7 @@ import org.springframework.boot.ssl.SslStoreBundle;
 import org.springframework.boot.ssl.pem.PemSslStoreBundle;
 import org.springframework.boot.ssl.pem.PemSslStoreDetails;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
@@ -99,11 +100,12 @@ public class XcronAutoConfiguration {
 
     @Bean
     @Lazy
-    XcronTimers xcronTimers(XcronProperties properties, Xcron client, SpringDatabase database, Environment environment)
-            throws Exception {
+    XcronTimers xcronTimers(XcronProperties properties, Xcron client, SpringDatabase database, Environment environment,
+            ConfigurableApplicationContext context) throws Exception {
         Timers.Options options = properties.timers().options();
         Timers timers = !properties.enabled() ? Timers.offline(database, options) : new Timers(
                 client, database, properties.urlOf(Handlers.TIMERS, environment), properties.signWith(), options);
+        timers.registerWhen(context::isRunning);
         if (properties.timers().concurrency() != null) {
             timers.setConcurrency(properties.timers().concurrency());
         }

@@ -1,0 +1,32 @@
+package xcron;
+
+import java.util.HashMap;
+import java.util.Map;
+
+/**
+ * Keeps the limit of timers while their handlers hang. xcron cannot, because it sends the next timer after a timeout.
+ * A refusal spends one of the timer's attempts, so there is none while all handlers are quick.
+ */
+final class RunningTimers {
+    /** Half of a callback's default timeout, which also covers the waits before its handler. */
+    static final long SLOW_NANOS = 5_000_000_000L;
+
+    /** When each handler of this process began. */
+    private final Map<String, Long> began = new HashMap<>();
+    private int limit = Integer.MAX_VALUE;
+
+    synchronized void setLimit(int limit) {
+        this.limit = limit;
+    }
+
+    synchronized void admit(String id, long nowNanos) {
+        if (began.size() >= limit && began.values().stream().anyMatch(start -> nowNanos - start >= SLOW_NANOS)) {
+            throw new XcronException.Busy("all handlers of timers are busy, and one has run for over 5 seconds", null);
+        }
+        began.put(id, nowNanos);
+    }
+
+    synchronized void remove(String id) {
+        began.remove(id);
+    }
+}
