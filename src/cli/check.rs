@@ -188,12 +188,16 @@ fn names(report: &HealthReport, kind: FindingKind, heading: &str) -> Option<Stri
     let mut found = report.findings.iter().filter(|finding| finding.kind == kind);
     let named: Vec<String> = found.by_ref().take(TASKS_NAMED).map(name).collect();
     let more = found.next().map_or("", |_| " and more");
-    (!named.is_empty()).then(|| format!("{heading}: {}{more}", named.join(", ")))
+    (!named.is_empty()).then(|| format!("{heading}: {}{more}", plain(&named.join(", "))))
+}
+
+/// A timer's key or a service's reply can hold control characters, and the `|` that begins the performance data.
+fn plain(text: &str) -> String {
+    escaped(text).replace('|', "/")
 }
 
 fn sentence(finding: &HealthFinding) -> String {
-    // A message may quote a service's reply, which can hold the `|` that begins the performance data.
-    let message = escaped(finding.message.trim_end_matches('.')).replace('|', "/");
+    let message = plain(finding.message.trim_end_matches('.'));
     match &finding.namespace {
         Some(namespace) => format!("Namespace {namespace}: {message}"),
         None => message,
