@@ -74,7 +74,7 @@ export class DatabaseSetupError extends XcronError {
   override name = "DatabaseSetupError";
 }
 
-/** A callback has met a lock. The receiver responds 409 and logs nothing, because xcron's retry is the remedy. */
+/** A callback has met a lock or a limit. The receiver responds 409 and logs nothing, because xcron's retry is the remedy. */
 export class BusyError extends XcronError {
   /** The receiver checks this name rather than the class, because a bundler may load the SDK twice. */
   override name = "XcronBusyError";

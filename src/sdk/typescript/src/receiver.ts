@@ -248,9 +248,11 @@ export class Receiver {
   }
 
   #log(error: unknown, run: Run): void {
+    const key = run.task.startsWith("timer-") && isRecord(run.body) ? run.body.key : undefined;
+    const task = key === undefined ? run.task : `${run.task} (key ${JSON.stringify(key)})`;
     try {
       if (this.#settings.onError) this.#settings.onError(error, run);
-      else console.error("xcron: run %s of task %s:", run.id, run.task, error);
+      else console.error("xcron: run %s of task %s:", run.id, task, error);
     } catch (own) {
       // Otherwise the run would stay claimed.
       console.error("xcron: onError failed:", own);

@@ -68,8 +68,15 @@ export function mysql<Tx extends MysqlConnection & { release(): void; destroy():
     async transaction(work) {
       const tx = await pool.getConnection();
       try {
+        // A deadlock ends the transaction. If `work` catches that error, autocommit would commit its later writes.
+        await tx.query("SET @xcron_autocommit = @@autocommit, autocommit = 0");
         return await atomically(tx.query.bind(tx), "BEGIN", () => work(tx), tx.destroy.bind(tx));
       } finally {
+        try {
+          await tx.query("SET autocommit = @xcron_autocommit");
+        } catch {
+          tx.destroy();
+        }
         tx.release();
       }
     },

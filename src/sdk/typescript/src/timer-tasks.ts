@@ -39,6 +39,8 @@ function undefinedIfMissing(error: unknown): undefined {
 }
 
 export class TimerTasks {
+  /** The limit of the timers' flow when `register` last read it. */
+  concurrency = DEFAULT_CONCURRENCY;
   #hasWarnedOfLimit = false;
 
   constructor(
@@ -113,6 +115,7 @@ export class TimerTasks {
     try {
       const flow = await this.client.flows.get(name, IN_BACKGROUND).catch(undefinedIfMissing);
       const concurrency = configured ?? flow?.concurrency ?? DEFAULT_CONCURRENCY;
+      this.concurrency = concurrency;
       if (flow?.owner || flow?.concurrency === concurrency) return;
       await this.client.flows.put(name, { concurrency, rate: flow?.rate ?? null }, IN_BACKGROUND);
     } catch (cause) {

@@ -1,6 +1,6 @@
 // Timers that commit with the application's own writes. doc/timers.md has the protocol.
 import type { Xcron } from "./client.js";
-import { RejectedError, throwIfErrorResponse, XcronError } from "./errors.js";
+import { BusyError, RejectedError, throwIfErrorResponse, XcronError } from "./errors.js";
 import { Reconciler } from "./reconciler.js";
 import type { Run } from "./run.js";
 import type { Database } from "./sql.js";
@@ -38,6 +38,8 @@ export type TimerHandler<Tx, Body = unknown> = (tx: Tx, timer: { key: string; bo
 const DEFINITION_BYTES_MAX = 16_000;
 /** If a handler commits its marker by itself and then fails, `reconcile` removes the marker after this time. */
 const MARKER_LIFETIME_MS = 24 * 3_600_000;
+/** A handler counts as hung after half of a callback's default timeout. */
+const HUNG_AFTER_MS = 5_000;
 /** Beyond these, a task is not deleted, which costs one callback. */
 const OBSOLETE_MAX = 10_000;
 const COMMIT_WAIT_MAX_MS = 30_000;
@@ -67,6 +69,8 @@ export class Timers<Tx> {
   readonly #onError: (error: unknown) => void;
   readonly #handlers = new Map<string, TimerHandler<Tx>>();
   readonly #obsolete: (TimerRow & { untilMs: number })[] = [];
+  /** The handlers of the default flow that are running in this process, oldest first. */
+  readonly #running = new Set<{ key: string; beganMs: number }>();
   #isDown = false;
   #isClosed = false;
 
@@ -157,19 +161,43 @@ export class Timers<Tx> {
     return table.transaction(async (tx) => {
       const { id, token, definition } = await table.lockPromptly(tx, blank(call.key));
       if (token === "") await table.delete(tx, id);
-      if (token === "" || token !== call.token) return;
+      const marker = { ...blank(`xcron-running-${String(call.token)}`), check_ms: Date.now() + MARKER_LIFETIME_MS };
+      if (token === "" || token !== call.token) {
+        if ((await table.read(tx, [marker.id])).length === 0) return;
+        // Running the handler again could repeat its writes, and a success would hide that some may be missing.
+        throw new XcronError(`the handler of "${id}" has committed by itself, so check whether its work is complete`);
+      }
       // The row becomes a marker that exists only in this transaction. If the marker is still there after the handler,
       // nothing has rolled back. A missing key would not prove that, because a payment could have deleted it since.
-      const marker = { ...blank(`xcron-running-${randomId()}`), check_ms: Date.now() + MARKER_LIFETIME_MS };
       await table.replace(tx, id, marker);
-      const { handler, body } = JSON.parse(definition) as TimerDefinition;
-      throwIfErrorResponse(await this.#handler(handler)(tx, { key: id, body }));
+      await this.#runHandler(tx, id, JSON.parse(definition) as TimerDefinition);
       const fail = (cause?: unknown): never => {
         throw new XcronError("the handler's transaction was rolled back; did it catch a database error?", { cause });
       };
       if ((await table.read(tx, [marker.id]).catch(fail)).length === 0) fail();
       await table.delete(tx, marker.id);
     });
+  }
+
+  /**
+   * Keeps the concurrency limit while handlers hang. xcron cannot, because it sends the next timer after a timeout.
+   * A refusal spends an attempt, so there is none while all handlers are quick.
+   */
+  async #runHandler(tx: Tx, key: string, { handler, body, flow }: TimerDefinition): Promise<void> {
+    const own = { key, beganMs: performance.now() };
+    if (!flow) {
+      const [oldest = own] = this.#running;
+      const isFull = this.#running.size >= (this.#concurrency ?? this.#tasks.concurrency);
+      if (isFull && own.beganMs - oldest.beganMs >= HUNG_AFTER_MS) {
+        throw new BusyError(`all handlers are busy, and that of "${oldest.key}" may hang`);
+      }
+      this.#running.add(own);
+    }
+    try {
+      throwIfErrorResponse(await this.#handler(handler)(tx, { key, body }));
+    } finally {
+      this.#running.delete(own);
+    }
   }
 
   #handler(name: string): TimerHandler<Tx> {

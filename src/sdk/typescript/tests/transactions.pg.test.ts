@@ -3,7 +3,7 @@ import knex, { type Knex } from "knex";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { fromKnex, postgres, Receiver, type Run, SqlStore, type TimerHandler, Timers, type TimersOptions } from "xcron";
 import { sharedPostgres } from "./postgres.js";
-import { callback, eventually, SECRET, serve, sharedNode } from "./support.js";
+import { callback, eventually, gate, SECRET, serve, sharedNode } from "./support.js";
 
 const [server, node] = [sharedPostgres("127.0.0.72"), sharedNode()];
 const rows = async (statement: string) => (await server.pool.query(statement)).rows;
@@ -26,7 +26,7 @@ async function scheduled(handler: TimerHandler<Knex.Transaction>, options: Parti
   await database.transaction(schedule);
   const [call] = await rows("SELECT id AS key, token FROM xcron_timers");
   const endpoint = new Receiver({ secret: SECRET, onError }).handler(timers.receive);
-  const fire = async () => (await endpoint(...callback({}, JSON.stringify(call)))).status;
+  const fire = async (body = call) => (await endpoint(...callback({}, JSON.stringify(body)))).status;
   return { database, timers, schedule, fire, onError, task: `timer-${call.token}-0` };
 }
 
@@ -37,6 +37,25 @@ test.for<[string, TimerHandler<Knex.Transaction>]>([
 ])("a handler that %s fails, and keeps its timer", async ([, handler]) => {
   const { fire } = await scheduled(handler);
   expect([await fire(), await rows("SELECT id FROM xcron_timers")]).toEqual([500, [{ id: "key" }]]);
+});
+
+test("a handler that commits and then fails is neither repeated nor taken for a success", async () => {
+  const handler = vi.fn((tx: Knex.Transaction) => tx.raw("COMMIT").then(() => tx.raw("SELECT 1 / 0")));
+  const { fire } = await scheduled(handler);
+  expect([await fire(), await fire(), handler.mock.calls.length]).toEqual([500, 500, 1]);
+});
+
+test("a hung handler keeps its place in the concurrency limit", async () => {
+  const [began, ended] = [gate(), gate()];
+  const handler = vi.fn().mockImplementationOnce(() => (began.open(), ended.opened));
+  const { fire } = await scheduled(handler, { concurrency: 1 });
+  await rows("INSERT INTO xcron_timers SELECT 'next', 'a', definition, due_ms, arms, check_ms FROM xcron_timers");
+  const hung = fire();
+  await began.opened;
+  const clock = vi.spyOn(performance, "now").mockReturnValue(performance.now() + 60_000);
+  const meanwhile = await fire({ key: "next", token: "a" }).finally(() => clock.mockRestore());
+  ended.open();
+  expect([meanwhile, await hung, await fire({ key: "next", token: "a" })]).toEqual([409, 200, 200]);
 });
 
 test("a handler may catch the error of a nested transaction", async () => {
