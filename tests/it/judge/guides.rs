@@ -63,7 +63,7 @@ pub fn resolve(task: &str, period: Option<&str>) -> Vec<String> {
 }
 
 pub fn redrive() -> Vec<String> {
-    find("xcron task redrive --since ")
+    find("xcron task retry --since ")
 }
 
 pub fn delete(task: &str) -> Vec<String> {
