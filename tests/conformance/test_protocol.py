@@ -73,6 +73,13 @@ def test_timers_have_a_limited_flow_of_their_own(world: World, name: str) -> Non
     assert eventually(lambda: world.client.get_flow(flow)["concurrency"]) == 3
 
 
+def test_the_retry_of_a_handler_that_committed_by_itself_is_no_success(world: World, name: str) -> None:
+    world.sql(f"INSERT INTO xcron_timers VALUES ('xcron-running-c0ffee', '', '', 0, 0, {int(time.time() * 2000)})")
+    statuses = [world.call_timers(key=name, token=token).status_code for token in ("c0ffee", "decade")]
+    world.sql("DELETE FROM xcron_timers WHERE id = 'xcron-running-c0ffee'")
+    assert statuses == [500, 200]
+
+
 # SQLite has no row locks.
 if DATABASE != "sqlite":
 

@@ -33,6 +33,7 @@ log = logging.getLogger("xcron")
 DEFINITION_BYTES_MAX = 16_000
 # After this time, `reconcile` removes a marker that a handler has committed.
 MARKER_MS = 86_400_000
+MARKER_PREFIX = "xcron-running-"
 # Beyond these, a task is not deleted, which costs one callback.
 OBSOLETE_MAX, COMMIT_WAIT_SECS_MAX = 10_000, 30
 _KEY = re.compile(r"[^\x00-\x1f\x7f-\x9f]{1,255}(?<! )")
@@ -238,6 +239,9 @@ class Timers:
                 rows.delete(key)
             if is_current := bool(stored.token) and token in (None, stored.token):
                 self._run_handler(tx, rows, stored)
+            elif token and rows.read([MARKER_PREFIX + token]):
+                # Running the handler again could repeat its writes, and a success would hide that some may be missing.
+                raise XcronError(f"the handler of {key!r} has committed by itself: check whether its work is complete")
             return is_current
 
         return self._database.run(fire)
@@ -245,7 +249,7 @@ class Timers:
     def _run_handler(self, tx: Any, rows: Rows, timer: TimerRow) -> None:
         # The row becomes a marker that only this transaction can have written. A missing key would prove nothing:
         # after a deadlock has rolled this transaction back, the payment that won deletes the key too.
-        marker = f"xcron-running-{uuid.uuid4().hex}"
+        marker = MARKER_PREFIX + timer.token
         rename = "UPDATE {table} SET id = ?, token = '', check_ms = ? WHERE id = ?"
         rows.run(rename, marker, now_ms() + MARKER_MS, timer.id)
         definition = json.loads(timer.definition)

@@ -118,7 +118,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
             // PostgreSQL refuses every statement after an error, so markDone is the check.
             case POSTGRESQL -> handler.handle(run);
             case MYSQL -> {
-                Entry marker = table.lock(tx, new Entry(Table.markerId(), "", 0, in(RETENTION)));
+                Entry marker = table.lock(tx, new Entry(Table.markerId(Texts.randomId()), "", 0, in(RETENTION)));
                 handler.handle(run);
                 table.removeMarker(tx, marker.id);
             }

@@ -71,8 +71,8 @@ final class Table<R extends Table.Row> {
      * Returns the id for a marker: a row that a transaction writes before a handler and removes after it. A handler
      * may swallow an error that has rolled the transaction back, and then the marker is missing.
      */
-    static String markerId() {
-        return "xcron-running-" + Texts.randomId();
+    static String markerId(String token) {
+        return "xcron-running-" + token;
     }
 
     void removeMarker(Connection tx, String id) throws SQLException {

@@ -25,8 +25,9 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
     }
 
     /** See {@link Table#markerId}. If a handler commits the marker and then fails, it is removed a day later. */
-    static TimerRow marker() {
-        return new TimerRow(Table.markerId(), "", "", 0, 0, System.currentTimeMillis() + Duration.ofDays(1).toMillis());
+    TimerRow marker() {
+        long removalMs = System.currentTimeMillis() + Duration.ofDays(1).toMillis();
+        return new TimerRow(Table.markerId(token), "", "", 0, 0, removalMs);
     }
 
     static TimerRow of(String key, String handler, Definition timer) {

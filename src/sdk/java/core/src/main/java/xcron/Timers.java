@@ -182,11 +182,16 @@ public final class Timers implements Handler, AutoCloseable {
         }
         database.transaction(tx -> {
             TimerRow stored = lockQuickly(tx, call.path("key").asText());
+            String token = call.path("token").asText();
+            if (!stored.token().equals(token) && !table.read(tx, List.of(Table.markerId(token)), "").isEmpty()) {
+                // Running the handler again could repeat its writes, and a success would hide that some may be missing.
+                throw new XcronException("the handler has committed by itself: check that its work is complete", null);
+            }
             if (stored.token().isEmpty()) {
                 table.delete(tx, stored.id());
-            } else if (stored.token().equals(call.path("token").asText())) {
+            } else if (stored.token().equals(token)) {
                 // The key stays locked, and the handler may schedule it again.
-                TimerRow marker = TimerRow.marker();
+                TimerRow marker = stored.marker();
                 table.replace(tx, stored.id(), marker);
                 JsonNode definition = stored.parsed();
                 Timer timer = new Timer(stored.id(), definition.path("body"));
