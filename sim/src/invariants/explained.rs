@@ -47,7 +47,7 @@ fn wrong(task: &StoredTask, state: &TaskState, now_ms: u64) -> Option<String> {
 
 fn word(outcome: &Outcome) -> &'static str {
     match outcome.verdict {
-        Verdict::Delivered => "delivered at",
+        Verdict::Delivered => "succeeded at",
         Verdict::Failed => "failed at",
         Verdict::Skipped if outcome.attempts > 0 => "not sent again",
         Verdict::Skipped => "skipped",
