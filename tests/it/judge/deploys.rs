@@ -145,6 +145,5 @@ async fn play_together(scripts: &[&Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_deploy_repeats_or_drops_a_period() {
-    // In 423 the calendar drops a holiday just before the move.
-    judge(draw, play, &FAULTS, WORTH_REACHING, &[423]).await;
+    judge(draw, play, &FAULTS, WORTH_REACHING, &[]).await;
 }

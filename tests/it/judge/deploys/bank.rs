@@ -54,9 +54,6 @@ pub struct Bank {
     booked: BTreeMap<String, String>,
     /// The labels that xcron knows to be done. They must not come again, even under the same id.
     confirmed: BTreeSet<String>,
-    /// The holidays that the calendar had dropped before the move. The new cluster cannot know of them, so it may list them as in
-    /// doubt, but must not send them.
-    pub unexported_holidays: Vec<String>,
     pub jobs: Vec<Job>,
     pub transcript: Transcript,
 }
@@ -73,14 +70,9 @@ impl Bank {
             mood: Mood::Works,
             booked: BTreeMap::new(),
             confirmed: BTreeSet::new(),
-            unexported_holidays: Vec::new(),
             jobs: Vec::new(),
             transcript: Transcript::default(),
         }
-    }
-
-    pub fn is_doubted_holiday(&self, period: &Value) -> bool {
-        period["in_doubt"] == true && self.unexported_holidays.iter().any(|day| period["period"] == *day)
     }
 
     pub fn log(&mut self, what: impl Display) {
@@ -161,7 +153,6 @@ impl Bank {
         for period in listed {
             let label = text(&period["period"]);
             match (owed.iter().any(|(owed, _)| owed == label), is_closed(period)) {
-                (false, false) if self.is_doubted_holiday(period) => {}
                 (false, false) => self.fail(NOT_OWED, period),
                 (true, true) if !self.has_booked(label) => self.fail(CONTRADICTED, period),
                 _ => {}

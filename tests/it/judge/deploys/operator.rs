@@ -14,7 +14,7 @@ use super::bank::{
     Bank, CONTRADICTED, DEPLOY_REFUSED, FIELD_LOST, Job, MOVE_REFUSED, REPAIR_REFUSED, TOO_GREEN, is_closed,
 };
 use super::file::{File, STATEMENT, clearing_id};
-use super::script::{HOLIDAYS, MOVE_TICK, Mood, Script, Step, midnight_before};
+use super::script::{MOVE_TICK, Mood, Script, Step, midnight_before};
 use crate::judge::api::{Api, ZONE, items, text};
 use crate::judge::guides;
 
@@ -172,10 +172,6 @@ impl Operator {
         for job in jobs {
             self.bank.lock().book(&job.label, &job.id, false);
         }
-        let dropped = HOLIDAYS
-            .iter()
-            .filter(|day| file.settings.has_calendar && **day < file.holidays_from);
-        self.bank.lock().unexported_holidays = dropped.map(ToString::to_string).collect();
         // This may fail, for a statement whose parent is gone or has ended.
         if let [Step::Move { applies_first: true }] = self.script.steps_at(MOVE_TICK)[..] {
             self.apply(file).await;
@@ -280,10 +276,7 @@ impl Operator {
             let task = self.api.get(&format!("/v1/tasks/{id}")).await.unwrap_or_default();
             let label = text(&period["period"]);
             let is_booked = period["in_doubt"] == true && self.bank.lock().has_booked(label);
-            let words = if !is_booked && self.bank.lock().is_doubted_holiday(period) {
-                self.reach("unexported holiday in doubt");
-                guides::resolve(&id, Some(label))
-            } else if is_booked || task["period"].is_null() {
+            let words = if is_booked || task["period"].is_null() {
                 self.reach(if is_booked {
                     "in doubt and booked"
                 } else {
