@@ -14,7 +14,8 @@ at_once=$(($(nproc) * 3 / 2)) arguments=(-m pytest -q -p no:cacheprovider --tb=s
 export CONFORMANCE_MODE=gate
 case ${1:-} in gate | full | drills | burst | bench) CONFORMANCE_MODE=$1 && shift ;; esac
 case $CONFORMANCE_MODE in
-full | drills) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-500} ;;
+full) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-2000} ;;
+drills) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-500} ;;
 burst) at_once=1 ;;
 bench)
     at_once=1 arguments=(tests/conformance/bench.py)
