@@ -21,10 +21,10 @@ pub(crate) struct Reading {
     /// The file's encoding, such as gbk, shift-jis or windows-1252
     #[arg(long, value_name = "NAME")]
     pub(super) encoding: Option<String>,
-    /// What the rows of this kind or name are: `holiday`, `workday` or `skip`; the kind * stands for all other unclear rows; can be repeated
+    /// Meaning of rows with this kind or name: `holiday`, `workday` or `skip`; the kind * stands for all other unclear rows; can be repeated
     #[arg(long = "kind", value_name = "KIND=MEANING", value_parser = |text: &str| assignment(text, &MEANINGS), allow_hyphen_values = true)]
     pub(super) kinds: Vec<(String, Mark)>,
-    /// What a column holds: `holiday` or `workday` (dates, or yes and no), `end`, `days`, `observed`, `region`, `kind`, `name`, or `ignore`; can be repeated
+    /// Content of a column: `holiday` or `workday` (dates, or yes and no), `end`, `days`, `observed`, `region`, `kind`, `name`, or `ignore`; can be repeated
     #[arg(long = "column", value_name = "HEADING=ROLE", value_parser = |text: &str| assignment(text, &ROLES), allow_hyphen_values = true)]
     pub(super) columns: Vec<(String, Column)>,
     /// Whether an end date is the last day off (inclusive) or the day after it (exclusive)
