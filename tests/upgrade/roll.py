@@ -14,7 +14,8 @@ from collections import Counter
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
-from scale import ROOT, Trial, call, free_address, until
+from benchmarks.node import ROOT
+from benchmarks.trial import Trial, call, free_address, until
 
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 STAGE_SECS = 8

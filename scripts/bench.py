@@ -1,0 +1,71 @@
+#!/usr/bin/env python3
+"""Runs one benchmark of doc/performance.md with real processes. Prints figures, and fails if work is lost or repeated.
+
+The programs take turns in each round, so that a change in the machine's speed affects them alike.
+Where a case uses `xcron bench`, the first program generates the load for all of them.
+"""
+
+import argparse
+import importlib
+import os
+import pkgutil
+import statistics
+from collections.abc import Callable
+
+from benchmarks import cases
+from benchmarks.trial import Figures, Trial, shown
+
+Case = Callable[[Trial], Figures]
+
+
+def find_cases() -> dict[str, Case]:
+    modules = (importlib.import_module(f"{cases.__name__}.{module.name}") for module in pkgutil.iter_modules(cases.__path__))
+    return {case.__name__.replace("_", "-"): case for module in modules for case in module.CASES}
+
+
+def executable(path: str) -> str:
+    if not (os.path.isfile(path) and os.access(path, os.X_OK)):
+        raise argparse.ArgumentTypeError(f"{path} is not an executable file")
+    return os.path.abspath(path)
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def parse_arguments(by_name: dict[str, Case]) -> argparse.Namespace:
+    listing = "".join(f"\n  {name:14} {str(case.__doc__).splitlines()[0]}" for name, case in by_name.items())
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"cases:{listing}", formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("case", choices=by_name, metavar="CASE", help="one of the cases below")
+    parser.add_argument("programs", nargs="+", type=executable, metavar="PROGRAM", help="an xcron binary")
+    parser.add_argument("--rounds", type=positive, default=1, help="turns for each program (default: 1)")
+    parser.add_argument("--millions", type=positive, default=10, help="size of the import of `pending` (default: 10)")
+    return parser.parse_args()
+
+
+def medians(rounds: list[Figures]) -> Figures:
+    return {name: statistics.median(figures[name] for figures in rounds if name in figures) for name in rounds[0]}
+
+
+def main() -> None:
+    by_name = find_cases()
+    arguments = parse_arguments(by_name)
+    rounds: dict[str, list[Figures]] = {program: [] for program in arguments.programs}
+    for program in arguments.programs * arguments.rounds:
+        with Trial(program, arguments) as trial:
+            rounds[program].append(by_name[arguments.case](trial))
+        print(f"{program}: {shown(rounds[program][-1])}", flush=True)
+    summary = {program: medians(own) for program, own in rounds.items()}
+    if arguments.rounds > 1:
+        for program, figures in summary.items():
+            print(f"median of {program}: {shown(figures)}")
+    first, *others = summary
+    for other in others:
+        ratios = {name: value / summary[other][name] for name, value in summary[first].items() if summary[other].get(name)}
+        print(f"{first} against {other}: {shown(ratios)}")
+
+
+if __name__ == "__main__":
+    main()

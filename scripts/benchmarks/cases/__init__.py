@@ -1,0 +1,1 @@
+"""scripts/bench.py offers every function that a module of this package lists in `CASES`."""
