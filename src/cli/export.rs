@@ -206,7 +206,7 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
             out,
         )?;
     }
-    node.each_task(|task, state| -> anyhow::Result<()> {
+    node.each_task(|mut task, state| -> anyhow::Result<()> {
         if is_exported(state.life, args.finished || state.ledger.is_some())
             && wanted.contains(groups.group_of(task.id.key().shard()))
         {
@@ -215,11 +215,14 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
                 "the export is incomplete: the headers of task {} are encrypted; pass their key with --header-key-file",
                 task.id
             );
+            if let (Ok(directory), Some(_)) = (&limits, &state.ledger) {
+                directory.attach_calendar(task.id.namespace(), &mut task.definition.bounds);
+            }
             out.write_all(text(&task, &state)?.as_bytes())?;
         }
         Ok(())
     })?;
-    node.each_retired_ledger(|key, ledger| -> anyhow::Result<()> {
+    node.each_retired_ledger(limits.as_ref().ok(), |key, ledger| -> anyhow::Result<()> {
         if wanted.contains(groups.group_of(key.shard())) {
             out.write_all(ledger_text(&ledger).as_bytes())?;
         }

@@ -176,6 +176,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     });
     let parts = parts.map(|part| async {
         let (mut part, flows) = part?;
+        ledgers::import_early(client, &part.ledgers).await?;
         let mut tasks = position::create_tasks(client, &mut part).await?;
         ledgers::import(client, std::mem::take(&mut part.ledgers), &mut tasks).await?;
         anyhow::Ok((part, flows, tasks))

@@ -18,7 +18,7 @@ pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::features::periods::form::exported_fields;
+use crate::features::periods::form::exported_ledger;
 use crate::form::show;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
@@ -191,7 +191,7 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let body = str::from_utf8(&stored.callback.body).ok();
     let mut spec = show::complete(definition, stored).with_id(task.id.id());
     spec.namespace = task.id.other_namespace().map(str::to_owned);
-    spec.ledger = exported_fields(stored, state).ledger;
+    spec.ledger = exported_ledger(task, state);
     Ok(Line {
         v: LINE_V1,
         task: spec,

@@ -1,13 +1,15 @@
-//! Imports the ledgers that do not arrive together with their task: retired ones, and those whose id is in use.
+//! Imports the ledgers that do not arrive together with their task: retired ones, those with former holidays, and those whose id is
+//! in use.
 
 use serde::Deserialize;
 
 use crate::import::requests::{Imported, send};
-use xcron_client::Client;
+use xcron_client::{Client, Request};
 use xcron_types::id::DEFAULT;
 use xcron_types::ledgers::LedgerContent;
 use xcron_types::periods::{ExportedLedger, PeriodPolicy};
 use xcron_types::problem::Code;
+use xcron_types::tasks::TaskRevision;
 
 /// The fields of an exported task that make up its ledger.
 #[derive(Debug, Deserialize)]
@@ -19,6 +21,26 @@ pub(super) struct Ledger {
     content: ExportedLedger,
 }
 
+impl Ledger {
+    fn request(&self, client: &Client) -> Request<TaskRevision> {
+        let content = LedgerContent::new(self.period.unit, self.content.clone());
+        client
+            .import_ledger(&self.id, &content)
+            .param("namespace", self.namespace.as_deref().unwrap_or(DEFAULT))
+    }
+}
+
+/// Imports the ledgers with former holidays before their tasks are created, because a definition cannot carry those dates.
+pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bool)]) -> anyhow::Result<()> {
+    for (_, ledger, has_task) in ledgers {
+        if *has_task && !ledger.content.former_holidays.is_empty() {
+            // Creating the task meets the same conflict, and reports it.
+            let _refused = send(ledger.request(client)).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Adds the results of the ledgers to `results`, which has those of the same part's tasks.
 pub(super) async fn import(
     client: &Client,
@@ -26,8 +48,7 @@ pub(super) async fn import(
     results: &mut Vec<Imported>,
 ) -> anyhow::Result<()> {
     for (name, ledger, has_task) in ledgers {
-        let request = client.import_ledger(&ledger.id, &LedgerContent::new(ledger.period.unit, ledger.content));
-        let request = request.param("namespace", ledger.namespace.as_deref().unwrap_or(DEFAULT));
+        let request = ledger.request(client);
         if !has_task {
             results.push((name, send(request).await?.map(drop)));
         } else if let Some((_, Err(refused))) = results.iter_mut().find(|(own, _)| *own == name)

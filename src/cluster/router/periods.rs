@@ -11,7 +11,8 @@ use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
 use crate::router::{CallResult, Cursor, Failed};
 use xcron_core::apply::View;
-use xcron_core::features::periods::form::show_retired;
+use xcron_core::features::calendars::{CalendarCopy, CalendarId};
+use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
 use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
 use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
@@ -63,7 +64,10 @@ fn retired(store: &GroupStore, label: u64, from: &[u8], limit: usize) -> Result<
     let (mut ledgers, mut next) = (Vec::new(), None);
     if let Some(rows) = store.with_facet_bounded(Facet::Label(label), from, limit + 1)? {
         for (_, key) in rows.found.iter().take(limit) {
-            ledgers.extend(store.state(*key)?.as_ref().and_then(show_retired));
+            let Some(state) = store.state(*key)? else { continue };
+            let copy = retired_calendar_key(&state)
+                .map_or(Ok(None), |key| CalendarCopy::read(store, CalendarId::of_key(&key)))?;
+            ledgers.extend(show_retired(&state, copy.as_ref().map(|copy| &copy.calendar)));
         }
         next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
     }

@@ -12,6 +12,7 @@ mod define;
 pub mod due;
 pub mod effect;
 pub mod form;
+mod holidays;
 pub mod ledger;
 pub mod list;
 pub mod needs;

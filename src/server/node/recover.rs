@@ -15,7 +15,7 @@ use xcron_cluster::raft::recover::{self, FoundGroup};
 use xcron_core::apply::View;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::export::GroupSet;
-use xcron_core::features::periods::form::show_retired;
+use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
 use xcron_core::stored;
 use xcron_core::task::{Task, TaskState};
 use xcron_runtime::clock::{Clock, SystemClock};
@@ -232,9 +232,10 @@ impl Offline {
         }
     }
 
-    /// Passes every retired ledger to `take`, with the key of its task.
+    /// Passes every retired ledger to `take`, with the key of its task. `directory` supplies the calendars.
     pub fn each_retired_ledger<E: From<NodeError>>(
         &self,
+        directory: Option<&Directory>,
         mut take: impl FnMut(TaskKey, RetiredLedger) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut from = key::shard(0).to_vec();
@@ -248,7 +249,8 @@ impl Offline {
                 let Some(key) = key::parse_task(&row) else { continue };
                 let state =
                     stored::decode_state(&state).map_err(|error| NodeError::from(self.damaged(&row, &error)))?;
-                show_retired(&state).map_or(Ok(()), |ledger| take(key, ledger))?;
+                let calendar = retired_calendar_key(&state).and_then(|key| directory?.calendars.get(&key));
+                show_retired(&state, calendar).map_or(Ok(()), |ledger| take(key, ledger))?;
             }
         }
     }

@@ -106,7 +106,8 @@ async fn lines(
                 api.tasks.find(FoundBy::Ids(start), from).await
             }
         };
-        let page = page.map_err(|failed| read_error(failed, "id"))?;
+        let mut page = page.map_err(|failed| read_error(failed, "id"))?;
+        attach_calendars(api, &mut page.tasks).await?;
         for view in &page.tasks {
             if is_exported(view.state.life, with_finished || view.state.ledger.is_some()) {
                 lines += &line(view)?;
@@ -118,6 +119,19 @@ async fn lines(
             next => return Ok((lines, next)),
         }
     }
+}
+
+/// Attaches the calendars of tasks with a ledger, whose lines list the holidays that those calendars have lost.
+async fn attach_calendars(api: &ApiState, views: &mut [TaskView]) -> Result<(), ApiError> {
+    let needs_calendar =
+        |view: &TaskView| view.state.ledger.is_some() && view.task.definition.bounds.calendar.is_some();
+    if views.iter().any(needs_calendar) {
+        let directory = fresh(api, None).await?;
+        for view in views.iter_mut().filter(|view| needs_calendar(view)) {
+            directory.attach_calendar(view.task.id.namespace(), &mut view.task.definition.bounds);
+        }
+    }
+    Ok(())
 }
 
 fn line(TaskView { task, state, .. }: &TaskView) -> Result<String, ApiError> {

@@ -83,4 +83,8 @@ pub struct ExportedLedger {
     /// The first and the last due time of each series of runs that the task has made without `period`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ran_without_period: Vec<[Timestamp; 2]>,
+    /// Unopened dates that are not owed, because the calendar lost their holidays only after they had passed. Only
+    /// `POST /v1/tasks/{id}/import-ledger` reads this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub former_holidays: Vec<String>,
 }

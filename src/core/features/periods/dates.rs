@@ -1,5 +1,6 @@
 //! Which period a due time is for, and when a period begins and ends. Only leaders compute this: it needs time zones.
 
+use crate::features::periods::holidays::History;
 use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage};
 use crate::features::periods::rule::PeriodRule;
 use crate::op::period::Opened;
@@ -46,20 +47,18 @@ impl<'t> Dates<'t> {
             .is_none_or(|calendar| calendar.days.has(Day(index.into())))
     }
 
-    /// Whether a period that was never opened must run. A date that became a business day only after it had passed is owed only if it
-    /// is listed in `workdays`: calendars often lose their past holidays when a new year is imported.
+    /// Whether a period that was never opened must run. Only a calendar can excuse one.
     pub(crate) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
-        let (Some(calendar), day) = (self.calendar, Day(index.into())) else {
-            return true;
-        };
-        // A new ledger judges its past by the calendar at its creation. A re-created task continues an older ledger.
-        let began_ms = if ledger.reserved_ms == 0 {
-            self.created_ms + 1
-        } else {
-            0
-        };
-        let was_business_day = || index >= ledger.next && calendar.as_of(self.end_ms(index).max(began_ms)).has(day);
-        calendar.days.has(day) && (calendar.days.workdays.binary_search(&day).is_ok() || was_business_day())
+        self.history().is_none_or(|history| history.owes(ledger, index))
+    }
+
+    /// `None` unless the periods are business days.
+    pub(super) fn history(&self) -> Option<History<'_>> {
+        Some(History {
+            calendar: self.calendar?,
+            clock: &self.clock,
+            created_ms: self.created_ms,
+        })
     }
 
     /// The first period that the task will never owe. `None` while the schedule goes on.

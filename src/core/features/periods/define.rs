@@ -7,7 +7,8 @@ use crate::features::periods::ledger::{Parents, PeriodLedger, Stage};
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::target::Target;
-use crate::task::{Bounds, Life, TaskState};
+use crate::task::{Bounds, Definition, Life, TaskState};
+use xcron_schedule::period::Unit;
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LEDGER_KEPT_MS;
 
@@ -18,15 +19,18 @@ impl<V: View> Batch<'_, V> {
         if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.keeps_ledgers()? {
             return Ok(());
         }
-        let end = self.definition(key)?.map(|task| end_of(&task.definition.bounds));
+        let task = self.definition(key)?;
+        let end = task.as_ref().map(|task| end_of(&task.definition.bounds));
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
         let Some(mut ledger) = state.ledger.take() else {
             return Ok(());
         };
+        let upkeep = ledger.upkeep.get_or_insert_default();
+        upkeep.calendar = task.and_then(|task| calendar_of(&task.definition));
         // A task that has ended before the upgrade raises no new alert.
-        ledger.upkeep.get_or_insert_default().end = end.filter(|_| !state.is_schedule_over());
+        upkeep.end = end.filter(|_| !state.is_schedule_over());
         if state.life == Life::Deleted {
             state.retired_ledger = Some(ledger);
         } else {
@@ -50,6 +54,7 @@ impl<V: View> Batch<'_, V> {
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
         let at_ms = state.answered.last().map_or(task.created_ms, |write| write.at_ms);
+        let calendar = calendar_of(&task.definition);
         let Some(rule) = task.definition.period else {
             state.retire_ledger((at_ms, Reason::Updated), tally);
             if state.retired_ledger.is_some() && state.life == Life::Pending {
@@ -80,6 +85,7 @@ impl<V: View> Batch<'_, V> {
             }
             if upgrades || ledger.is_upgraded() {
                 let upkeep = ledger.upkeep.get_or_insert_default();
+                upkeep.calendar = calendar;
                 let has_ended = was_in_use && state.is_schedule_over() && upkeep.end.is_none();
                 upkeep.end = (!has_ended).then(|| end_of(&task.definition.bounds));
                 if !was_in_use {
@@ -130,6 +136,12 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
+/// The value of [`super::ledger::Upkeep::calendar`] for this definition.
+fn calendar_of(definition: &Definition) -> Option<(String, String)> {
+    let (rule, used) = (definition.period.as_ref()?, definition.bounds.calendar.as_ref()?);
+    (rule.unit == Unit::BusinessDay).then(|| (used.name.clone(), definition.timezone().unwrap_or("UTC").to_owned()))
+}
+
 fn end_of(bounds: &Bounds) -> (u64, u32) {
     (bounds.end_ms.unwrap_or(0), bounds.runs_max)
 }
@@ -138,8 +150,11 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
 fn fill(unused: &mut PeriodLedger, other: PeriodLedger) {
     let old = std::mem::replace(unused, other);
     let mut upkeep = old.upkeep.unwrap_or_default();
-    for series in unused.upkeep.take().unwrap_or_default().plain_runs_ms {
-        upkeep.add_plain_runs(series);
+    if let Some(imported) = unused.upkeep.take() {
+        upkeep.former_holidays = imported.former_holidays;
+        for series in imported.plain_runs_ms {
+            upkeep.add_plain_runs(series);
+        }
     }
     (unused.in_order, unused.reserved_ms, unused.epoch) = (old.in_order, old.reserved_ms, old.epoch);
     (unused.version, unused.upkeep) = (old.version.wrapping_add(1), Some(upkeep));

@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 
 use crate::features::periods::apply::new_round;
+use crate::features::periods::dates::Dates;
+use crate::features::periods::holidays::{FORMER_HOLIDAYS_MAX, History, former_holidays};
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
 use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
 use crate::form::range::{duration_within, integer_within};
 use crate::reason::Reason;
-use crate::task::{Definition, Delivery, Life, Misfire, Overlap, PeriodRun, Schedule, TaskState, Trigger};
+use crate::task::{Definition, Delivery, Life, Misfire, Overlap, PeriodRun, Schedule, Task, TaskState, Trigger};
 use xcron_schedule::period::Unit;
+use xcron_schedule::{Calendar, LocalClock};
 use xcron_types::id::TaskId;
 use xcron_types::json::{Duration, Invalid, Timestamp, malformed, must_be};
 use xcron_types::ledgers::{LedgerContent, RetiredLedger};
@@ -123,22 +126,38 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
     PeriodFields::new(Some(period), (!rule.needs.is_empty()).then_some(needs))
 }
 
-pub(crate) fn exported_fields(definition: &Definition, state: &TaskState) -> PeriodFields {
-    let mut fields = period_fields(definition);
-    fields.ledger = state.ledger.as_deref().map(exported);
-    if let Some((ledger, at_ms)) = fields.ledger.as_mut().zip(state.next_due_ms) {
-        ledger.touched =
-            (state.moved_from_ms > at_ms).then(|| [at_ms, state.moved_from_ms].map(Timestamp::from_millis));
-    }
-    fields
+/// The ledger that the task is using, for an export. The task's calendar must be attached.
+pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<ExportedLedger> {
+    let mut ledger = exported(
+        state.ledger.as_deref()?,
+        Dates::of(task).as_ref().and_then(Dates::history),
+    );
+    let touched_ms = state.next_due_ms.filter(|at_ms| state.moved_from_ms > *at_ms);
+    ledger.touched = touched_ms.map(|at_ms| [at_ms, state.moved_from_ms].map(Timestamp::from_millis));
+    Some(ledger)
+}
+
+/// The directory's key of the calendar that [`show_retired`] needs for this task.
+pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
+    let (name, _) = state.any_ledger()?.upkeep.as_ref()?.calendar.as_ref()?;
+    Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
 }
 
 /// The task's ledger, if the task is deleted or has lost its `period`.
-pub fn show_retired(state: &TaskState) -> Option<RetiredLedger> {
+pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
     let ledger = state
         .any_ledger()
         .filter(|_| state.ledger.is_none() || state.life == Life::Deleted)?;
-    let mut content = LedgerContent::new(PeriodUnit::ALL[ledger.unit as usize].1, exported(ledger));
+    let clock = ledger
+        .upkeep
+        .as_ref()
+        .and_then(|upkeep| LocalClock::new(&upkeep.calendar.as_ref()?.1).ok());
+    let history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| History {
+        calendar,
+        clock,
+        created_ms: 0,
+    });
+    let mut content = LedgerContent::new(PeriodUnit::ALL[ledger.unit as usize].1, exported(ledger, history));
     // A run that has no outcome yet may do its work too.
     let open = state
         .live
@@ -174,10 +193,16 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
             .get_or_insert_default()
             .add_plain_runs(series.map(|at| at.as_millis().min(now_ms)).into());
     }
+    let (field, labels) = ("ledger.former_holidays", &given.ledger.former_holidays);
+    if labels.len() > FORMER_HOLIDAYS_MAX as usize {
+        return Err(must_be(field, format!("a list of at most {FORMER_HOLIDAYS_MAX} dates")));
+    }
+    let dates: Result<BTreeSet<u32>, _> = labels.iter().map(|label| index(ledger.unit, field, label)).collect();
+    ledger.upkeep.get_or_insert_default().former_holidays = dates?.into_iter().collect();
     Ok(Box::new(PackedLedger::of(&ledger)))
 }
 
-fn exported(ledger: &PeriodLedger) -> ExportedLedger {
+fn exported(ledger: &PeriodLedger, history: Option<History<'_>>) -> ExportedLedger {
     let letter = |index| match ledger.entries.get(&index) {
         Some(entry) if entry.run.round == 0 => 'u',
         Some(_) => 'a',
@@ -186,6 +211,7 @@ fn exported(ledger: &PeriodLedger) -> ExportedLedger {
     let mut exported = ExportedLedger::default();
     (exported.first, exported.next) = (ledger.unit.label(ledger.first), ledger.unit.label(ledger.next));
     exported.end = (ledger.end_ms != 0).then(|| Timestamp::from_millis(ledger.end_ms));
+    exported.former_holidays = former_holidays(ledger, history);
     exported.states = ledger
         .marked()
         .map(letter)

@@ -69,6 +69,11 @@ pub(crate) struct Upkeep {
     pub(crate) skipped: Range<u32>,
     /// The revision of the task that has last begun, continued or retired the ledger.
     pub(crate) revision: u32,
+    /// The calendar's name and the time zone of a ledger of business days. An export of the retired ledger needs them, and has no
+    /// definition to read them from.
+    pub(crate) calendar: Option<(String, String)>,
+    /// Sorted dates that the exporting cluster did not owe. This cluster's calendar lacks the history that would show why.
+    pub(crate) former_holidays: Vec<u32>,
 }
 
 impl Upkeep {

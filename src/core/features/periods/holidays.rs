@@ -1,0 +1,57 @@
+//! Decides which business days a ledger owes when its calendar has changed.
+//!
+//! Calendars often lose their past holidays when a new year is imported. Such a *former holiday* is a business day in today's calendar,
+//! but is owed only if it is listed in `workdays`. A cluster recognises former holidays by the calendar's earlier versions. An export
+//! has only today's version, so each exported ledger lists its own former holidays.
+
+use std::collections::BTreeSet;
+
+use crate::features::periods::ledger::PeriodLedger;
+use xcron_schedule::{Calendar, Day, LocalClock};
+
+/// Maximum number of former holidays in an exported ledger. A calendar's earlier versions reach back fewer days than this.
+pub(super) const FORMER_HOLIDAYS_MAX: u32 = 500;
+
+/// A calendar with its earlier versions, as one task sees it.
+pub(super) struct History<'a> {
+    pub(super) calendar: &'a Calendar,
+    pub(super) clock: &'a LocalClock,
+    /// When the task was created, or 0 for a retired ledger.
+    pub(super) created_ms: u64,
+}
+
+impl History<'_> {
+    /// Whether a date that was never opened must run.
+    pub(super) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
+        let (today, day) = (&self.calendar.days, Day(index.into()));
+        // A new ledger judges its past by the calendar at its creation. A re-created task continues an older ledger.
+        let began_ms = if ledger.reserved_ms == 0 {
+            self.created_ms + 1
+        } else {
+            0
+        };
+        let was_business_day = || {
+            let end_ms = self.clock.instant_ms((u64::from(index) + 1) * 86_400_000);
+            self.calendar.as_of(end_ms.max(began_ms)).has(day) && imported(ledger).binary_search(&index).is_err()
+        };
+        today.has(day) && (today.workdays.binary_search(&day).is_ok() || (index >= ledger.next && was_business_day()))
+    }
+}
+
+fn imported(ledger: &PeriodLedger) -> &[u32] {
+    ledger.upkeep.as_ref().map_or(&[], |upkeep| &upkeep.former_holidays)
+}
+
+/// The labels of the former holidays that the ledger has not passed yet, for an export.
+pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
+    let mut dates: BTreeSet<u32> = imported(ledger).iter().copied().collect();
+    if let Some(history) = history {
+        let changed = ledger.unit.index(Day::at(history.calendar.since_ms));
+        let recent = changed.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next)..=changed;
+        dates.extend(
+            recent.filter(|index| history.calendar.days.has(Day((*index).into())) && !history.owes(ledger, *index)),
+        );
+    }
+    let ahead = dates.range(ledger.next..).take(FORMER_HOLIDAYS_MAX as usize);
+    ahead.map(|index| ledger.unit.label(*index)).collect()
+}
