@@ -170,8 +170,8 @@ impl Builder {
             transport
         } else {
             let tls = self.tls.clone().map_or_else(|| self.default_tls(), Ok);
-            let tls = tls.map_err(|error| Error::Invalid(format!("cannot set up TLS: {error}")))?;
-            Arc::new(Http::new(tls, self.timeout / 2))
+            let http = tls.and_then(|tls| Ok(Http::new(tls, self.timeout / 2)?));
+            Arc::new(http.map_err(|error| Error::Invalid(format!("cannot set up TLS: {error}")))?)
         };
         let sender = Sender {
             transport,

@@ -64,6 +64,10 @@ impl Client {
 
 /// An id or a name as one segment of a path. Unescaped, `ci#2` would name `ci`.
 pub(crate) fn segment(name: &str) -> String {
+    if matches!(name, "." | "..") {
+        // A URL parser would resolve these, even as `%2E`, and so choose another route. Escaped twice, they reach the node, which refuses them.
+        return "%252E".repeat(name.len());
+    }
     name.bytes().fold(String::new(), |mut escaped, byte| {
         if byte.is_ascii_alphanumeric() || b"._:-".contains(&byte) {
             escaped.push(char::from(byte));

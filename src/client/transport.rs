@@ -4,13 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{HeaderValue, USER_AGENT};
+use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 
 use crate::error::BoxError;
@@ -41,33 +36,36 @@ pub enum TransportError {
 
 /// The default transport: HTTP/1.1 with a pool of connections. It needs a Tokio runtime, and uses no proxy.
 #[derive(Clone, Debug)]
-pub(crate) struct Http(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub(crate) struct Http(reqwest::Client);
 
 impl Http {
-    /// `tls` applies to `https` endpoints. An attempt that has no TCP connection after `connect_timeout` counts as not sent.
-    pub(crate) fn new(tls: ClientConfig, connect_timeout: std::time::Duration) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(connect_timeout));
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
-        Self(Client::builder(TokioExecutor::new()).build(connector))
+    /// `tls` applies to `https` endpoints. An attempt that has no connection after `connect_timeout` counts as not sent.
+    pub(crate) fn new(tls: ClientConfig, connect_timeout: std::time::Duration) -> reqwest::Result<Self> {
+        let builder = reqwest::Client::builder()
+            // Without this header, a node could mistake a replace for one from release 0.3.0's `xcron apply`, which removes `period`.
+            .user_agent("xcron-rust")
+            .connect_timeout(connect_timeout)
+            // A redirect could turn a write into a GET, whose 200 would look like the write's success.
+            .redirect(reqwest::redirect::Policy::none())
+            // Only the sender knows which requests are safe to repeat.
+            .retry(reqwest::retry::never())
+            .no_proxy()
+            .http1_only()
+            .tls_backend_preconfigured(tls);
+        builder.build().map(Self)
     }
 }
 
 impl Transport for Http {
-    fn send(&self, mut request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Body>, TransportError>> {
-        // Without this header, a node could mistake a replace for one from release 0.3.0's `xcron apply`, which removes `period`.
-        request
-            .headers_mut()
-            .entry(USER_AGENT)
-            .or_insert(HeaderValue::from_static("xcron-rust"));
+    fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Body>, TransportError>> {
+        // The URL of a job's report is a secret, so no cause may quote it.
+        let cause = |error: reqwest::Error| BoxError::from(error.without_url());
         Box::pin(async move {
-            match self.0.request(request.map(Full::new)).await {
-                Ok(response) => Ok(response.map(|body| body.map_err(Into::into).boxed_unsync())),
-                Err(error) if error.is_connect() => Err(TransportError::NotSent(error.into())),
-                Err(error) => Err(TransportError::Interrupted(error.into())),
+            let request = reqwest::Request::try_from(request).map_err(|error| TransportError::NotSent(cause(error)))?;
+            match self.0.execute(request).await {
+                Ok(response) => Ok(http::Response::from(response).map(|body| body.map_err(cause).boxed_unsync())),
+                Err(error) if error.is_connect() => Err(TransportError::NotSent(cause(error))),
+                Err(error) => Err(TransportError::Interrupted(cause(error))),
             }
         })
     }

@@ -77,7 +77,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "reqwest",
-        within: &["src/outbound/deliver"],
+        within: &["src/client/transport", "src/outbound/deliver"],
     },
     Only {
         path: "hickory_proto",

@@ -68,3 +68,29 @@ async fn a_missing_or_truncated_response_is_an_unknown_outcome() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_redirect_is_not_taken_for_the_success_of_a_write() {
+    let (other, _) = server(response(WRITTEN)).await;
+    let (address, _) = server(format!(
+        "HTTP/1.1 302 Found\r\nlocation: http://{other}/\r\ncontent-length: 0\r\n\r\n"
+    ))
+    .await;
+    let error = Client::new(&address)
+        .expect("valid")
+        .run_task("a")
+        .await
+        .expect_err("redirected");
+    assert_eq!(error.status(), Some(http::StatusCode::FOUND));
+}
+
+#[test]
+fn an_id_of_dots_does_not_select_another_route() {
+    for id in [".", ".."] {
+        let path = format!("/v1/tasks/{}/pause", crate::client::segment(id));
+        assert_eq!(
+            url::Url::parse(&format!("http://node{path}")).expect("valid").path(),
+            path
+        );
+    }
+}
