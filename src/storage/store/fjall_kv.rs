@@ -49,6 +49,9 @@ const TABLES_OPEN_FOR_TWO_MERGES: u32 = 256;
 const MERGE_FILES: u32 = 56;
 const _: () = assert!(contents::UNMERGED_MAX + 4 <= MERGE_FILES as usize);
 
+/// A thread with this niceness gets a third of the CPU time of a normal thread that competes with it.
+const BACKGROUND_NICENESS: i32 = 5;
+
 /// The thread that opens the database. Its panics mean damage on disk, and are reported as an error instead.
 pub const OPENING_THREAD: &str = "xcron-open";
 
@@ -135,6 +138,7 @@ impl FjallKv {
     ) -> Result<(), KvError> {
         let contents = self.contents.clone();
         let thread = spawn(&self.contents.path, name, move || {
+            yield_to_foreground();
             let panicked = |_| Err(refused(&contents.path, &format!("thread {name} panicked")));
             if let Err(error) = catch_unwind(AssertUnwindSafe(|| work(&contents))).unwrap_or_else(panicked) {
                 contents.fail(error);
@@ -148,6 +152,15 @@ impl FjallKv {
 /// Checks the journals of a fjall database that is opened elsewhere, and cuts the last one after its last complete batch.
 pub fn check_journals(path: &Path) -> Result<(), String> {
     journal::check(path).map(drop).map_err(|error| error.to_string())
+}
+
+/// Lowers the calling thread's priority, so that on a busy node, flushes and merges delay callbacks and creates less. They cannot
+/// fall far behind, because commits wait when memtables or unmerged files pile up.
+fn yield_to_foreground() {
+    // Only Linux has a priority for each thread. If a sandbox forbids the call, the thread keeps its priority.
+    if cfg!(target_os = "linux") {
+        rustix::process::nice(BACKGROUND_NICENESS).ok();
+    }
 }
 
 fn spawn<T: Send + 'static>(

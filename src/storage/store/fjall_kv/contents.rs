@@ -26,7 +26,7 @@ pub(super) const UNMERGED_MAX: usize = 52;
 /// From so many on, two merges run at the same time. With fewer, the fires keep that processor.
 pub(super) const UNMERGED_URGENT: usize = 28;
 /// A memtable that would take more than so many polls to fill is sealed at this part of its size.
-const CALM_POLLS: usize = 60;
+const CALM_POLLS: usize = 120;
 const CALM_PART: usize = 4;
 /// How often, and how many times, the store's threads look whether readers still hold layers that were replaced.
 const RETIRE_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -48,7 +48,7 @@ pub(super) struct Contents {
     /// Every create asks for these two, so they need no lock.
     held_bytes: AtomicUsize,
     unmerged: AtomicUsize,
-    /// The size of the open memtable at the last poll.
+    /// The bytes written to the open memtable at the last poll.
     polled_bytes: AtomicUsize,
     /// For each table, whether tombstones have stopped a scan since the last poll.
     has_stopped_a_scan: [AtomicBool; Table::ALL.len()],
@@ -250,10 +250,13 @@ impl Contents {
         None
     }
 
-    /// Only an import needs a whole memtable. At other times a large one holds memory, and lengthens the replay after a crash.
+    /// Only an import or a burst needs a whole memtable. At other times a large one holds memory, and lengthens the replay after a crash.
     pub(super) fn seal_if_calm(&self, bytes_min: usize) {
-        let bytes = self.read().open.held_bytes;
-        let grown = bytes.checked_sub(self.polled_bytes.swap(bytes, Ordering::Relaxed));
+        let rows = self.read();
+        let (bytes, written) = (rows.open.held_bytes, rows.open.written_bytes);
+        drop(rows);
+        // A burst mostly replaces rows, so only the written bytes show it.
+        let grown = written.checked_sub(self.polled_bytes.swap(written, Ordering::Relaxed));
         if bytes > bytes_min.max(self.memtable_bytes / CALM_PART)
             && grown.is_some_and(|grown| grown < self.memtable_bytes / CALM_POLLS)
         {

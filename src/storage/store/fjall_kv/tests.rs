@@ -510,3 +510,15 @@ fn a_large_memtable_is_sealed_once_it_stops_growing() {
     });
     assert_eq!(sealed.collect::<Vec<_>>(), [0, 0, 0, 0, 1]);
 }
+
+#[test]
+fn a_memtable_whose_rows_are_being_replaced_is_not_calm() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let kv = without_threads(directory.path());
+    for _ in 0..2 {
+        kv.commit(vec![write(0, Some(vec![0; kv.contents.memtable_bytes / 9]))])
+            .expect("there is room");
+        kv.contents.seal_if_calm(0);
+    }
+    assert!(kv.contents.layers().sealed.is_empty());
+}
