@@ -96,7 +96,11 @@ enum Command {
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (api, show) = (args.online.api()?, args.show);
+    let api = match args.command {
+        Command::Init(_) => args.online.api_of_waiting_node()?,
+        _ => args.online.api()?,
+    };
+    let show = args.show;
     runtime.block_on(async {
         match args.command {
             Command::Init(args) => init::run(&api, &args).await,

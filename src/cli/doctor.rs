@@ -7,9 +7,10 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use crate::config::refuse;
-use crate::{print, process};
+use crate::{installed, print, process};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
+use xcron_runtime::secret::PEM_WARNING;
 use xcron_server::config::{Config, Flags};
 use xcron_server::node;
 use xcron_storage::identity::{DataDirectory, IdentityError, IdentityStore};
@@ -37,18 +38,31 @@ enum Finding {
 }
 use Finding::{Good, Problem, Warning};
 
-pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
-    let config = match flags.load() {
-        Ok(loaded) => loaded.config,
+pub(super) fn run(mut flags: Flags) -> anyhow::Result<ExitCode> {
+    let names_no_node = flags.names_no_node();
+    if names_no_node && let Some(path) = installed::settings_file(installed::DIRECTORY.as_ref())? {
+        print(&format!("{:<8} {:<15} reading {}\n", "ok", "settings", path.display()))?;
+        flags.set_file(path);
+    }
+    let (config, is_installed) = match flags.load() {
+        Ok(loaded) => (loaded.config, names_no_node && loaded.file.is_some()),
         Err(error) => return Ok(refuse(&error)),
     };
+    // The installed node may be running. Then its lock and its ports are no problem.
+    let is_running = is_installed
+        && DataDirectory::is_in(&config.data)
+        && matches!(DataDirectory::open(&config.data), Err(IdentityError::InUse(_)));
+    examine(&config, is_running)
+}
+
+fn examine(config: &Config, is_running: bool) -> anyhow::Result<ExitCode> {
     let clock = SystemClock::default();
-    let disk = disk(&config.data, &clock);
-    let files = node::check_files(&config, clock.wall_ms());
-    let files = files.and_then(|()| node::check_outbound(&config).map_err(|error| error.to_string()));
+    let disk = disk(&config.data, is_running, &clock);
+    let files = node::check_files(config, clock.wall_ms());
+    let files = files.and_then(|()| node::check_outbound(config).map_err(|error| error.to_string()));
     // Each stays bound, so that two settings with one address are found.
     let mut bound = Vec::new();
-    let mut port = |address, needs_udp| port(address, needs_udp, &mut bound);
+    let mut port = |address, needs_udp| port(address, needs_udp, is_running, &mut bound);
     let mut found = vec![
         (
             "disk",
@@ -60,7 +74,7 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
             }),
         ),
         ("clock", time(&clock)),
-        ("open files", open_files(&config)),
+        ("open files", open_files(config)),
         (
             "keys",
             files.map_or_else(Problem, |()| {
@@ -76,7 +90,9 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
             .map(|address| ("metrics_listen", port(address, false))),
     );
     found.extend(config.warnings().into_iter().map(|text| ("settings", Warning(text))));
-    found.extend(proxy(&config).map(|finding| ("proxy", finding)));
+    let public = node::public_key_files(config).into_iter();
+    found.extend(public.map(|path| ("keys", Warning(format!("{}: {PEM_WARNING}", path.display())))));
+    found.extend(proxy(config).map(|finding| ("proxy", finding)));
     found.extend(config.peer_listen.0.map(|address| ("peer_listen", port(address, true))));
     found.extend(config.join.0.iter().map(|peer| ("join", resolved(peer))));
     for (what, finding) in &found {
@@ -92,8 +108,8 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     )))
 }
 
-fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
-    let identity = DataDirectory::is_in(data).then(|| DataDirectory::open(data)?.identity());
+fn disk(data: &Path, is_running: bool, clock: &dyn Clock) -> io::Result<Finding> {
+    let identity = (!is_running && DataDirectory::is_in(data)).then(|| DataDirectory::open(data)?.identity());
     let migration = match identity {
         Some(Err(error @ IdentityError::Format1(_))) => Some(error),
         Some(Err(error)) => return Ok(Problem(error.to_string())),
@@ -169,12 +185,15 @@ fn proxy(config: &Config) -> Option<Finding> {
     )))
 }
 
-fn port(address: SocketAddr, needs_udp: bool, bound: &mut Vec<TcpListener>) -> Finding {
+fn port(address: SocketAddr, needs_udp: bool, is_running: bool, bound: &mut Vec<TcpListener>) -> Finding {
     let udp = needs_udp.then(|| UdpSocket::bind(address)).transpose();
     match udp.and(TcpListener::bind(address)) {
         Ok(listener) => {
             bound.push(listener);
             Good(format!("{address} is free"))
+        }
+        Err(error) if is_running && error.kind() == io::ErrorKind::AddrInUse => {
+            Good(format!("{address} is in use, and the node is running"))
         }
         Err(error) => Problem(format!(
             "{address}: {error}; choose another address, unless this node is already running"

@@ -12,7 +12,7 @@ const COMMANDS: &Groups = &[
     ("Getting started", "serve dev listen profile"),
     ("Scheduling", "plan apply calendar flow forecast worker secret"),
     ("Alerting", "channel alert"),
-    ("Cluster", "setup join cluster token namespace config doctor clock"),
+    ("Cluster", "setup join cluster key token namespace config doctor clock"),
     ("Data", "backup export import recover"),
     ("Other", "bench completion man"),
 ];

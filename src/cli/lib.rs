@@ -24,6 +24,8 @@ mod flow;
 mod forecast;
 mod help;
 mod import;
+mod installed;
+mod key;
 mod listen;
 mod logging;
 mod namespace;
@@ -103,7 +105,9 @@ enum Command {
     /// Report health as one line and an exit code, for monitoring
     Check(check::Args),
     /// Check disk, clock, limits and ports before starting a node
-    #[command(after_help = "The options are those of 'xcron serve'.")]
+    #[command(
+        after_help = "The options are those of 'xcron serve'. Without --config and --data, the installed settings in /etc/xcron are read."
+    )]
     Doctor(xcron_server::config::Flags),
     /// Export the tasks of a cluster or data directory as NDJSON
     Export(export::Args),
@@ -144,6 +148,9 @@ enum Command {
     Namespace(Remote<namespace::Command>),
     /// Create, list and revoke API tokens
     Token(token::Args),
+    /// Generate a cluster secret, a header key or a backup key
+    #[command(subcommand)]
+    Key(key::Command),
     /// Show or check settings
     Config(config::Args),
     /// Generate shell completions
@@ -223,6 +230,7 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Alert(args) => args.run(alert::online),
         Command::Namespace(args) => args.run(namespace::online),
         Command::Token(args) => token::run(args),
+        Command::Key(command) => key::run(&command),
         Command::Config(args) => config::run(args),
         Command::Completion(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
         Command::Man(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),

@@ -10,7 +10,7 @@ use self::curl::Curl;
 pub(super) use self::curl::is_only_printed;
 use crate::exit::usage;
 use crate::profile::{Profile, Profiles, read_token};
-use crate::tls;
+use crate::{installed, tls};
 use anyhow::Context;
 use xcron_client::{Builder, Client, Request, endpoint_url};
 use xcron_runtime::secret::{ClusterSecret, read_key_file};
@@ -80,7 +80,24 @@ pub(super) struct Api {
 impl Online {
     /// The node that the flags, the environment or the current profile name, in this order.
     pub(super) fn api(&self) -> anyhow::Result<Api> {
-        let profile = self.profile()?;
+        self.api_of(self.profile()?)
+    }
+
+    /// Like [`Self::api`], for a node that waits for its cluster and so knows only the operator token. On the node's own machine,
+    /// that token replaces the one in the profile of `xcron setup`.
+    pub(super) fn api_of_waiting_node(&self) -> anyhow::Result<Api> {
+        let mut profile = self.profile()?;
+        let secret = profile
+            .ca_file
+            .as_deref()
+            .and_then(|ca_file| installed::secret_file(&profile.api, ca_file));
+        if let Some(Ok(token)) = secret.as_deref().map(operator_token) {
+            profile.token = Some(token);
+        }
+        self.api_of(profile)
+    }
+
+    fn api_of(&self, profile: Profile) -> anyhow::Result<Api> {
         let token = match (
             &self.token_file,
             variable_of(TOKEN_VARIABLE),

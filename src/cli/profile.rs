@@ -130,15 +130,22 @@ impl Profiles {
         self.profiles.get(name).cloned().ok_or_else(|| unknown(name))
     }
 
+    pub(super) fn with_api(self, api: &str) -> impl Iterator<Item = Profile> {
+        self.profiles.into_values().filter(move |profile| profile.api == api)
+    }
+
     /// Adds it under the first free one of `stem`, `stem-2` and so on, as the current one if there is none. Returns the flag that commands need.
     pub(super) fn add_new(mut self, stem: &str, profile: Profile) -> anyhow::Result<String> {
         let mut names = std::iter::once(stem.to_owned()).chain((2..u32::MAX).map(|number| format!("{stem}-{number}")));
         let name = names
             .find(|name| self.profiles.get(name).is_none_or(|known| *known == profile))
             .context("too many profiles")?;
-        // The cluster that was at this address is gone.
-        self.current
-            .take_if(|current| self.profiles.get(current).is_some_and(|old| old.api == profile.api));
+        // The node that was at this address, or whose files were in this place, is gone.
+        self.current.take_if(|current| {
+            self.profiles
+                .get(current)
+                .is_some_and(|old| old.api == profile.api || old.ca_file == profile.ca_file)
+        });
         self.profiles.insert(name.clone(), profile);
         let is_current = *self.current.get_or_insert_with(|| name.clone()) == name;
         self.write()?;
@@ -208,6 +215,12 @@ impl Profiles {
 pub(super) fn read_token(path: &Path) -> anyhow::Result<String> {
     let text = text_file::read(path, Comments::None)
         .with_context(|| format!("cannot read the token in {}", path.display()))?;
+    if xcron_runtime::secret::has_public_key(&text) {
+        return Err(usage(format!(
+            "{} is a PEM or SSH key file, not a token: 'xcron token create' makes one",
+            path.display()
+        )));
+    }
     Ok(text.trim().to_owned())
 }
 

@@ -11,7 +11,7 @@ use crate::complain;
 use crate::exit::usage;
 use crate::online::Online;
 use crate::print;
-use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, read_key_file};
+use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, PEM_WARNING, has_public_key, read_key_file};
 use xcron_storage::identity::SECRET_FILE;
 use xcron_types::id::{DEFAULT, TaskId};
 
@@ -87,6 +87,9 @@ pub(super) fn cluster_secret(file: &SecretFile) -> anyhow::Result<ClusterSecret>
     })?;
     if has_bom {
         complain(&format!("warning: {}: {BOM_WARNING}", path.display()));
+    }
+    if has_public_key(&text) {
+        complain(&format!("warning: {}: {PEM_WARNING}", path.display()));
     }
     ClusterSecret::parse(&text).with_context(|| path.display().to_string())
 }

@@ -58,6 +58,7 @@ pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 pub use suspects::SuspectTargets;
+use xcron_types::cluster::NodeSettings;
 use xcron_types::health::HealthFinding;
 pub use zones::{zone_summary, zone_warning_for_drain};
 
@@ -169,6 +170,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(BTreeMap::new()))
     }
 
+    /// The settings of the nodes that have responded, by their ids.
+    fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
+        Box::pin(std::future::ready(BTreeMap::new()))
+    }
+
     /// Has every group verified once for this `run`, and returns the results so far.
     fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification>;
 
@@ -220,6 +226,10 @@ impl ClusterCalls for Cluster {
 
     fn node_findings(&self) -> BoxFuture<'_, BTreeMap<String, Vec<HealthFinding>>> {
         Box::pin(self.findings_of_all())
+    }
+
+    fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
+        Box::pin(self.settings_of_all())
     }
 
     fn accept_clock(&self) -> Option<i64> {
@@ -398,6 +408,7 @@ impl Cluster {
             Ok(Request::Relay(call)) => status::encode(&Answer::Relayed(self.0.routes.pass_on(call).await)),
             Ok(Request::Measure(namespace)) => status::encode(&Answer::Measured(self.own_measurements(&namespace))),
             Ok(Request::Findings) => status::encode(&self.own_findings()),
+            Ok(Request::Settings) => status::encode(&self.own_settings()),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::DiskUse) => status::encode(&Answer::DiskUse(self.disk_use())),

@@ -6,6 +6,7 @@
 
 mod checksum;
 mod page_tokens;
+mod public;
 mod reports;
 
 use std::fmt;
@@ -20,8 +21,11 @@ use tokio::sync::watch;
 
 use crate::entropy::Entropy;
 use xcron_core::access::{TOKEN_PREFIX, TokenDigest};
+use xcron_types::cluster::KeyFingerprint;
 use xcron_types::signature::SigningSecret;
 use xcron_types::text_file::{self, Comments};
+
+pub use public::{PEM_REFUSAL, PEM_WARNING, has_public_key};
 
 /// Minimum number of characters of a key. Shorter keys can be guessed.
 const KEY_CHARACTERS_MIN: usize = 16;
@@ -35,6 +39,7 @@ const SIGNATURES: &[u8] = b"callback signatures";
 const OPERATOR: &[u8] = b"operator token";
 const PAGES: &[u8] = b"page tokens";
 const REPORTS: &[u8] = b"job reports";
+const FINGERPRINT: &[u8] = b"fingerprint";
 
 /// A key for a cipher, derived from a line of the secret.
 pub type Key = [u8; 32];
@@ -91,6 +96,7 @@ struct Keys {
     signing: Vec<Key>,
     pages: Vec<Key>,
     reports: Vec<Key>,
+    fingerprints: Vec<KeyFingerprint>,
     /// The tokens of those who know the secret, and their digests.
     operators: Vec<(String, TokenDigest)>,
 }
@@ -112,6 +118,7 @@ impl ClusterSecret {
             signing: keys.iter().map(|key| derive(key, SIGNATURES)).collect(),
             pages: keys.iter().map(|key| derive(key, PAGES)).collect(),
             reports: keys.iter().map(|key| derive(key, REPORTS)).collect(),
+            fingerprints: key_fingerprints(text),
         });
         Ok(Self {
             keys,
@@ -137,6 +144,11 @@ impl ClusterSecret {
     /// Whether this process has made the secret. Then no older cluster has it.
     pub fn is_generated(&self) -> bool {
         self.is_generated
+    }
+
+    /// Identifies the keys in use, so that nodes can compare them.
+    pub fn fingerprints(&self) -> Vec<KeyFingerprint> {
+        self.keys.borrow().fingerprints.clone()
     }
 
     /// Completes when `key` is not one of [`Self::peer_keys`].
@@ -241,6 +253,17 @@ pub fn key_lines(text: &str) -> Result<Vec<&str>, SecretError> {
         return Err(SecretError::Empty);
     }
     Ok(keys.into_iter().map(|(_, key)| key).collect())
+}
+
+/// Identifies the keys in the text of a file. An invalid file has none.
+pub fn key_fingerprints(text: &str) -> Vec<KeyFingerprint> {
+    let of_line = |line: &str| {
+        let mut fingerprint = KeyFingerprint::default();
+        fingerprint.id = URL_SAFE_NO_PAD.encode(&derive(line, FINGERPRINT)[..9]);
+        fingerprint.public = has_public_key(line);
+        fingerprint
+    };
+    key_lines(text).unwrap_or_default().into_iter().map(of_line).collect()
 }
 
 /// Derives a key for one purpose, so that a leaked key of one protocol cannot be used in another.

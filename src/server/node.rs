@@ -25,6 +25,7 @@ mod reload;
 mod replay;
 mod restore;
 mod secret;
+mod shared;
 mod time;
 mod trusted_time;
 mod upload;
@@ -80,7 +81,7 @@ pub use open::{check_outbound, note_damage};
 pub use recover::{Offline, Survey};
 pub use replay::Replaying;
 pub use restore::Restoring;
-pub use secret::check_files;
+pub use secret::{check_files, public_key_files};
 pub use world::{Basics, LogWorld, PeerWorld, World};
 pub use xcron_runtime::socket::listen;
 

@@ -16,7 +16,8 @@ use xcron_core::features::alerts::channel::Channel;
 use xcron_core::op::Op;
 use xcron_core::stored;
 use xcron_core::task::{SEALED, Task};
-use xcron_runtime::secret::{SecretError, derive, key_lines};
+use xcron_runtime::secret::{SecretError, derive, key_fingerprints, key_lines};
+use xcron_types::cluster::KeyFingerprint;
 use xcron_types::id::TaskKey;
 
 /// These values are part of the key derivation, and must never change.
@@ -25,7 +26,7 @@ const NONCES: &[u8] = b"task header nonces";
 
 /// The first key seals, and all of them open. Without keys, nothing is encrypted.
 #[derive(Clone, Debug, Default)]
-pub struct HeaderKeys(Arc<[(LessSafeKey, hmac::Key)]>);
+pub struct HeaderKeys(Arc<[(LessSafeKey, hmac::Key)]>, Arc<[KeyFingerprint]>);
 
 impl HeaderKeys {
     /// Parses a file of the same form as that of the cluster's secret.
@@ -37,7 +38,15 @@ impl HeaderKeys {
                 hmac::Key::new(HMAC_SHA256, &derive(line, NONCES)),
             )
         };
-        Ok(Self(key_lines(text)?.into_iter().map(key).collect()))
+        Ok(Self(
+            key_lines(text)?.into_iter().map(key).collect(),
+            key_fingerprints(text).into(),
+        ))
+    }
+
+    /// Identifies the keys, so that nodes can compare them.
+    pub fn fingerprints(&self) -> Vec<KeyFingerprint> {
+        self.1.to_vec()
     }
 
     /// Encrypts the secret values in the task that this operation stores.

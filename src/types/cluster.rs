@@ -2,6 +2,7 @@
 
 mod activity;
 mod names;
+mod settings;
 mod status;
 
 use schemars::JsonSchema;
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use activity::{ActiveNamespace, Activity, ClusterChange, DueSoon, NodeDisk, Period};
 pub use names::{AmbiguousName, NamedStatus, is_node_name};
+pub use settings::{ClusterSettings, KeyFingerprint, NodeSettings};
 pub use status::{ClusterStatus, GroupStatus, NodeStatus, StatusQuery};
 
 /// The response of `/healthz` and `/readyz`.

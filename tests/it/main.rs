@@ -37,6 +37,7 @@ mod header_keys;
 mod input;
 mod jobs;
 mod judge;
+mod keys;
 mod kill;
 mod linear;
 mod lists;

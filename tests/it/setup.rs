@@ -1,5 +1,7 @@
 //! `xcron setup` and `xcron join`, without systemd. scripts/deployed.sh runs them from the package.
 
+mod later;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;

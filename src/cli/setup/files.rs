@@ -1,4 +1,4 @@
-//! Writes the files of a node: all or none, and never over another.
+//! Writes the files of a node: all or none. No existing file is lost.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write;
@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::exit::{CliError, Exit};
+use crate::print;
+
+/// The files that a node writes before it has found its cluster.
+const OF_WAITING_NODE: [&str; 5] = ["lock", "audit.log", "refused.log", "refused.log.1", "peers"];
 
 /// Who may read a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,9 +28,11 @@ pub(super) struct NewFiles {
     /// The user and group of the node: those who own the data directory.
     pub owner: (u32, u32),
     made: Vec<PathBuf>,
+    /// Holds the files that a repeated `join` has replaced. They may have the only copy of a key.
+    replaced: Option<PathBuf>,
 }
 
-fn conflict(text: String) -> anyhow::Error {
+pub(super) fn conflict(text: String) -> anyhow::Error {
     CliError::new(Exit::Conflict, text)
         .next("nothing was changed. If this machine is no node any more, move its old files away")
         .into()
@@ -37,6 +43,20 @@ impl NewFiles {
         if contents(data).next().is_some() {
             return Err(conflict(format!("{} is not empty", data.display())));
         }
+        Self::create(directory, data)
+    }
+
+    /// Like [`Self::begin`], for a stopped node that has never entered a cluster. The node's files are moved aside.
+    pub(super) fn begin_again(directory: &Path, data: &Path) -> anyhow::Result<Self> {
+        let mut files = Self::create(directory, data)?;
+        let replaced = tempfile::Builder::new()
+            .prefix("before-join-")
+            .tempdir_in(&files.directory)?;
+        files.replaced = Some(replaced.keep());
+        Ok(files)
+    }
+
+    fn create(directory: &Path, data: &Path) -> anyhow::Result<Self> {
         for (path, mode) in [(directory, 0o755), (data, 0o700)]
             .into_iter()
             .filter(|(path, _)| !path.exists())
@@ -55,11 +75,15 @@ impl NewFiles {
             data: data.canonicalize()?,
             owner: (owner.uid(), owner.gid()),
             made: Vec::new(),
+            replaced: None,
         })
     }
 
     pub(super) fn write(&mut self, name: &str, readers: Readers, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(name);
+        if let Some(replaced) = self.replaced.as_ref().filter(|_| path.exists()) {
+            fs::rename(&path, replaced.join(name)).with_context(|| format!("cannot move {}", path.display()))?;
+        }
         let mut file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
                 return Err(conflict(format!("{} exists", path.display())));
@@ -90,8 +114,24 @@ impl NewFiles {
     pub(super) fn keep(&mut self) -> anyhow::Result<()> {
         fs::File::open(&self.directory)?.sync_all()?;
         self.made.clear();
+        if let Some(replaced) = self.replaced.take() {
+            print(&format!(
+                "moved this machine's earlier settings and keys to {}\n",
+                replaced.display()
+            ))?;
+        }
         Ok(())
     }
+}
+
+/// Whether the directory has more than a node writes while it waits for its cluster.
+pub(super) fn has_data(data: &Path) -> bool {
+    contents(data).any(|path| !OF_WAITING_NODE.iter().any(|name| path.ends_with(name)))
+}
+
+/// Whether a running node holds the directory's lock.
+pub(super) fn is_locked(data: &Path) -> bool {
+    fs::File::open(data.join("lock")).is_ok_and(|lock| lock.try_lock().is_err())
 }
 
 fn contents(data: &Path) -> impl Iterator<Item = PathBuf> {
@@ -107,6 +147,15 @@ impl Drop for NewFiles {
     fn drop(&mut self) {
         for path in &self.made {
             drop(fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));
+        }
+        if let Some(replaced) = &self.replaced {
+            for path in contents(replaced) {
+                drop(fs::rename(
+                    &path,
+                    self.directory.join(path.file_name().unwrap_or_default()),
+                ));
+            }
+            drop(fs::remove_dir(replaced));
         }
     }
 }

@@ -5,20 +5,47 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
+use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use crate::complain;
 use crate::exit::usage;
+use crate::installed::with_port;
+use crate::online::{Api, Online};
+use crate::profile::Profile;
 use crate::setup::certificates;
 use xcron_core::backup::file::checksum;
 use xcron_outbound::target_rules::Targets;
 use xcron_runtime::secret::ClusterSecret;
+use xcron_server::config::{Config, NODE_ORIGINS, PublicOrigins};
 use xcron_types::limits::NODE_NAME_BYTES_MAX;
 use xcron_types::text_file::{self, Comments};
 
 /// From the port of the API to that of the peers.
 pub(super) const PEER_PORT_OFFSET: u16 = 100;
-/// Jobs report to this node and the first others.
-const ORIGINS: usize = 3;
+/// The follower's variable for the backup's location.
+pub(super) const LOCATION: &str = "BACKUP_LOCATION";
+pub(super) const HEADER_KEYS_FILE: &str = "header-keys";
+pub(super) const ALLOW_TARGETS: &str = "fire.allow_targets";
+const PUBLIC_URL: &str = "public_url";
+
+/// The node that is being installed.
+pub(super) struct OwnNode {
+    pub name: String,
+    pub host: String,
+    /// The address to listen on.
+    pub address: IpAddr,
+}
+
+/// The shared settings of a node that has just been set up, with their values in TOML.
+pub(super) fn default_settings() -> BTreeMap<String, String> {
+    let config = Config {
+        require_token: true,
+        public_url: PublicOrigins(vec![NODE_ORIGINS.to_owned()]),
+        ..Config::default()
+    };
+    config.shared_settings()
+}
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct JoinFile {
@@ -28,7 +55,11 @@ pub(super) struct JoinFile {
     #[serde(default)]
     pub first_zone: String,
     pub allow_targets: String,
+    /// The other shared settings that differ from their defaults, with their values in TOML.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
     pub secret: String,
+    pub header_keys: Option<String>,
     pub authority: String,
     pub authority_key: String,
     pub token: String,
@@ -50,14 +81,6 @@ pub(super) fn parse_host(text: &str) -> Result<String, &'static str> {
         .ok_or("must be one machine's name or IP address, without a port")
 }
 
-fn with_port(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
-
 /// IPv4 comes first, so that all machines choose alike.
 fn addresses(host: &str) -> Vec<IpAddr> {
     let mut all: Vec<_> = (host, 0)
@@ -77,8 +100,40 @@ fn own_address(host: &str) -> Option<IpAddr> {
 }
 
 impl JoinFile {
-    /// Reads and checks the file. An error never quotes the content, which has keys.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+    /// Reads the file at `path`, or standard input for `-`.
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+        let path = if path == Path::new("-") {
+            Path::new("/dev/stdin")
+        } else {
+            path
+        };
+        let bytes = text_file::bytes_at(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let file = Self::parse(&bytes).map_err(|why| {
+            usage(format!(
+                "the join file {} is damaged: {why}. Get a new one with 'xcron setup --print-join-file' on any node",
+                path.display()
+            ))
+        })?;
+        if file
+            .checksum
+            .as_ref()
+            .is_some_and(|written| *written != file.checksum_of_keys())
+        {
+            complain(
+                "warning: a key in the join file is not as 'xcron setup' wrote it: unless you have changed it, the file is damaged",
+            );
+        }
+        Ok(file)
+    }
+
+    /// Sets the checksum, and returns the text of the file.
+    pub(super) fn sealed_text(&mut self) -> anyhow::Result<String> {
+        self.checksum = Some(self.checksum_of_keys());
+        Ok(serde_json::to_string_pretty(self)? + "\n")
+    }
+
+    /// Parses and checks the file. An error never quotes the content, which has keys.
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = text_file::decode(bytes, Comments::None).map_err(|_| "it is not text")?;
         let file: Self = serde_json::from_str(&text)
             .map_err(|error| format!("it is incomplete or invalid in line {}", error.line()))?;
@@ -102,18 +157,19 @@ impl JoinFile {
         }
     }
 
-    pub(super) fn checksum_of_keys(&self) -> String {
+    fn checksum_of_keys(&self) -> String {
         let keys = [
             &self.secret,
             &self.authority,
             &self.token,
             self.backup_key.as_deref().unwrap_or_default(),
+            self.header_keys.as_deref().unwrap_or_default(),
         ];
         checksum(keys.concat().as_bytes())
     }
 
     /// Which of the hosts this machine is, and the address to listen on.
-    pub(super) fn find_self(&self, given: Option<&String>) -> anyhow::Result<(String, IpAddr)> {
+    pub(super) fn find_self(&self, given: Option<&String>) -> anyhow::Result<OwnNode> {
         let hosts = given.map_or(&self.hosts[..], std::slice::from_ref);
         let own: Vec<_> = hosts
             .iter()
@@ -134,23 +190,49 @@ impl JoinFile {
             )));
         }
         // The address behind a name may change.
-        Ok((
-            host.clone(),
-            match address {
-                _ if is_plain => *address,
-                IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-                IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-            },
-        ))
+        let address = match address {
+            _ if is_plain => *address,
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let name = host
+            .replace(':', "-")
+            .trim_start_matches('-')
+            .chars()
+            .take(NODE_NAME_BYTES_MAX)
+            .collect();
+        Ok(OwnNode {
+            name,
+            host: host.clone(),
+            address,
+        })
+    }
+
+    pub(super) fn connect(&self, host: &str, token: String) -> anyhow::Result<Api> {
+        let authority = tempfile::NamedTempFile::new()?;
+        std::fs::write(&authority, &self.authority)?;
+        let profile = Profile {
+            api: self.url(host),
+            token: Some(token),
+            ca_file: Some(authority.path().to_owned()),
+        };
+        Online::default().connect(profile, None)
+    }
+
+    pub(super) fn connect_as_operator(&self, host: &str) -> anyhow::Result<Api> {
+        self.connect(
+            host,
+            ClusterSecret::parse(&self.secret)?.operator_tokens().swap_remove(0),
+        )
     }
 
     pub(super) fn url(&self, host: &str) -> String {
         format!("https://{}", with_port(host, self.port))
     }
 
-    pub(super) fn settings(
+    pub(super) fn node_settings(
         &self,
-        (host, address): &(String, IpAddr),
+        OwnNode { name, host, address }: &OwnNode,
         zone: &str,
         directory: &Path,
         data: &Path,
@@ -158,27 +240,16 @@ impl JoinFile {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
         let others = || self.hosts.iter().filter(|other| *other != host);
         let file = |name| directory.join(name).display().to_string();
+        let origins = self
+            .settings
+            .get(PUBLIC_URL)
+            .map_or(NODE_ORIGINS, |value| value.trim_matches('"'));
         let settings = [
-            (
-                "name",
-                host.replace(':', "-")
-                    .trim_start_matches('-')
-                    .chars()
-                    .take(NODE_NAME_BYTES_MAX)
-                    .collect(),
-            ),
+            ("name", name.clone()),
             ("zone", zone.to_owned()),
             ("data", data.display().to_string()),
             ("listen", SocketAddr::new(*address, self.port).to_string()),
-            (
-                "public_url",
-                std::iter::once(host)
-                    .chain(others())
-                    .take(ORIGINS)
-                    .map(|host| self.url(host))
-                    .collect::<Vec<_>>()
-                    .join(","),
-            ),
+            (PUBLIC_URL, origins.replace(NODE_ORIGINS, &self.url(host))),
             ("peer_listen", SocketAddr::new(*address, peer_port).to_string()),
             ("peer_advertise", with_port(host, peer_port)),
             (
@@ -192,26 +263,23 @@ impl JoinFile {
             ("secret_file", file("secret")),
             ("tls_cert_file", file("node.pem")),
             ("tls_key_file", file("node.key")),
-            ("fire.allow_targets", self.allow_targets.clone()),
+            (ALLOW_TARGETS, self.allow_targets.clone()),
         ];
-        let lines = settings
-            .map(|(key, value)| format!("{key} = {}\n", toml::Value::String(value)))
+        let header_keys = self
+            .header_keys
+            .as_ref()
+            .map(|_| ("header_key_file", file(HEADER_KEYS_FILE)));
+        let own = settings
+            .into_iter()
+            .chain(header_keys)
+            .map(|(key, value)| format!("{key} = {}\n", toml::Value::String(value)));
+        let shared = self.settings.iter().filter(|(key, _)| *key != PUBLIC_URL);
+        let lines = own
+            .chain(shared.map(|(key, value)| format!("{key} = {value}\n")))
+            .collect::<Vec<_>>()
             .concat();
         format!(
             "# The settings of this node: see doc/settings.md. Restart the node after a change.\nrequire_token = true\n{lines}"
         )
     }
-}
-
-/// A file that both systemd and a shell read.
-pub(super) fn variables<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let escaped = |value: &str| {
-        ['\\', '"', '$', '`'].iter().fold(value.to_owned(), |text, special| {
-            text.replace(*special, &format!("\\{special}"))
-        })
-    };
-    all.into_iter()
-        .map(|(name, value)| format!("{name}=\"{}\"\n", escaped(value)))
-        .collect::<Vec<_>>()
-        .concat()
 }

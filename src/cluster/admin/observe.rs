@@ -18,6 +18,7 @@ use xcron_core::activity::NodeActivity;
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::recent::Recent;
+use xcron_types::cluster::NodeSettings;
 use xcron_types::health::HealthFinding;
 
 /// A little less than a second, so that whoever asks every second gets a new observation each time.
@@ -54,6 +55,11 @@ pub trait OwnActivity: Send + Sync + 'static {
     /// The problems that no other node can see, such as targets that this node's settings block.
     fn findings(&self) -> Vec<HealthFinding> {
         Vec::new()
+    }
+
+    /// The settings and keys that this node should share with the others.
+    fn settings(&self) -> NodeSettings {
+        NodeSettings::default()
     }
 }
 
@@ -118,6 +124,21 @@ impl Cluster {
         answers
             .chain([(self.0.node, self.own_findings())])
             .filter_map(decode)
+            .collect()
+    }
+
+    pub(super) fn own_settings(&self) -> Answer {
+        Answer::Settings(serde_json::to_string(&self.0.observing.own.settings()).expect("plain structs always encode"))
+    }
+
+    pub(super) async fn settings_of_all(&self) -> BTreeMap<String, NodeSettings> {
+        let answers = self.ask_all(Request::Settings).await.into_iter();
+        let others = answers.filter_map(|(node, answer)| match answer {
+            Answer::Settings(json) => Some((node_text(node), serde_json::from_str(&json).ok()?)),
+            _ => None,
+        });
+        others
+            .chain([(node_text(self.0.node), self.0.observing.own.settings())])
             .collect()
     }
 

@@ -52,12 +52,14 @@ pub(super) enum Request {
     Measure(String),
     /// Report the problems that only you know of. A node of an older release gives no answer.
     Findings,
-    /// Report your disk space. Only for nodes that read `Feature::Zones`, like all requests below.
+    /// Report your disk space. Only for nodes that read `Feature::Zones`, like the next two requests.
     DiskUse,
     /// Connect to this target, without sending a request.
     Probe { namespace: String, origin: String },
     /// Make one attempt to send this alert.
     SendAlert(Box<ForwardedAlert>),
+    /// Report the settings that all nodes should share. A node of an older release gives no answer.
+    Settings,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +114,8 @@ pub(super) enum Answer {
     Probed(Option<bool>),
     /// The service's reply. `None` if the attempt has failed.
     AlertSent(Option<String>),
+    /// The node's settings as JSON, so that later releases can add fields.
+    Settings(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

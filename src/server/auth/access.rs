@@ -114,7 +114,10 @@ pub(crate) enum Unidentified {
     #[error("a report URL is no token")]
     Job(Namespace),
     /// It may have been revoked.
-    #[error("cannot verify the token, because this node has lost contact with the cluster; try another node")]
+    #[error(
+        "cannot verify the token, because this node has lost contact with the cluster or is still waiting for one; try another \
+         node, or use the operator token ('xcron token operator')"
+    )]
     Unconfirmed,
     /// The caller may be known, but is over its rate.
     #[error("rate limit exceeded: `requests_per_second` allows {per_second} per token, or per address without a token")]

@@ -78,6 +78,16 @@ pub enum LoadError {
 }
 
 impl Flags {
+    /// Whether the flags and variables name neither a file nor a data directory.
+    pub fn names_no_node(&self) -> bool {
+        self.file.is_none() && self.matches.value_source("data").is_none()
+    }
+
+    /// Has the effect of `--config`.
+    pub fn set_file(&mut self, path: PathBuf) {
+        self.file = Some(path);
+    }
+
     /// Reads the file, applies variables and flags, and checks the result.
     pub fn load(mut self) -> Result<Loaded, LoadError> {
         let (mut config, in_file) = match &self.file {
@@ -190,12 +200,18 @@ pub fn check_file(path: &Path) -> Result<(), LoadError> {
 
 /// Like [`check_file`], but returns the [warnings](Config::warnings) about a valid file.
 pub fn file_warnings(path: &Path) -> Result<Vec<String>, LoadError> {
-    let (config, _) = read_file(path)?;
+    load_file(path).map(|config| config.warnings())
+}
+
+/// Reads and checks a file without flags and variables.
+pub fn load_file(path: &Path) -> Result<Config, LoadError> {
+    let (mut config, in_file) = read_file(path)?;
+    config.lower_defaults(&|key| !has(&in_file, key));
     let from = format!("in {}", path.display());
     config
         .validate()
-        .map(|()| config.warnings())
-        .map_err(|invalid| LoadError::Invalid { invalid, from })
+        .map_err(|invalid| LoadError::Invalid { invalid, from })?;
+    Ok(config)
 }
 
 fn read_file(path: &Path) -> Result<(Config, toml::Table), LoadError> {

@@ -8,6 +8,8 @@ use xcron_storage::store::fjall_kv::StoreMemory;
 const MIB: u64 = 1 << 20;
 /// Where nothing can be read.
 const BUDGET_DEFAULT: u64 = 1_024 * MIB;
+/// Version 1 of cgroups shows the lack of a limit as a number above this one.
+const UNLIMITED: u64 = 1 << 50;
 /// What the program, its windows and its outcomes take in a burst.
 const FIXED_BYTES: u64 = 256 * MIB;
 
@@ -24,25 +26,40 @@ fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
             .parse::<u64>()
             .ok()
     };
-    let Some(machine) = read("/proc/meminfo".as_ref()).and_then(kib).map(|kib| kib << 10) else {
-        return BUDGET_DEFAULT;
-    };
-    let (own, mut limit) = (read("/proc/self/cgroup".as_ref()).unwrap_or_default(), machine);
+    let machine = read("/proc/meminfo".as_ref()).and_then(kib).map(|kib| kib << 10);
+    let own = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+    let mut limits = Vec::new();
     for (controllers, path) in own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (root, files) = match controllers {
+            // Above `memory.high` the kernel throttles the process, and a throttled leader loses its lease.
+            "" => ("/sys/fs/cgroup", ["memory.max", "memory.high"]),
+            // `memory.stat` also has the limit of ancestors that a container cannot see.
             _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", ["memory.limit_in_bytes", "memory.stat"])
             }
             _ => continue,
         };
         // A container may see its own cgroup as the root.
-        let limits = Path::new(path)
-            .ancestors()
-            .filter_map(|path| read(&Path::new(root).join(path).join(file))?.trim().parse().ok());
-        limit = limits.fold(limit, u64::min);
+        for cgroup in Path::new(path).ancestors() {
+            limits.extend(
+                files
+                    .iter()
+                    .filter_map(|file| limit_in(&read(&Path::new(root).join(cgroup).join(file))?)),
+            );
+        }
     }
-    if limit < machine { limit } else { machine / 4 }
+    let lowest = limits
+        .into_iter()
+        .min()
+        .filter(|limit| *limit < machine.unwrap_or(UNLIMITED));
+    lowest.unwrap_or_else(|| machine.map_or(BUDGET_DEFAULT, |bytes| bytes / 4))
+}
+
+fn limit_in(text: &str) -> Option<u64> {
+    let inherited = text
+        .lines()
+        .find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
 }
 
 impl Config {
@@ -100,6 +117,10 @@ mod tests {
             of("4:memory:/docker/a\n0::/\n", "memory/memory.limit_in_bytes", "3000\n"),
             3_000
         );
+        assert_eq!(of("0::/a/b\n", "a/b/memory.high", "500\n"), 500);
+        assert_eq!(of("0::/a/b\n", "a/memory.high", "600\n"), 600);
+        let stat = "cache 1\nhierarchical_memory_limit 700\nhierarchical_memsw_limit 900\n";
+        assert_eq!(of("4:memory:/docker/a\n", "memory/memory.stat", stat), 700);
         assert_eq!(of("0::/\n", "memory.max", "max\n"), 1_024);
     }
 

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 
 use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
+use crate::node::shared::OwnSettings;
 use xcron_cluster::admin::{OwnActivity, SuspectTargets};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
@@ -20,6 +21,7 @@ use xcron_outbound::deliver::Deliver;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Gauge;
 use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_types::cluster::NodeSettings;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{GroupId, TaskKey};
 
@@ -27,6 +29,7 @@ use xcron_types::id::{GroupId, TaskKey};
 pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
 
 pub(super) struct ActivitySources {
+    pub(super) settings: OwnSettings,
     pub(super) groups: Groups,
     pub(super) foresight: Arc<Foresight>,
     pub(super) trusted_clock: TrustedClock,
@@ -57,6 +60,10 @@ impl OwnActivity for ActivitySources {
             blocked.map(|(namespace, line)| HealthFinding::new(FindingKind::BlockedTarget, Some(&namespace), line)),
         )
         .collect()
+    }
+
+    fn settings(&self) -> NodeSettings {
+        self.settings.current()
     }
 
     fn measure(&self, namespace: &str) -> Measurements {

@@ -14,8 +14,9 @@ use crate::node::answers::Answers;
 use crate::node::disk_monitor::{trim, watch_disk};
 use crate::node::error::NodeError;
 use crate::node::flows::Homes;
-use crate::node::jobs::report_urls;
+use crate::node::jobs::{MemberOrigins, report_urls};
 use crate::node::known_peers::Memory;
+use crate::node::shared::OwnSettings;
 use crate::node::time::{trusted_clock, watch_time};
 use crate::node::world::World;
 use crate::node::{Node, found};
@@ -26,6 +27,7 @@ use xcron_cluster::placement::{self, Placement};
 use xcron_cluster::raft::{self, Groups};
 use xcron_cluster::router::{self, DirectoryFollower, FlowLedgers, Quotas, Replicas, Router};
 use xcron_fire::dispatch::{self, Dispatcher};
+use xcron_fire::features::jobs::ReportUrls;
 use xcron_fire::features::periods::{PeriodParts, keep_periods};
 use xcron_fire::firing::{self, Firing};
 use xcron_fire::flows::{FlowParts, keep_flows};
@@ -64,15 +66,14 @@ impl Node {
         mark_settled(&world)?;
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
-        let shared = (&space, secret);
+        let origins = MemberOrigins::new(&config, &world);
+        let shared = (&space, report_urls(&config, &world, secret, origins.clone()));
         let dispatcher = dispatcher(&config, &world, &groups, &windows, shared, &trusted_clock, &failure);
         let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
         let firing = Firing::start(firing, hosted);
         maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
         let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
-        watches.spawn(replicas.clone().keep_runs(failure.clone()));
-        let output_bytes_max = config.fire.output_bytes_max;
-        watches.spawn(replicas.clone().keep_output(output_bytes_max, failure.clone()));
+        maintain_runs(&config, &replicas, &failure, &mut watches);
         let routes = Routes {
             direct: call,
             links: Arc::default(),
@@ -89,6 +90,7 @@ impl Node {
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let calls = (router.clone(), directory.as_ref(), cluster.clone());
         watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
+        watches.extend(origins.map(|origins| origins.follow(cluster.clone())));
         let is_alone = world.peers.is_none();
         let clock = trusted_clock.clone();
         let (mut loops, moving) = cluster_loops(&config, &mut world, local, &groups, replicas, &cluster, clock);
@@ -222,6 +224,16 @@ fn maintain_store<P>(
     watches.spawn(groups.clone().keep_verified(verify_interval));
 }
 
+/// Starts the loops that maintain the lists of runs and their kept output.
+fn maintain_runs(config: &Config, replicas: &Replicas, failure: &Failure, watches: &mut JoinSet<()>) {
+    watches.spawn(replicas.clone().keep_runs(failure.clone()));
+    watches.spawn(
+        replicas
+            .clone()
+            .keep_output(config.fire.output_bytes_max, failure.clone()),
+    );
+}
+
 fn channel_parts<P>(world: &World<P>) -> crate::ChannelParts {
     crate::ChannelParts {
         messenger: world.messenger.clone(),
@@ -319,6 +331,7 @@ fn part_in_cluster<P>(
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
     Cluster::new(admin::ClusterParts {
         observing: Arc::new(admin::Observing::new(ActivitySources {
+            settings: OwnSettings::new(config, dispatcher.report_urls().secret.clone(), &world.header_keys),
             foresight,
             trusted_clock: trusted_clock.clone(),
             output_bytes_max: config.fire.output_bytes_max,
@@ -471,7 +484,7 @@ fn dispatcher<P>(
     world: &World<P>,
     groups: &Groups,
     windows: &Windows,
-    (space, secret): (&Space, ClusterSecret),
+    (space, report_urls): (&Space, ReportUrls),
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> Dispatcher {
@@ -491,7 +504,7 @@ fn dispatcher<P>(
         lacks_files: config.fire.in_flight_max > config.files.in_flight,
         deliver: world.deliver.clone(),
         capture: config.fire.capture,
-        report_urls: report_urls(config, world, secret),
+        report_urls,
         space: space.clone(),
         nodes: Arc::new(Nodes(world.view.clone())),
         retry: config.retry.into(),

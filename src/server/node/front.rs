@@ -28,6 +28,8 @@ pub struct Waiting {
     /// Requests of `xcron cluster init`.
     pub requests: InitRequests,
     pub(super) uploads: Arc<Uploads>,
+    /// Set if the node must refuse to initialise an empty cluster.
+    pub(super) refusal: Option<String>,
 }
 
 /// The API's side of [`Waiting`], for [`super::run`].
@@ -46,6 +48,7 @@ pub fn waiting() -> (Waiting, Shown) {
         readiness,
         requests,
         uploads: uploads.clone(),
+        refusal: None,
     };
     (
         waiting,

@@ -1,25 +1,43 @@
 //! Decides which origins the report URLs of long jobs have. They come from the settings and from gossip, never from a request.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::config::Config;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::config::{Config, NODE_ORIGINS};
 use crate::node::world::World;
-use xcron_cluster::gossip::ClusterView;
+use xcron_cluster::admin::{Cluster, ClusterCalls};
+use xcron_cluster::gossip::{ClusterView, Member};
 use xcron_fire::features::jobs::{Origins, ReportUrls};
 use xcron_runtime::log_limit::LogLimit;
 use xcron_runtime::secret::ClusterSecret;
+use xcron_types::id::{NodeHex, NodeId};
 use xcron_types::limits::REPORT_ORIGINS_MAX;
+
+/// How often the membership is checked for nodes whose host is unknown.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether this node knows where receivers reach the cluster.
 pub(super) fn has_public_url(config: &Config) -> bool {
     !config.public_url.0.is_empty() || config.listen.ip().to_canonical().is_loopback()
 }
 
-pub(super) fn report_urls<P>(config: &Config, world: &World<P>, secret: ClusterSecret) -> ReportUrls {
+pub(super) fn report_urls<P>(
+    config: &Config,
+    world: &World<P>,
+    secret: ClusterSecret,
+    members: Option<Arc<MemberOrigins>>,
+) -> ReportUrls {
     ReportUrls {
         secret,
         cluster: world.identity.cluster,
-        origins: origins(config, world),
+        origins: match members {
+            Some(members) => Arc::new(move || members.current()),
+            None => origins(config, world),
+        },
     }
 }
 
@@ -47,16 +65,100 @@ fn origins<P>(config: &Config, world: &World<P>) -> Origins {
     })
 }
 
-/// This node first, then the live ones. Others may be back before a job ends.
 fn of_nodes(view: &ClusterView, scheme: &str) -> Vec<String> {
-    let mut members: Vec<_> = view
-        .members
-        .iter()
-        .filter(|(_, member)| member.successor.is_none())
-        .collect();
-    members.sort_by_key(|(node, member)| (**node != view.me, !member.is_alive));
-    let members = members.into_iter().take(REPORT_ORIGINS_MAX);
+    let members = members(view).into_iter().take(REPORT_ORIGINS_MAX);
     members
-        .map(|(_, member)| format!("{scheme}://{}", member.facts.api))
+        .map(|member| format!("{scheme}://{}", member.facts.api))
         .collect()
+}
+
+/// This node, then the live ones, then the dead ones that may be back before a job ends.
+fn members(view: &ClusterView) -> Vec<&Member> {
+    let is_gone = |member: &Member| {
+        let name = member.facts.name.as_ref().filter(|name| !name.is_empty());
+        let has_namesake = || name.is_some() && view.live().any(|live| live.facts.name.as_ref() == name);
+        member.successor.is_some() || (!member.is_alive && (member.facts.draining || has_namesake()))
+    };
+    let mut members: Vec<_> = view.members.values().filter(|member| !is_gone(member)).collect();
+    members.sort_by_key(|member| (member.facts.node != view.me, !member.is_alive));
+    members
+}
+
+/// The origins of a cluster that `xcron setup` has made: the current members take the place of the nodes in `public_url`.
+///
+/// Gossip has only IP addresses, but a node's certificate may cover only its host name. So each member is asked for its host.
+pub(super) struct MemberOrigins {
+    config: Config,
+    /// The result of [`Config::shared_origins`].
+    template: Vec<String>,
+    view: watch::Receiver<Arc<ClusterView>>,
+    /// The origins by node and incarnation, because a node may restart on another host.
+    known: Mutex<BTreeMap<(NodeId, u64), String>>,
+}
+
+fn process_of(member: &Member) -> (NodeId, u64) {
+    (member.facts.node, member.incarnation)
+}
+
+impl MemberOrigins {
+    /// `None` if the operator has chosen the origins, and receivers may not reach the nodes directly.
+    pub(super) fn new<P>(config: &Config, world: &World<P>) -> Option<Arc<Self>> {
+        let template = config.shared_origins();
+        (config.is_set_up() && template.iter().any(|origin| origin == NODE_ORIGINS)).then(|| {
+            Arc::new(Self {
+                config: config.clone(),
+                template,
+                view: world.view.clone(),
+                known: Mutex::default(),
+            })
+        })
+    }
+
+    pub(super) async fn follow(self: Arc<Self>, cluster: Cluster) {
+        loop {
+            let view = self.view.borrow().clone();
+            if !self.knows_all(&view) {
+                let nodes = cluster.node_settings().await;
+                let mut known = self.known.lock();
+                let current = view.members.values().filter_map(|member| {
+                    let reported = nodes.get(&NodeHex(member.facts.node).to_string());
+                    let origin = reported.and_then(|node| self.config.origin_on(&node.host));
+                    Some((
+                        process_of(member),
+                        origin.or_else(|| known.get(&process_of(member)).cloned())?,
+                    ))
+                });
+                *known = current.collect();
+            }
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
+        }
+    }
+
+    fn knows_all(&self, view: &ClusterView) -> bool {
+        let known = self.known.lock();
+        view.live().all(|member| known.contains_key(&process_of(member)))
+    }
+
+    fn current(&self) -> Vec<String> {
+        let (view, mut origins) = (self.view.borrow().clone(), Vec::new());
+        for origin in &self.template {
+            if origin == NODE_ORIGINS {
+                let known = self.known.lock();
+                let of_members = members(&view)
+                    .into_iter()
+                    .filter_map(|member| known.get(&process_of(member)).cloned());
+                origins.extend(of_members.take((REPORT_ORIGINS_MAX + 1).saturating_sub(self.template.len())));
+            } else {
+                origins.push(origin.clone());
+            }
+        }
+        // Nodes of release 0.3.0 do not report their hosts, but the setting may list them.
+        if !self.knows_all(&view) {
+            origins.extend_from_slice(&self.config.public_url.0);
+        }
+        let mut seen = BTreeSet::new();
+        origins.retain(|origin| seen.insert(origin.clone()));
+        origins.truncate(REPORT_ORIGINS_MAX);
+        origins
+    }
 }

@@ -80,7 +80,7 @@ impl World<TcpListener> {
         let sinks = audit_files(&config.data).map_err(NodeError::Audit)?;
         audit.write_to(sinks, config.audit_writes);
         audit.trust(&config.sign_on_tokens);
-        waiting.uploads.open(config, &data, &secret);
+        let waiting = prepared(waiting, config, &data, &secret);
         let options = deliver_options(config)?;
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
         let messenger = messenger(config, api, &deliver, &header_keys, &secret, &clock);
@@ -131,6 +131,13 @@ impl World<TcpListener> {
             loops,
         })
     }
+}
+
+/// Gives a waiting node what it needs to respond to `xcron cluster init`.
+fn prepared(mut waiting: Waiting, config: &Config, data: &Arc<DataDirectory>, secret: &ClusterSecret) -> Waiting {
+    waiting.uploads.open(config, data, secret);
+    waiting.refusal = secret::refusal_of_new_cluster(config).map(|error| error.to_string());
+    waiting
 }
 
 fn messenger(
@@ -188,7 +195,12 @@ fn open_data(config: &Config, clock: &dyn Clock) -> Result<Arc<DataDirectory>, N
     }
     // A directory of another release is refused before a secret or an audit log is made in it.
     match data.stored() {
-        Ok(None) => refuse_small_disk(config)?,
+        Ok(None) => {
+            refuse_small_disk(config)?;
+            if let Some(error) = secret::refusal_of_new_cluster(config).filter(|_| config.may_found_by_itself()) {
+                return Err(error.into());
+            }
+        }
         Ok(Some(_)) | Err(IdentityError::Format1(_)) => {}
         Err(error) => return Err(error.into()),
     }

@@ -11,7 +11,9 @@ use crate::node::error::BootstrapError;
 use crate::node::world::{Basics, World};
 use xcron_cluster::gossip::Membership;
 use xcron_runtime::entropy::Entropy;
-use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, read_key_file};
+use xcron_runtime::secret::{
+    BOM_WARNING, ClusterSecret, PEM_REFUSAL, PEM_WARNING, has_public_key, key_lines, read_key_file,
+};
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 
@@ -101,6 +103,29 @@ pub fn check_files(config: &Config, now_ms: u64) -> Result<(), String> {
     Ok(())
 }
 
+/// The node's key files that contain a public key.
+pub fn public_key_files(config: &Config) -> Vec<PathBuf> {
+    let files = [path(config), config.header_key_file.clone()].into_iter();
+    files
+        .filter(|path| read_key_file(path).is_ok_and(|(text, _)| has_public_key(&text)))
+        .collect()
+}
+
+/// Why this node must not initialise an empty cluster. The node may still join or restore a cluster that depends on a public key.
+pub(super) fn refusal_of_new_cluster(config: &Config) -> Option<BootstrapError> {
+    let path = public_key_files(config).into_iter().next()?;
+    let advice = format!("{PEM_REFUSAL}, and start the node again");
+    Some(if path == config.header_key_file {
+        BootstrapError::HeaderKeys { path, what: advice }
+    } else {
+        BootstrapError::SecretFile {
+            path,
+            what: "refused for a new cluster",
+            error: io::Error::other(advice),
+        }
+    })
+}
+
 /// Warns about files with secrets that every user of the machine can read.
 pub(super) fn warn_about_readable(config: &Config, secret: &Path) {
     for path in [
@@ -128,6 +153,9 @@ fn path(config: &Config) -> PathBuf {
 pub(super) fn renew(path: &Path, secret: &ClusterSecret, gossip: Option<&Membership>) -> Result<(), String> {
     // The start has warned of a BOM.
     let (text, _) = read_key_file(path).map_err(|error| error.to_string())?;
+    if has_public_key(&text) && !secret.fingerprints().iter().any(|key| key.public) {
+        return Err(PEM_REFUSAL.to_owned());
+    }
     let found = ClusterSecret::parse(&text).map_err(|error| error.to_string())?;
     if !secret.has_key_of(&found) {
         return Err(UNKNOWN_KEYS.to_owned());
@@ -145,6 +173,11 @@ fn read_keys(path: &Path) -> io::Result<String> {
     let (text, has_bom) = read_key_file(path)?;
     if has_bom {
         tracing::warn!(path = %path.display(), "{BOM_WARNING}");
+    }
+    if has_public_key(&text) {
+        // No cluster runs on an invalid file, and an error about its lines would suggest shortening it.
+        key_lines(&text).map_err(|_| io::Error::other(PEM_REFUSAL))?;
+        tracing::warn!(path = %path.display(), "{PEM_WARNING}");
     }
     Ok(text)
 }

@@ -47,10 +47,11 @@ pub(super) fn answer_request(
     may: Result<Vec<String>, InitError>,
 ) -> Option<Identity> {
     let founded = may.and_then(|silent| {
-        let kept = waiting
-            .uploads
-            .adopt(&mut identity)
-            .unwrap_or_else(|| identity_store.save(&identity));
+        let kept = match (waiting.uploads.adopt(&mut identity), &waiting.refusal) {
+            (Some(restored), _) => restored,
+            (None, Some(refusal)) => return Err(InitError::Failed(refusal.clone())),
+            (None, None) => identity_store.save(&identity),
+        };
         kept.map_err(|error| InitError::Failed(error.to_string()))?;
         Ok(Founded {
             cluster: identity.cluster,

@@ -26,7 +26,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "actions",
         "Task actions",
-        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun positionTask",
+        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun positionTask undeleteTask",
     ),
     resource(
         "callbacks",
@@ -62,7 +62,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "cluster",
         "Cluster",
-        "cluster activity init restore replicas drain removeNode verifyCluster freeze unfreeze listOverdue resumeFiring \
+        "cluster clusterSettings activity init restore replicas drain removeNode verifyCluster freeze unfreeze listOverdue resumeFiring \
          acceptClock raiseGenerations export exportLimits backup backupLog completeBackup",
     ),
     resource(

@@ -9,8 +9,8 @@ use xcron_cluster::admin::status::fewer_replicas;
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
 use xcron_core::directory::Edit;
 use xcron_types::cluster::{
-    Activity, ClockAccepted, NamedStatus, NodeDraining, NodeRemoved, Replicas, SetReplicas, StatusQuery, Verification,
-    VerifyQuery,
+    Activity, ClockAccepted, ClusterSettings, NamedStatus, NodeDraining, NodeRemoved, Replicas, SetReplicas,
+    StatusQuery, Verification, VerifyQuery,
 };
 use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
@@ -20,6 +20,7 @@ use xcron_types::tokens::Scope;
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route(&STATUS, status)
+        .route(&SETTINGS, settings)
         .route(&ACTIVITY, activity)
         .route(&VERIFY, verify)
         .route(&REPLICAS, set_replicas)
@@ -78,6 +79,20 @@ async fn status(State(api): Shared, QueryFirst(query): QueryFirst<StatusQuery>) 
         .problems
         .extend(api.foresight.certificate_problem(expiry_secs, api.clock.real_ms()));
     Ok(Json(NamedStatus::new(status, api.cluster.names())))
+}
+
+static SETTINGS: Operation = Operation {
+    id: "clusterSettings",
+    summary: "Get the settings of all nodes",
+    description: "Returns the settings that do not depend on the machine, and fingerprints of the keys. `xcron join` copies them.",
+    scope: Some(Scope::Admin),
+    ..Operation::get("/v1/cluster/settings")
+};
+
+async fn settings(State(api): Shared) -> Result<Json<ClusterSettings>, ApiError> {
+    let mut response = ClusterSettings::default();
+    response.nodes = api.cluster.node_settings().await;
+    Ok(Json(response))
 }
 
 static ACTIVITY: Operation = Operation {

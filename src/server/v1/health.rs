@@ -1,9 +1,11 @@
 //! `GET /v1/health`: the one report from which the dashboard and `xcron check` take their verdict.
 
+mod settings;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
-use futures_util::future::{OptionFuture, join_all, join5};
+use futures_util::future::{OptionFuture, join, join_all, join5};
 
 use crate::auth::access::Caller;
 use crate::auth::audit::Change;
@@ -63,11 +65,11 @@ async fn report(
     );
     // Operators stop the next node once this report is clean, so their status must not come from the cache.
     let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
-    let (work, fresh, observed, nodes, settings) = join5(
+    let (work, fresh, observed, (nodes, differences), settings) = join5(
         api.health.work(only),
         fresh,
         api.cluster.observe(),
-        api.cluster.node_findings(),
+        ask_nodes(&api, sees_cluster),
         settings,
     )
     .await;
@@ -80,6 +82,7 @@ async fn report(
             .then(|| "the alert rules, calendars and flows".to_owned()),
     );
     findings.extend(of_nodes(status, nodes, sees_cluster, &mut unread));
+    findings.extend(differences);
     if work.unknown_groups > 0 {
         unread.push(format!(
             "all unfinished work in {} of {} groups",
@@ -113,6 +116,22 @@ async fn report(
     }
     findings.retain(|finding| only.is_none() || finding.namespace.is_none() || finding.namespace.as_deref() == only);
     Ok(Json(HealthReport::new(only.map(str::to_owned), findings)))
+}
+
+/// Each node's findings about itself, and the findings from comparing the nodes' settings.
+async fn ask_nodes(api: &ApiState, sees_cluster: bool) -> (BTreeMap<String, Vec<HealthFinding>>, Vec<HealthFinding>) {
+    if !sees_cluster {
+        return (api.cluster.node_findings().await, Vec::new());
+    }
+    let (mut nodes, shared) = join(api.cluster.node_findings(), api.cluster.node_settings()).await;
+    for (_, findings) in nodes.iter_mut().filter(|(id, _)| !shared.contains_key(*id)) {
+        findings.push(HealthFinding::new(
+            FindingKind::Unknown,
+            None,
+            "Could not read the settings",
+        ));
+    }
+    (nodes, settings::findings(&shared, &api.cluster.names()))
 }
 
 /// The findings from each node's report about itself. A live node that has not responded is added to `unread`.

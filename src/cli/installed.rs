@@ -1,0 +1,113 @@
+//! Finds the settings that the package or `xcron setup` has installed on this machine.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use xcron_server::config::load_file;
+use xcron_types::text_file::{self, Comments};
+
+pub(super) const DIRECTORY: &str = "/etc/xcron";
+pub(super) const SETTINGS: &str = "node.toml";
+/// The characters that need a backslash between double quotes. The backslash comes first, so that it is escaped only once.
+const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
+
+/// The file that `xcron.service` reads.
+pub(super) fn settings_file(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let named = read_variables(&directory.join("node.env"))?.remove("XCRON_CONFIG");
+    let packaged = Some(directory.join("xcron.toml")).filter(|path| path.exists());
+    Ok(named.map(PathBuf::from).or(packaged))
+}
+
+/// The secret file of the node whose settings lie beside `ca_file`, provided that `api` is this node.
+pub(super) fn secret_file(api: &str, ca_file: &Path) -> Option<PathBuf> {
+    let config = load_file(&ca_file.with_file_name(SETTINGS)).ok()?;
+    (api == format!("https://{}", with_port(&config.host(), config.listen.port()))).then_some(config.secret_file)
+}
+
+pub(super) fn with_port(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
+/// Formats variables so that both systemd and a shell read them.
+pub(super) fn variables<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let escaped = |value: &str| {
+        SPECIAL.iter().fold(value.to_owned(), |text, special| {
+            text.replace(*special, &format!("\\{special}"))
+        })
+    };
+    all.into_iter()
+        .map(|(name, value)| format!("{name}=\"{}\"\n", escaped(value)))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
+/// Reads a file with one `NAME=value` on each line. A file that does not exist has no variables.
+pub(super) fn read_variables(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let text = match text_file::read(path, Comments::Lines) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        text => text.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let lines = text.lines().map(str::trim).zip(1_u32..);
+    lines
+        .filter(|(line, _)| !line.is_empty() && !line.starts_with(['#', ';']))
+        .map(|(line, number)| {
+            variable(line).with_context(|| format!("{}: line {number} is not NAME=value", path.display()))
+        })
+        .collect()
+}
+
+fn variable(line: &str) -> Option<(String, String)> {
+    let (name, value) = line.split_once('=')?;
+    let (name, value) = (name.trim().to_owned(), value.trim());
+    if let Some(rest) = value.strip_prefix('\'') {
+        return Some((name, rest.strip_suffix('\'')?.to_owned()));
+    }
+    let value = value
+        .strip_prefix('"')
+        .map_or(Some(value), |rest| rest.strip_suffix('"'))?;
+    let (mut rest, mut plain) = (value.chars().peekable(), String::new());
+    while let Some(character) = rest.next() {
+        plain.push(
+            rest.next_if(|next| character == '\\' && SPECIAL.contains(next))
+                .unwrap_or(character),
+        );
+    }
+    Some((name, plain))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_are_read_as_they_were_written() {
+        for value in ["", "a=b", r#"a $ecret "key" \$ `x` \n 'y' \"#] {
+            assert_eq!(
+                variable(&variables([("A", value)])),
+                Some(("A".to_owned(), value.to_owned()))
+            );
+        }
+    }
+
+    #[test]
+    fn the_settings_of_setup_win_over_those_of_the_package() {
+        let directory = tempfile::tempdir().expect("writable");
+        let found = || settings_file(directory.path()).expect("readable");
+        assert_eq!(found(), None);
+        std::fs::write(directory.path().join("xcron.toml"), "").expect("writable");
+        assert_eq!(found(), Some(directory.path().join("xcron.toml")));
+        std::fs::write(
+            directory.path().join("node.env"),
+            "\u{feff}# ours\r\nXCRON_CONFIG='/a b'\r\n",
+        )
+        .expect("writable");
+        assert_eq!(found(), Some("/a b".into()));
+    }
+}

@@ -1,0 +1,272 @@
+//! Installs a node on this machine: writes its files, and starts it.
+
+use std::io::{Read, Seek};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use crate::exit::{Exit, usage};
+use crate::installed::{DIRECTORY, SETTINGS, variables};
+use crate::online::{Api, Online, operator_token};
+use crate::profile::{Profile, Profiles};
+use crate::setup::files::{NewFiles, Readers};
+use crate::setup::join_file::{HEADER_KEYS_FILE, JoinFile, LOCATION, OwnNode, PEER_PORT_OFFSET, parse_host};
+use crate::setup::{certificates, zone};
+use crate::{backup, print};
+use xcron_server::config::{self, AUTHORITY_KEY_FILE};
+use xcron_types::text_file::{self, Comments};
+use xcron_types::tokens::{NewToken, Scope};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLLS_MAX: u32 = 80;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Machine {
+    /// This machine's name or IP address [default: the one of the cluster's hosts that it has]
+    #[arg(long, value_parser = parse_host)]
+    pub host: Option<String>,
+    /// This machine's failure domain, such as a rack or site; with three zones, the cluster survives the loss of one
+    #[arg(long, value_name = "NAME", value_parser = zone::parse)]
+    pub zone: Option<String>,
+    /// Where the settings and keys go; with another directory, systemd is not used
+    #[arg(long, value_name = "DIR", default_value = DIRECTORY)]
+    pub directory: PathBuf,
+    /// The empty data directory; the node runs as its owner
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/xcron")]
+    pub data: PathBuf,
+}
+
+impl Machine {
+    pub(super) fn uses_systemd(&self) -> bool {
+        let is_default = self
+            .directory
+            .canonicalize()
+            .is_ok_and(|path| path == Path::new(DIRECTORY));
+        is_default && Path::new("/run/systemd/system").exists() && systemctl(&["cat", "xcron"])
+    }
+}
+
+pub(super) fn systemctl(arguments: &[&str]) -> bool {
+    Command::new("systemctl")
+        .args(arguments)
+        .output()
+        .is_ok_and(|output| output.status.success())
+}
+
+pub(super) async fn new_admin_token(api: &Api, name: &str) -> anyhow::Result<String> {
+    let new = NewToken {
+        name: name.to_owned(),
+        scope: Scope::Admin,
+        namespace: None,
+        expires_in: None,
+    };
+    until_available(async || Ok(api.sdk().create_token(&new).await?.token)).await
+}
+
+/// A certificate for the hosts in `public_url`.
+fn certificate(directory: &Path) -> anyhow::Result<String> {
+    let read = |name| {
+        let path = directory.join(name);
+        text_file::read(&path, Comments::Trailing).with_context(|| format!("cannot read {}", path.display()))
+    };
+    config::check_file(&directory.join(SETTINGS)).map_err(|error| usage(error.to_string()))?;
+    let settings: toml::Table = toml::from_str(&read(SETTINGS)?)?;
+    let text = |key| settings.get(key).and_then(toml::Value::as_str).unwrap_or_default();
+    let own = format!("https://{}", text("peer_advertise"));
+    let hosts = text("public_url").split(',').chain([&*own]).filter_map(|url| {
+        Some(
+            url::Url::parse(url)
+                .ok()?
+                .host_str()?
+                .trim_matches(['[', ']'])
+                .to_owned(),
+        )
+    });
+    // nginx can verify only a name, and only one for all nodes.
+    let hosts: std::collections::BTreeSet<_> = hosts.chain(["xcron".to_owned()]).collect();
+    certificates::issue(
+        &read(AUTHORITY_KEY_FILE)?,
+        &read("node.key")?,
+        hosts.into_iter().collect(),
+    )
+}
+
+/// The key stays, so that the node never sees a pair that does not match.
+pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
+    let (text, path) = (certificate(directory)?, directory.join("node.pem"));
+    let file = tempfile::NamedTempFile::new_in(directory)?;
+    std::fs::write(&file, text)?;
+    file.as_file()
+        .set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
+    file.as_file().sync_all()?;
+    file.persist(&path)?;
+    Ok(print(&format!(
+        "renewed {} for {} days; the node reads it by itself\n",
+        path.display(),
+        certificates::NODE_DAYS
+    ))?)
+}
+
+pub(super) async fn until_available<T>(call: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    for _ in 0..POLLS_MAX {
+        match call().await {
+            Err(error) if Exit::of_error(&error) == Exit::Unavailable => tokio::time::sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
+    call().await
+}
+
+pub(super) struct NewNode {
+    pub files: NewFiles,
+    pub uses_systemd: bool,
+    url: String,
+}
+
+impl NewNode {
+    pub(super) fn write(
+        machine: &Machine,
+        cluster: &JoinFile,
+        own: &OwnNode,
+        mut files: NewFiles,
+    ) -> anyhow::Result<Self> {
+        let zone = machine.zone.as_deref().unwrap_or_default();
+        let text = cluster.node_settings(own, zone, &files.directory, &files.data);
+        let settings = files.write(SETTINGS, Readers::Node, &text)?;
+        let config = config::load_file(&settings).map_err(|error| usage(error.to_string()))?;
+        if config.fire.ca_file != Path::new("") || config.fire.credentials_file != Path::new("") {
+            xcron_server::node::check_outbound(&config).map_err(|error| {
+                usage(format!(
+                    "{error}. The cluster's settings name this file: copy it to this machine first"
+                ))
+            })?;
+        }
+        for port in [cluster.port, cluster.port.saturating_add(PEER_PORT_OFFSET)] {
+            std::net::TcpListener::bind((own.address, port))
+                .with_context(|| format!("cannot listen on port {port} of {}", own.host))?;
+        }
+        files.write(
+            "node.env",
+            Readers::All,
+            &variables([("XCRON_CONFIG", &*settings.to_string_lossy())]),
+        )?;
+        files.write("secret", Readers::Node, &cluster.secret)?;
+        if let Some(keys) = &cluster.header_keys {
+            files.write(HEADER_KEYS_FILE, Readers::Node, keys)?;
+        }
+        files.write("ca.pem", Readers::All, &cluster.authority)?;
+        files.write(AUTHORITY_KEY_FILE, Readers::Operator, &cluster.authority_key)?;
+        files.write("node.key", Readers::Node, &certificates::new_key()?)?;
+        files.write("node.pem", Readers::All, &certificate(&files.directory)?)?;
+        Ok(Self {
+            files,
+            uses_systemd: machine.uses_systemd(),
+            url: cluster.url(&own.host),
+        })
+    }
+
+    fn profile(&self, token: String) -> Profile {
+        Profile {
+            api: self.url.clone(),
+            token: Some(token),
+            ca_file: Some(self.files.directory.join("ca.pem")),
+        }
+    }
+
+    fn api(&self) -> anyhow::Result<Api> {
+        Online::default().connect(
+            self.profile(operator_token(&self.files.directory.join("secret"))?),
+            None,
+        )
+    }
+
+    /// Runs the node just long enough to found the cluster and to make its first tokens.
+    pub(super) async fn found(&mut self, cluster: &mut JoinFile) -> anyhow::Result<()> {
+        let (api, mut log, (user, group)) = (self.api()?, tempfile::tempfile()?, self.files.owner);
+        let mut node = Command::new(std::env::current_exe()?)
+            .args(["serve", "--until-stdin-ends", "--log-filter", "error", "--config"])
+            .arg(self.files.directory.join(SETTINGS))
+            .env_clear()
+            .uid(user)
+            .gid(group)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(log.try_clone()?)
+            .spawn()
+            .context("cannot start the node")?;
+        let founded = async {
+            until_available(async || Ok(api.sdk().init_cluster().await?)).await?;
+            until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
+            cluster.token = new_admin_token(&api, "admin").await?;
+            if cluster.backup_key.is_some() {
+                cluster
+                    .backup
+                    .insert("XCRON_TOKEN".to_owned(), new_admin_token(&api, "backup").await?);
+                // A follower that never starts is then a problem in the status.
+                until_available(async || backup::expect(api.sdk(), true).await).await?;
+            }
+            anyhow::Ok(())
+        };
+        let founded = tokio::select! {
+            founded = founded => founded,
+            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
+        };
+        // This closes its standard input.
+        node.wait()?;
+        self.files.own_data();
+        let mut said = String::new();
+        log.rewind().and_then(|()| log.read_to_string(&mut said))?;
+        founded.with_context(|| format!("{said}the cluster was not founded, and nothing was changed"))
+    }
+
+    /// Writes the remaining files, and starts the node or prints how to.
+    pub(super) fn start(&mut self, cluster: &JoinFile, follows: bool) -> anyhow::Result<()> {
+        let directory = self.files.directory.display().to_string();
+        if let Some(key) = &cluster.backup_key {
+            self.files.write("backup.key", Readers::Node, key)?;
+            let own = [
+                ("XCRON_API", &*self.url),
+                ("XCRON_CA_FILE", &format!("{directory}/ca.pem")),
+            ];
+            self.files.write(
+                "follow.env",
+                Readers::Operator,
+                &variables(
+                    cluster
+                        .backup
+                        .iter()
+                        .map(|(name, value)| (&**name, &**value))
+                        .chain(own),
+                ),
+            )?;
+        }
+        let flag = Profiles::read()?.add_new("production", self.profile(cluster.token.clone()))?;
+        self.files.keep()?;
+        print(&format!(
+            "this node is {}, with its settings in {directory}/{SETTINGS}\nclients must trust {directory}/ca.pem; 'xcron cluster status{flag}' shows the cluster\n",
+            self.url
+        ))?;
+        if !self.uses_systemd {
+            print(&format!(
+                "start the node: xcron serve --config {directory}/{SETTINGS}\n"
+            ))?;
+            if follows {
+                print(&format!(
+                    "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
+                ))?;
+            }
+            return Ok(());
+        }
+        for unit in std::iter::once("xcron").chain(follows.then_some("xcron-follow")) {
+            ensure!(
+                systemctl(&["enable", "--now", unit]),
+                "the files are in place, but {unit} did not start: see 'journalctl -u {unit}'"
+            );
+            print(&format!("started {unit}.service\n"))?;
+        }
+        Ok(())
+    }
+}

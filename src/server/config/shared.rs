@@ -1,0 +1,95 @@
+//! Separates the settings that a new node takes from its cluster from those that describe one machine.
+
+use std::collections::BTreeMap;
+
+use crate::config::values::values;
+use crate::config::{Config, PrivateTargets, PublicOrigins};
+use xcron_core::target::bare_target;
+
+/// Stands for the nodes' own origins in a shared `public_url`.
+pub const NODE_ORIGINS: &str = "{nodes}";
+
+/// The settings that describe a machine. All others are shared, so that a new setting is copied unless it is listed here.
+const OF_MACHINE: [&str; 20] = [
+    "allow_remote",
+    "connections_max",
+    "data",
+    "fire.prepared_bytes",
+    "found",
+    "header_key_file",
+    "join",
+    "listen",
+    "memory_bytes",
+    "metrics_listen",
+    "name",
+    "peer_advertise",
+    "peer_listen",
+    "require_token",
+    "secret_file",
+    "store.cache_bytes",
+    "store.memtable_bytes",
+    "tls_cert_file",
+    "tls_key_file",
+    "zone",
+];
+
+impl Config {
+    /// The settings that do not depend on the machine, with their values in TOML. Secrets are masked, as in `xcron config show`.
+    pub fn shared_settings(&self) -> BTreeMap<String, String> {
+        let mut shared = self.clone();
+        shared.public_url = PublicOrigins(self.shared_origins());
+        // The meaning of `auto` depends on the machine's `listen`.
+        shared.fire.private_targets = if self.allows_private_targets() {
+            PrivateTargets::Allow
+        } else {
+            PrivateTargets::Deny
+        };
+        let all = values(&shared).into_iter();
+        all.filter(|(key, _)| !OF_MACHINE.contains(&key.as_str())).collect()
+    }
+
+    /// The name or IP address at which other nodes reach this one.
+    pub fn host(&self) -> String {
+        let address = self.peer_advertise.0.or(self.peer_listen.0).unwrap_or(self.listen);
+        self.peer_name
+            .as_deref()
+            .map_or_else(|| address.ip().to_string(), |name| host_of(name).to_owned())
+    }
+
+    /// The origin of the API on `host`, if that machine uses this node's scheme and port.
+    pub(crate) fn origin_on(&self, host: &str) -> Option<String> {
+        let host = if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.to_owned()
+        };
+        bare_target(&format!("{}://{host}:{}", self.scheme(), self.listen.port()))
+    }
+
+    /// `public_url`, with [`NODE_ORIGINS`] in place of the origins of this node and of the nodes in `join`.
+    pub(crate) fn shared_origins(&self) -> Vec<String> {
+        let mut origins = self.public_url.0.clone();
+        let own = self.origin_on(&self.host());
+        if let Some(origin) = origins
+            .iter_mut()
+            .find(|origin| Some(origin.as_str()) == own.as_deref())
+        {
+            NODE_ORIGINS.clone_into(origin);
+            let others: Vec<_> = self
+                .join
+                .0
+                .iter()
+                .filter_map(|peer| self.origin_on(host_of(peer)))
+                .collect();
+            origins.retain(|origin| !others.contains(origin));
+        }
+        origins
+    }
+}
+
+fn host_of(address: &str) -> &str {
+    address
+        .rsplit_once(':')
+        .map_or(address, |(host, _)| host)
+        .trim_matches(['[', ']'])
+}

@@ -1,0 +1,45 @@
+//! Describes this node's settings and keys, for `xcron join` and for the comparison in the health report.
+
+use std::path::PathBuf;
+
+use crate::config::Config;
+use xcron_runtime::secret::{ClusterSecret, key_fingerprints, read_key_file};
+use xcron_storage::header_keys::HeaderKeys;
+use xcron_types::cluster::NodeSettings;
+
+pub(super) struct OwnSettings {
+    /// The part that changes only with a restart.
+    fixed: NodeSettings,
+    secret: ClusterSecret,
+    /// The node never uses the backup's key, but a join file that is printed on this machine contains it.
+    backup_key_file: Option<PathBuf>,
+}
+
+impl OwnSettings {
+    pub(super) fn new(config: &Config, secret: ClusterSecret, header_keys: &HeaderKeys) -> Self {
+        let mut fixed = NodeSettings::default();
+        (fixed.host, fixed.settings) = (config.host(), config.shared_settings());
+        fixed
+            .keys
+            .insert(NodeSettings::HEADER_KEYS.to_owned(), header_keys.fingerprints());
+        let backup_key_file = config
+            .is_set_up()
+            .then(|| config.tls_cert_file.with_file_name(NodeSettings::BACKUP_KEYS));
+        Self {
+            fixed,
+            secret,
+            backup_key_file,
+        }
+    }
+
+    pub(super) fn current(&self) -> NodeSettings {
+        let mut own = self.fixed.clone();
+        own.keys
+            .insert(NodeSettings::SECRET.to_owned(), self.secret.fingerprints());
+        if let Some(Ok((text, _))) = self.backup_key_file.as_deref().map(read_key_file) {
+            let keys = key_fingerprints(text.trim_start_matches('\u{feff}'));
+            own.keys.insert(NodeSettings::BACKUP_KEYS.to_owned(), keys);
+        }
+        own
+    }
+}

@@ -1,0 +1,143 @@
+//! Compares the settings and keys of the nodes. Any node may lead a task's group, so a difference makes tasks behave by chance.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use xcron_runtime::secret::PEM_WARNING;
+use xcron_types::cluster::NodeSettings;
+use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
+
+/// A difference in these makes callbacks or peer connections fail.
+const MUST_MATCH: &[&str] = &[
+    "fire.allow_targets",
+    "fire.deny_targets",
+    "fire.private_targets",
+    "fire.credentials_file",
+    NodeSettings::SECRET,
+    NodeSettings::HEADER_KEYS,
+];
+/// A difference in these is probably a mistake, but stops no work by itself.
+const SHOULD_MATCH: &[&str] = &[
+    "compat_without_token",
+    "failed_retention_secs",
+    "fire.ca_file",
+    "fire.proxy",
+    "fire.proxy_exceptions",
+    "fire.timeout_ms",
+    "replace_after_secs",
+    "retention_secs",
+    "retry.attempts_max",
+    "retry.delay_max_ms",
+    "retry.factor_percent",
+    "retry.first_delay_ms",
+    "watchdog_url",
+    NodeSettings::BACKUP_KEYS,
+];
+
+/// Both maps are keyed by node id. The findings quote no values, because a `read` token may see them.
+pub(super) fn findings(nodes: &BTreeMap<String, NodeSettings>, names: &BTreeMap<String, String>) -> Vec<HealthFinding> {
+    let mut nodes: Vec<_> = nodes
+        .iter()
+        .map(|(id, node)| (names.get(id).unwrap_or(id).as_str(), node))
+        .collect();
+    nodes.sort_by_key(|(name, _)| *name);
+    let public = [NodeSettings::SECRET, NodeSettings::HEADER_KEYS].into_iter();
+    let compared = MUST_MATCH.iter().chain(SHOULD_MATCH);
+    (public.filter_map(|file| public_key(&nodes, file)))
+        .chain(compared.filter_map(|key| disagreement(&nodes, key)))
+        .collect()
+}
+
+fn finding(message: String, is_warning: bool) -> HealthFinding {
+    let mut finding = HealthFinding::new(FindingKind::Node, None, message);
+    if !is_warning {
+        finding.severity = FindingSeverity::Note;
+    }
+    finding
+}
+
+fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFinding> {
+    let (names, lines): (Vec<_>, Vec<_>) = nodes
+        .iter()
+        .filter_map(|(name, node)| Some((*name, node.keys_in(file).iter().position(|key| key.public)?)))
+        .unzip();
+    // Every key of the cluster secret grants access, but only the first header key encrypts.
+    let is_in_use = *lines.iter().min()? == 0 || file == NodeSettings::SECRET;
+    let advice = if is_in_use {
+        PEM_WARNING
+    } else {
+        "a retired key is public. Replace the credentials that it has encrypted, then remove it"
+    };
+    Some(finding(format!("{file} on {}: {advice}", names.join(", ")), is_in_use))
+}
+
+fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str) -> Option<HealthFinding> {
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (name, node) in nodes {
+        groups.entry(comparable(node, key)).or_default().push(name);
+    }
+    if groups.len() < 2 {
+        return None;
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(Vec::len);
+    let groups: Vec<_> = groups.iter().map(|names| names.join(", ")).collect();
+    let message = format!(
+        "Nodes disagree on {key}: one value on {}. Give all nodes the same",
+        groups.join(", another on ")
+    );
+    Some(finding(message, MUST_MATCH.contains(&key)))
+}
+
+/// The value without the differences that do not matter: the order of a list, and the path of a file.
+fn comparable<'a>(node: &'a NodeSettings, key: &str) -> Vec<&'a str> {
+    match node.settings.get(key).map(|value| value.trim_matches('"')) {
+        None => node.keys_in(key).iter().map(|key| key.id.as_str()).collect(),
+        Some(path) if key.ends_with("_file") && !path.is_empty() => vec!["set"],
+        Some(list) => list.split(',').collect::<BTreeSet<_>>().into_iter().collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn every_compared_name_is_a_shared_setting_or_a_key_file() {
+        let shared = Config::default().shared_settings();
+        let others = MUST_MATCH
+            .iter()
+            .chain(SHOULD_MATCH)
+            .copied()
+            .filter(|key| !shared.contains_key(*key));
+        assert_eq!(
+            others.collect::<Vec<_>>(),
+            [
+                NodeSettings::SECRET,
+                NodeSettings::HEADER_KEYS,
+                NodeSettings::BACKUP_KEYS
+            ]
+        );
+    }
+
+    #[test]
+    fn the_order_of_a_list_and_the_path_of_a_file_do_not_matter() {
+        for (key, values, differences) in [
+            ("fire.allow_targets", ["a,b", "b,a"], 0),
+            ("fire.allow_targets", ["a,b", "a"], 1),
+            ("fire.credentials_file", ["/a", "/b"], 0),
+            ("fire.credentials_file", ["/a", ""], 1),
+        ] {
+            let nodes = values.map(|value| {
+                let mut node = NodeSettings::default();
+                node.settings.insert(key.to_owned(), format!("{value:?}"));
+                (value.to_owned(), node)
+            });
+            assert_eq!(
+                findings(&nodes.into(), &BTreeMap::new()).len(),
+                differences,
+                "{values:?}"
+            );
+        }
+    }
+}

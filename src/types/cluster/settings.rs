@@ -1,0 +1,50 @@
+//! The response of `GET /v1/cluster/settings`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The settings with which the nodes run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ClusterSettings {
+    /// The settings by node id. A node is missing if it has not responded, or if its release is older than 0.4.0.
+    pub nodes: BTreeMap<String, NodeSettings>,
+}
+
+/// The settings of one node that a new node would need too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct NodeSettings {
+    /// The name or IP address at which other nodes reach the node.
+    pub host: String,
+    /// Each setting's value in TOML. Passwords and the watchdog's URL are replaced by `***`.
+    pub settings: BTreeMap<String, String>,
+    /// The keys in `secret_file`, `header_key_file` and the `backup.key` of `xcron setup`, in the order of each file.
+    pub keys: BTreeMap<String, Vec<KeyFingerprint>>,
+}
+
+impl NodeSettings {
+    /// The entry of `keys` for the cluster secret.
+    pub const SECRET: &str = "secret_file";
+    /// The entry of `keys` for the keys that encrypt task headers.
+    pub const HEADER_KEYS: &str = "header_key_file";
+    /// The entry of `keys` for the backup's keys, which is also the name of their file.
+    pub const BACKUP_KEYS: &str = "backup.key";
+
+    /// The keys of one file. Empty if the node has no such file.
+    pub fn keys_in(&self, file: &str) -> &[KeyFingerprint] {
+        self.keys.get(file).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Identifies a key without revealing it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KeyFingerprint {
+    /// Equal keys have equal ids.
+    pub id: String,
+    /// Whether the key is a text that anybody can know, such as the `BEGIN` line of a PEM file.
+    pub public: bool,
+}
