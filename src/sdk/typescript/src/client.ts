@@ -1,5 +1,6 @@
 import { type Alerts, Calendars, Channels, Collection, Flows } from "./resources.js";
 import { type ClientOptions, type Method, type RequestOptions, Sender } from "./sender.js";
+import { sharingMode } from "./sharing.js";
 import { Runs, Tasks } from "./tasks.js";
 import { env } from "./util.js";
 
@@ -21,7 +22,7 @@ export class Xcron {
       namespace: options.namespace ?? env("XCRON_NAMESPACE"),
     });
     this.#sender = sender;
-    this.tasks = new Tasks(sender, options.shareRequests);
+    this.tasks = new Tasks(sender, sharingMode(options));
     this.runs = new Runs(sender);
     this.calendars = new Calendars(sender, "calendars");
     this.flows = new Flows(sender, "flows");

@@ -24,7 +24,7 @@ export class RejectedError extends XcronError {
   }
 }
 
-/** No node was reachable, so the request had no effect. */
+/** The request had no effect: no node was reachable, or it timed out behind an earlier write to its task. */
 export class NotSentError extends XcronError {
   override name = "NotSentError";
 }

@@ -10,7 +10,7 @@ import {
 } from "./errors.js";
 import { UNSCOPED } from "./generated/routes.js";
 import type { Problem } from "./types.js";
-import { atLeast, backoff, baseUrls, decode, isRecord, parseJson, readBody, sleep } from "./util.js";
+import { atLeast, backoff, baseUrls, decode, endsWithin, isRecord, parseJson, readBody, sleep } from "./util.js";
 
 export interface ClientOptions {
   /** The URL of one node or several. Default: `XCRON_API`, or `http://127.0.0.1:8000`. */
@@ -25,7 +25,10 @@ export interface ClientOptions {
   retries?: number | undefined;
   /** Default: 128 MiB. */
   maxResponseBytes?: number | undefined;
-  /** Concurrent creates and deletes travel in batches. Default: false. */
+  /**
+   * By default, creates with an id travel in batches while many are in progress, unless the client has its own `fetch`,
+   * a shorter timeout or no retries. `true` always batches such creates, and deletes too. `false` never does.
+   */
   shareRequests?: boolean | undefined;
   /** Replaces the global `fetch`, for example to use a proxy. It must not retry. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
@@ -63,15 +66,26 @@ export class Serialized {
   constructor(readonly json: string) {}
 }
 
-interface Failure {
+export interface Failure {
   error: XcronError;
   mayBeApplied: boolean;
   maySucceedLater: boolean;
   /** Another node may do better. */
   isNodeFault: boolean;
   retryAfterMs?: number | undefined;
+  /** The index of the endpoint that failed. Default: the current one. */
+  endpoint?: number;
 }
 
+/** The state in which a call starts to send its own requests. */
+export interface CallState {
+  /** Earlier writes to the same task, which must end first. The wait counts towards the timeout of each attempt. */
+  earlier?: Promise<unknown> | undefined;
+  /** The failure of a shared request, which counts as the call's first attempt. */
+  failure?: Failure | undefined;
+}
+
+export const DEFAULT_TIMEOUT_MS = 10_000;
 /** An election takes about a second. */
 const BACKOFF_MAX_MS = 2_000;
 /** A longer `Retry-After` is left to the caller. */
@@ -98,24 +112,41 @@ export class Sender {
     this.endpoints = baseUrls(options.endpoints);
     this.#options = options;
     this.#retries = atLeast(0, "retries", options.retries ?? 4);
-    this.#timeoutMs = atLeast(1, "timeoutMs", options.timeoutMs ?? 10_000);
+    this.#timeoutMs = Math.min(atLeast(1, "timeoutMs", options.timeoutMs ?? DEFAULT_TIMEOUT_MS), TIMER_MAX_MS);
     this.#maxBytes = atLeast(1, "maxResponseBytes", options.maxResponseBytes ?? 128 << 20);
   }
 
   /** `afterDoubt` corrects the result if an earlier attempt may have been applied. */
-  async send<T>(method: Method, path: string, options: RequestOptions = {}, afterDoubt?: (value: T) => T): Promise<T> {
+  async send<T>(
+    method: Method,
+    path: string,
+    options: RequestOptions = {},
+    { earlier, failure, afterDoubt }: CallState & { afterDoubt?: (value: T) => T } = {},
+  ): Promise<T> {
     const { signal, safety = method === "GET" ? "read" : "unsafe" } = options;
     const target = this.#target(method, path, options);
     const { init, key } = this.#prepare(method, options);
     const retriesMax = atLeast(0, "retries", options.retries ?? this.#retries);
-    let index = this.#current;
+    const limitMs = Math.min(atLeast(1, "timeoutMs", options.timeoutMs ?? this.#timeoutMs), TIMER_MAX_MS);
+    let index = failure?.endpoint ?? this.#current;
     let untried = this.endpoints.length - 1;
     let retries = 0;
     let isUnknown = false;
     const final = (error: unknown): unknown => (isUnknown ? new UnknownOutcomeError(key, error) : error);
 
     while (!signal?.aborted) {
-      const result = await this.#attempt(this.endpoints[index] ?? "", target, init, options);
+      let leftMs = limitMs;
+      if (earlier) {
+        const beganMs = performance.now();
+        if (await endsWithin(earlier, limitMs, signal)) earlier = undefined;
+        if (signal?.aborted) break;
+        leftMs -= Math.floor(performance.now() - beganMs);
+        if (earlier || leftMs < 1) failure = stillWaiting(limitMs);
+        // The earlier writes may have found that a node is down.
+        index = this.#current;
+      }
+      const result = failure ?? (await this.#attempt(this.endpoints[index] ?? "", target, init, leftMs, options));
+      failure = undefined;
       if ("value" in result) return isUnknown && afterDoubt ? afterDoubt(result.value as T) : (result.value as T);
       // A later rejection says nothing about an earlier attempt.
       isUnknown ||= result.mayBeApplied && safety !== "read";
@@ -133,6 +164,13 @@ export class Sender {
       await sleep(pause, signal);
     }
     throw final(signal.reason);
+  }
+
+  /** Makes one attempt for several calls. After a failure, each of them continues with `send`. */
+  async postOnce(path: string, body: Serialized): Promise<{ value: unknown } | Failure> {
+    const [endpoint, target] = [this.#current, this.#target("POST", path, {})];
+    const { init } = this.#prepare("POST", { body });
+    return { ...(await this.#attempt(this.endpoints[endpoint] ?? "", target, init, this.#timeoutMs, {})), endpoint };
   }
 
   #target(method: Method, path: string, options: RequestOptions): string {
@@ -165,9 +203,9 @@ export class Sender {
     endpoint: string,
     target: string,
     init: RequestInit,
-    { signal, timeoutMs = this.#timeoutMs, responseType = "json" }: RequestOptions,
+    limitMs: number,
+    { signal, responseType = "json" }: RequestOptions,
   ): Promise<{ value: unknown } | Failure> {
-    const limitMs = Math.min(atLeast(1, "timeoutMs", timeoutMs), TIMER_MAX_MS);
     const controller = new AbortController();
     const abort = (): void => controller.abort(signal?.reason);
     const timer = setTimeout(() => controller.abort(new Error(`timed out after ${limitMs} ms`)), limitMs);
@@ -195,6 +233,11 @@ export class Sender {
       signal?.removeEventListener("abort", abort);
     }
   }
+}
+
+function stillWaiting(limitMs: number): Failure {
+  const error = new NotSentError(`timed out after ${limitMs} ms behind an earlier write to the same task`);
+  return { error, mayBeApplied: false, maySucceedLater: true, isNodeFault: false, retryAfterMs: 0 };
 }
 
 /** `fetch` does not say whether a request has left. Only these causes prove that it has not. */

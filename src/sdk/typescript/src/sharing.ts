@@ -1,87 +1,199 @@
-// Lets concurrent creates and deletes share requests. Nothing waits for a batch to fill.
-import { RejectedError, UnknownOutcomeError } from "./errors.js";
-import { type CallOptions, type Sender, Serialized } from "./sender.js";
+// Lets concurrent calls share requests, because a request costs far more CPU than an item of a batch.
+//
+// In the `automatic` mode, only the first attempt of a create is shared. If that fails, the call continues alone, with
+// its own retries and errors. The `explicit` mode also shares deletes. Only its batch's idempotency key makes such a
+// delete safe to repeat, so that mode retries the batch as a whole.
+import { NoResponseError, NotSentError, RejectedError, UnexpectedResponseError, UnknownOutcomeError, type XcronError } from "./errors.js";
+import { type CallOptions, type CallState, type ClientOptions, DEFAULT_TIMEOUT_MS, type Failure, type Sender, Serialized } from "./sender.js";
 import type { Schemas } from "./types.js";
+import { isRecord } from "./util.js";
 
+export type SharingMode = "automatic" | "explicit";
 type Result = Schemas["BatchResult"];
+/** The item's result, or the state in which its call continues alone. */
+type Outcome = { result: Result } | { alone: CallState };
 
-/** Further calls gather while this many requests are in flight. A full batch leaves anyway. */
+/** A write as an item of a batch. */
+export interface Item<T> {
+  json: string;
+  isDelete: boolean;
+  /** Converts the item's result to the response of a single request. */
+  response: (result: Result) => T;
+}
+
+interface Waiting {
+  item: Item<unknown>;
+  resolve: (outcome: Outcome) => void;
+  reject: (error: unknown) => void;
+}
+
+const ROUTE = "/v1/tasks:batch";
+/** In the automatic mode, this many concurrent creates get their own requests, which have the lowest latency. */
+const ALONE_MAX = 8;
+/** While this many batches are in flight, further calls gather until their batch is full or `GATHER_MS` have passed. */
 const IN_FLIGHT = 4;
+const GATHER_MS = 10;
 const ITEMS_MAX = 100;
 /** In UTF-16 units. A longer item travels alone, so a batch stays below the node's 4 MiB. */
 const ITEM_LENGTH_MAX = 8_192;
+/** How long the automatic mode sends no batch after a proxy has blocked one. */
+const BLOCKED_MS = 60_000;
+
+export function sharingMode({ shareRequests, fetch, timeoutMs, retries }: ClientOptions): SharingMode | undefined {
+  if (shareRequests !== undefined) return shareRequests ? "explicit" : undefined;
+  // A batch waits for its slowest item, so the other calls need the time for that, and a retry of their own.
+  const isPatient = (timeoutMs ?? DEFAULT_TIMEOUT_MS) >= DEFAULT_TIMEOUT_MS && retries !== 0;
+  // Edge runtimes end a request's I/O with that request, so one request must not send the calls of another.
+  const { navigator } = globalThis as { navigator?: { userAgent?: string } };
+  const isEdge = "EdgeRuntime" in globalThis || navigator?.userAgent === "Cloudflare-Workers";
+  // A custom `fetch` may add credentials that depend on its caller, or expect certain routes.
+  return isPatient && !isEdge && !fetch ? "automatic" : undefined;
+}
 
 export async function sendBatch(sender: Sender, body: unknown, options?: CallOptions): Promise<Result[]> {
-  const request = { ...options, body, safety: "idempotent" } as const;
-  const { results } = await sender.send<Schemas["BatchResponse"]>("POST", "/v1/tasks:batch", request, (response) => {
+  const afterDoubt = (response: Schemas["BatchResponse"]): Schemas["BatchResponse"] => {
     // The node speaks only of this attempt. The lost one may have applied an item that has failed now.
     for (const { problem } of response.results) if (problem) problem.certainty = "unknown";
     return response;
-  });
-  return results;
+  };
+  return (await sender.send("POST", ROUTE, { ...options, body, safety: "idempotent" }, { afterDoubt })).results;
 }
 
 export class Sharing {
   readonly #sender: Sender;
-  #waiting: { json: string; resolve: (result?: Result) => void; reject: (error: unknown) => void }[] = [];
-  #inFlight = 0;
-  readonly #lastWrites = new Map<string, Promise<unknown>>();
+  readonly #isExplicit: boolean;
+  /** For each task, the writes that a later one must wait for, because it could overtake their batch. */
+  readonly #earlierWrites = new Map<string, Promise<unknown>>();
+  #waiting: Waiting[] = [];
+  #gatherTimer: ReturnType<typeof setTimeout> | undefined;
+  #batchesInFlight = 0;
+  #shareableCalls = 0;
+  #hasBatchSucceeded = false;
+  #blockedUntilMs = -Infinity;
 
-  constructor(sender: Sender) {
+  constructor(sender: Sender, mode: SharingMode) {
     this.#sender = sender;
+    this.#isExplicit = mode === "explicit";
   }
 
-  /** Starts a write once the earlier ones of this id have ended. Otherwise it could overtake one in another batch. */
-  async inOrder<T>(id: string, write: () => Promise<T>): Promise<T> {
-    const own = this.#lastWrites.get(id)?.then(write, write) ?? write();
-    this.#lastWrites.set(id, own);
+  /** Sends a write to a task as `item` in a batch, or else through `alone`. */
+  async write<T>(id: string, alone: (state: CallState) => Promise<T>, item?: Item<T>): Promise<T> {
+    const earlier = this.#earlierWrites.get(id);
+    const isShareable = item && !earlier && item.json.length <= ITEM_LENGTH_MAX && (this.#isExplicit || !item.isDelete);
+    if (isShareable) this.#shareableCalls++;
     try {
+      const isShared = isShareable && (this.#isExplicit || this.#isWorthSharing());
+      const own = isShared ? this.#share(item, alone) : alone({ earlier });
+      // A write can give up while it waits, and later ones must then still wait for the earlier ones.
+      if (isShared || this.#isExplicit) this.#holdLaterWrites(id, earlier ? allEnded(earlier, own) : own);
       return await own;
     } finally {
-      if (this.#lastWrites.get(id) === own) this.#lastWrites.delete(id);
+      if (isShareable) this.#shareableCalls--;
     }
   }
 
-  /** Returns `undefined` if the item was not applied, and is to be sent alone. */
-  send(json: string): Promise<Result | undefined> | undefined {
-    if (json.length > ITEM_LENGTH_MAX) return undefined;
-    return new Promise((resolve, reject) => {
-      const count = this.#waiting.push({ json, resolve, reject });
+  #isWorthSharing(): boolean {
+    return this.#shareableCalls > ALONE_MAX && performance.now() >= this.#blockedUntilMs;
+  }
+
+  #holdLaterWrites(id: string, until: Promise<unknown>): void {
+    this.#earlierWrites.set(id, until);
+    const release = (): void => {
+      if (this.#earlierWrites.get(id) === until) this.#earlierWrites.delete(id);
+    };
+    until.then(release, release);
+  }
+
+  async #share<T>(item: Item<T>, alone: (state: CallState) => Promise<T>): Promise<T> {
+    const outcome = await new Promise<Outcome>((resolve, reject) => {
+      const count = this.#waiting.push({ item, resolve, reject });
       if (count === ITEMS_MAX) void this.#flush();
-      // Callers that were resumed together call again together.
-      else if (count === 1) queueMicrotask(() => void this.#flush());
+      // Callers that were resumed together call again together. Jest's fake timers would hold back `queueMicrotask`.
+      else if (count === 1) void Promise.resolve().then(() => this.#flushOrGather());
     });
+    return "result" in outcome ? item.response(outcome.result) : alone(outcome.alone);
+  }
+
+  #flushOrGather(): void {
+    if (this.#waiting.length === 0) return;
+    if (this.#batchesInFlight < IN_FLIGHT) void this.#flush();
+    else this.#gatherTimer ??= setTimeout(() => void this.#flush(), GATHER_MS);
   }
 
   async #flush(): Promise<void> {
     const calls = this.#waiting;
-    if (calls.length === 0 || (this.#inFlight >= IN_FLIGHT && calls.length < ITEMS_MAX)) return;
     this.#waiting = [];
-    this.#inFlight++;
+    clearTimeout(this.#gatherTimer);
+    this.#gatherTimer = undefined;
+    this.#batchesInFlight++;
     try {
-      const body = new Serialized(`[${calls.map(({ json }) => json).join()}]`);
-      const idempotencyKey = crypto.randomUUID();
-      const results = await sendBatch(this.#sender, body, { idempotencyKey });
-      calls.forEach(({ resolve, reject }, index) => {
-        const result = results[index];
-        const problem = result?.problem;
-        if (result && !problem) resolve(result);
-        // Sent again, this delete could hit a task that a later call has created.
-        else if (problem?.certainty === "not_done" && problem.code === "task_not_found") reject(new RejectedError(problem));
-        // Alone, it gets the retries and the exact error of a single call.
-        else if (problem?.certainty === "not_done") resolve();
-        else reject(new UnknownOutcomeError(idempotencyKey, problem ? new RejectedError(problem) : "it has no result"));
-      });
+      const body = new Serialized(`[${calls.map(({ item }) => item.json).join()}]`);
+      const key = crypto.randomUUID();
+      const results = await (this.#isExplicit ? this.#sendWithRetries(body, key) : this.#sendOnce(body));
+      if (Array.isArray(results)) calls.forEach((call, index) => settle(call, results[index], key));
+      else for (const { resolve } of calls) resolve({ alone: results });
     } catch (error) {
-      // One item may be the cause.
-      const isRefused = error instanceof RejectedError && error.problem.retry === "never";
-      for (const { resolve, reject } of calls) {
-        if (isRefused) resolve();
-        else reject(error);
-      }
+      for (const { reject } of calls) reject(error);
     } finally {
-      this.#inFlight--;
-      void this.#flush();
+      this.#batchesInFlight--;
+      this.#flushOrGather();
     }
   }
+
+  async #sendWithRetries(body: Serialized, idempotencyKey: string): Promise<Result[] | CallState> {
+    try {
+      return await sendBatch(this.#sender, body, { idempotencyKey });
+    } catch (error) {
+      // One item may be the cause of a refusal, or a proxy may allow only the routes of single calls.
+      if (error instanceof RejectedError && error.problem.retry === "never") return {};
+      if (error instanceof UnexpectedResponseError && error.status !== 429) return {};
+      throw error;
+    }
+  }
+
+  async #sendOnce(body: Serialized): Promise<Result[] | CallState> {
+    const response = await this.#sender.postOnce(ROUTE, body);
+    if ("value" in response && isRecord(response.value) && Array.isArray(response.value.results)) {
+      this.#hasBatchSucceeded = true;
+      return response.value.results as Result[];
+    }
+    const failure = "value" in response ? inDoubt(noResult()) : response;
+    const mayBeProxy = !(failure.error instanceof RejectedError || failure.error instanceof NotSentError);
+    // Some proxies block a route by closing the connection. Once a batch has passed, that is more likely an outage.
+    if (mayBeProxy && !(failure.maySucceedLater && this.#hasBatchSucceeded)) {
+      this.#blockedUntilMs = performance.now() + BLOCKED_MS;
+    }
+    if (failure.maySucceedLater) return { failure };
+    // A failure that is final for the batch need not be final for a single call.
+    return failure.mayBeApplied ? { failure: inDoubt(failure.error) } : {};
+  }
+}
+
+function settle({ item, resolve, reject }: Waiting, result: Result | undefined, batchKey: string): void {
+  const problem = result?.problem;
+  if (result && !problem) {
+    resolve({ result });
+  } else if (problem?.certainty === "not_done") {
+    // Sent again, a delete that found nothing could hit a task that a later call has created.
+    if (item.isDelete && problem.code === "task_not_found") reject(new RejectedError(problem));
+    // Only a single request gets the exact error, with its `Retry-After`.
+    else resolve({ alone: {} });
+  } else {
+    const error = problem ? new RejectedError(problem) : noResult();
+    if (item.isDelete) reject(new UnknownOutcomeError(batchKey, error));
+    else resolve({ alone: { failure: inDoubt(error) } });
+  }
+}
+
+function inDoubt(error: XcronError): Failure {
+  return { error, mayBeApplied: true, maySucceedLater: true, isNodeFault: false };
+}
+
+function noResult(): XcronError {
+  return new NoResponseError("the response to a batch has no result for this call");
+}
+
+/** Drops the results, which a long chain of writes would otherwise keep in memory. */
+async function allEnded(...writes: Promise<unknown>[]): Promise<void> {
+  await Promise.allSettled(writes);
 }

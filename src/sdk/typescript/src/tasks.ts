@@ -1,7 +1,7 @@
 // The operations on tasks and their runs.
 import { type AnyPage, Pager } from "./pager.js";
-import { type CallOptions, type Method, type RequestOptions, segment, type Sender, Serialized } from "./sender.js";
-import { sendBatch, Sharing } from "./sharing.js";
+import { type CallOptions, type CallState, type Method, type RequestOptions, segment, type Sender, Serialized } from "./sender.js";
+import { sendBatch, Sharing, type SharingMode } from "./sharing.js";
 import type { Definition, DefinitionPatch, NewTask, QueryOf, Schemas, Task, Written } from "./types.js";
 
 type Revision = Schemas["TaskRevision"];
@@ -43,9 +43,9 @@ export class Tasks {
   readonly #sender: Sender;
   readonly #sharing: Sharing | undefined;
 
-  constructor(sender: Sender, shareRequests = false) {
+  constructor(sender: Sender, mode?: SharingMode) {
     this.#sender = sender;
-    this.#sharing = shareRequests ? new Sharing(sender) : undefined;
+    this.#sharing = mode && new Sharing(sender, mode);
   }
 
   /** Creates a task. It also succeeds if an identical task has this id. */
@@ -53,14 +53,15 @@ export class Tasks {
   create(task: NewTask, options?: CallOptions): Promise<Written>;
   async create(task: NewTask, options?: WriteOptions): Promise<unknown> {
     // Without an id, only its own idempotency key makes a create safe to repeat.
-    if (!this.#sharing || options || !task.id || "delete" in task) {
+    // The result of a batch lacks the notes on a new task's periods.
+    if (!this.#sharing || options || !task.id || task.period || "delete" in task) {
       return this.#write(task.id, "POST", "/v1/tasks", task, options);
     }
     const json = JSON.stringify(task);
-    return this.#inOrder(task.id, async () => {
-      const shared = await this.#sharing?.send(json);
-      if (!shared) return this.#send("POST", "/v1/tasks", new Serialized(json));
-      return { id: shared.id, revision: shared.revision, ...(shared.notes && { notes: shared.notes }) };
+    return this.#sharing.write(task.id, (state) => this.#send("POST", "/v1/tasks", new Serialized(json), {}, state), {
+      json,
+      isDelete: false,
+      response: ({ id, revision, notes }) => (notes ? { id, revision, notes } : { id, revision }),
     });
   }
 
@@ -81,11 +82,11 @@ export class Tasks {
   /** Deletes a task. No attempt starts after the response, and `fired` says whether one was sent before. */
   async delete(id: string, options?: DeleteOptions): Promise<Schemas["TaskDeleted"]> {
     const target = path(id);
-    if (options) return this.#write(id, "DELETE", target, undefined, options);
-    return this.#inOrder(id, async () => {
-      const shared = await this.#sharing?.send(JSON.stringify({ delete: id }));
-      if (!shared) return this.#send("DELETE", target, undefined);
-      return { deleted: true, ...(shared.fired && { fired: shared.fired }) };
+    if (!this.#sharing || options) return this.#write(id, "DELETE", target, undefined, options);
+    return this.#sharing.write(id, (state) => this.#send("DELETE", target, undefined, {}, state), {
+      json: JSON.stringify({ delete: id }),
+      isDelete: true,
+      response: ({ fired }) => ({ deleted: true, ...(fired && { fired }) }),
     });
   }
 
@@ -180,20 +181,14 @@ export class Tasks {
   }
 
   #write<T>(id: string | null | undefined, method: Method, target: string, body: unknown, options?: WriteOptions): Promise<T> {
-    // The caller may change its objects while this write waits for its turn.
-    const json = body === undefined ? undefined : new Serialized(JSON.stringify(body));
-    const own = this.#sharing ? { ...options } : options;
-    return this.#inOrder(id, () => this.#send(method, target, json, own));
-  }
-
-  #inOrder<T>(id: string | null | undefined, write: () => Promise<T>): Promise<T> {
-    return this.#sharing && id ? this.#sharing.inOrder(id, write) : write();
+    const send = (state: CallState): Promise<T> => this.#send(method, target, body, options ?? {}, state);
+    return this.#sharing && id ? this.#sharing.write(id, send) : send({});
   }
 
   /** A task remembers the keys of its writes, so all of them can be repeated. */
-  #send<T>(method: Method, target: string, body: unknown, options: WriteOptions = {}): Promise<T> {
+  #send<T>(method: Method, target: string, body: unknown, options: WriteOptions, state: CallState): Promise<T> {
     const { ifMatch, ifAbsent, ifUnsent, openRuns, revive, restart, maxWait, dryRun, ...call } = options;
-    return this.#sender.send(method, target, {
+    const request: RequestOptions = {
       ...call,
       body,
       query: {
@@ -210,7 +205,8 @@ export class Tasks {
         ...(ifAbsent && { "if-none-match": "*" }),
       },
       safety: dryRun ? "read" : "idempotent",
-    });
+    };
+    return this.#sender.send(method, target, request, state);
   }
 }
 

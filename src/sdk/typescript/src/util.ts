@@ -17,6 +17,21 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
+/** Returns whether `work` settles before `ms` have passed and before `signal` aborts. */
+export function endsWithin(work: Promise<unknown>, ms: number, signal?: AbortSignal): Promise<boolean> {
+  return new Promise((resolve) => {
+    const finish = (hasEnded: boolean): void => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", giveUp);
+      resolve(hasEnded);
+    };
+    const giveUp = (): void => finish(false);
+    const timer = setTimeout(giveUp, ms);
+    signal?.addEventListener("abort", giveUp);
+    void Promise.allSettled([work]).then(() => finish(true));
+  });
+}
+
 /** Like `sleep`, but lets the process end. */
 export function idle(ms: number): Promise<void> {
   // In some edge runtimes, a timer is a number.

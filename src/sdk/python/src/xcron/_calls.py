@@ -90,7 +90,9 @@ def request(
 def create_task(*, idempotency_key: str | None = None, **task: Unpack[t.NewTask]) -> Call[TaskWritten]:
     """Creates a task. It also succeeds if an identical task has this `id`."""
     # Without an id, only its own idempotency key makes a create safe to repeat.
-    item = task if task.get("id") and "delete" not in task and idempotency_key is None else None
+    # The result of a batch lacks the notes on a new task's periods.
+    is_item = task.get("id") and not task.get("period") and "delete" not in task
+    item = task if is_item and idempotency_key is None else None
     return Call("POST", "/v1/tasks", IDEMPOTENT, task, idempotency_key=idempotency_key, as_item=item)
 
 

@@ -7,6 +7,7 @@ import os
 import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 import httpx
@@ -15,6 +16,7 @@ from . import _calls
 from ._calls import Pages
 from ._drivers import per_process, send, send_async, tls_context
 from ._exchange import Call, Settings, header_value, parse_endpoints
+from ._pool import TransportPool
 from ._process import PerProcess
 from ._sharing import Sharing
 
@@ -196,7 +198,16 @@ class Client(_BaseClient[httpx.BaseTransport]):
 class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
     """An asyncio client, with the methods of `Client`. Use it on one event loop."""
 
-    _sharing: PerProcess[Sharing] | None = None
+    @cached_property
+    def _sharing(self) -> PerProcess[Sharing] | None:
+        # A batch waits for its slowest item, so the other calls need the time for that, and a retry of their own.
+        is_patient = self._settings.timeout >= Settings.timeout and self._settings.retries > 0
+        # A custom transport may add credentials that depend on its caller, or expect certain routes.
+        return self._new_sharing(is_explicit=False) if is_patient and not self._has_own_transport else None
+
+    def _new_sharing(self, *, is_explicit: bool) -> PerProcess[Sharing]:
+        transports, settings = self._transports, self._settings
+        return PerProcess(lambda: Sharing(transports.get(), settings, is_explicit=is_explicit))
 
     def _blocking(self) -> Client:
         """A client with the same settings, for threads that must work before the event loop has started."""
@@ -206,15 +217,18 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
         client._settings = self._settings
         return client
 
-    def with_shared_requests(self) -> Self:
-        """A client on the same connections, whose concurrent creates and deletes travel in batches."""
+    def with_shared_requests(self, enabled: bool = True) -> Self:
+        """A client on the same connections, whose creates with an id and deletes travel in batches, or never do.
+
+        By default, only such creates do, and only while many are in progress.
+        """
         client = copy.copy(self)
-        client._sharing = PerProcess(lambda: Sharing(lambda call: send_async(self._transport, self._settings, call)))
+        client._sharing = self._new_sharing(is_explicit=True) if enabled else None
         return client
 
     @staticmethod
     def _default_transport(tls: ssl.SSLContext) -> httpx.AsyncBaseTransport:
-        return httpx.AsyncHTTPTransport(verify=tls)
+        return TransportPool(tls)
 
     async def aclose(self) -> None:
         """Closes the connections."""

@@ -14,7 +14,7 @@ from typing import TypeVar
 import httpx
 
 from ._errors import XcronError
-from ._exchange import Call, Exchange, Settings
+from ._exchange import Call, Exchange, FailedAttempt, Settings, StillWaitingError
 from ._process import PerProcess
 
 T = TypeVar("T")
@@ -62,17 +62,36 @@ def send(transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T
         time.sleep(pause)
 
 
-async def send_async(transport: httpx.AsyncBaseTransport, settings: Settings, call: Call[T]) -> T:
+async def attempt_async(transport: httpx.AsyncBaseTransport, exchange: Exchange[T], seconds: float) -> T:
+    async with asyncio.timeout(seconds), aclosing(await transport.handle_async_request(exchange.request())) as response:
+        async for chunk in response.aiter_bytes():
+            exchange.receive(chunk)
+    return exchange.result(response)
+
+
+async def send_async(
+    transport: httpx.AsyncBaseTransport,
+    settings: Settings,
+    call: Call[T],
+    *,
+    earlier: asyncio.Future[None] | None = None,
+    failed: FailedAttempt | None = None,
+) -> T:
+    """Each attempt first waits for `earlier`, within its timeout. `failed` counts as the first attempt."""
     exchange = Exchange(settings, call)
+    if failed:
+        exchange.endpoint = failed.endpoint
+        await asyncio.sleep(exchange.retry(failed.error))
     while True:
+        deadline = time.monotonic() + settings.timeout
         try:
-            async with (
-                asyncio.timeout(settings.timeout),
-                aclosing(await transport.handle_async_request(exchange.request())) as response,
-            ):
-                async for chunk in response.aiter_bytes():
-                    exchange.receive(chunk)
-            return exchange.result(response)
+            if earlier:
+                await asyncio.wait([earlier], timeout=settings.timeout)
+                if not earlier.done() or time.monotonic() >= deadline:
+                    raise StillWaitingError("timed out behind an earlier write to the same task")
+                # The earlier writes may have found that a node is down.
+                earlier, exchange.endpoint = None, settings.current
+            return await attempt_async(transport, exchange, deadline - time.monotonic())
         except _FAILURES as error:
             pause = exchange.retry(error)
         await asyncio.sleep(pause)

@@ -23,7 +23,7 @@ class RejectedError(XcronError):
 
 
 class NotSentError(XcronError):
-    """No node was reachable. A write had no effect."""
+    """A write had no effect: no node was reachable, or it timed out behind an earlier write to its task."""
 
 
 class UnknownOutcomeError(XcronError):

@@ -81,6 +81,24 @@ class Settings:
     current: int = 0
 
 
+@dataclass(frozen=True)
+class FailedAttempt:
+    """The failure of a shared request, and the index of the endpoint that it went to."""
+
+    error: XcronError
+    endpoint: int
+
+
+class Encoded(bytes):
+    """A body that is JSON already."""
+
+
+class StillWaitingError(NotSentError):
+    """An attempt timed out behind an earlier write to the same task, which is no fault of a node."""
+
+    retry_after = 0.0
+
+
 def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
     """Accepts a list of URLs, or one string with commas between them."""
     urls = [url.strip().rstrip("/") for url in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
@@ -118,13 +136,16 @@ def to_json(value: object) -> object:
     raise TypeError(f"{type(value).__name__} cannot be sent as JSON")
 
 
+_ENCODER = json.JSONEncoder(default=to_json, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+
+
 def encode(value: object) -> bytes:
-    return json.dumps(value, default=to_json, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode()
+    return bytes(value) if isinstance(value, Encoded) else _ENCODER.encode(value).encode()
 
 
-def _query(params: Mapping[str, Any]) -> httpx.QueryParams:
+def _query(params: Mapping[str, Any]) -> str:
     given = {name: value for name, value in params.items() if value is not None}
-    return httpx.QueryParams(json.loads(encode(given)))
+    return str(httpx.QueryParams(json.loads(encode(given)))) if given else ""
 
 
 def backoff(retries: int, longest: float = BACKOFF[1]) -> float:
@@ -146,11 +167,11 @@ def rejection(response: httpx.Response, body: bytes) -> XcronError:
     return UnexpectedResponseError(response.status_code, body, retry_after)
 
 
-def _classify(error: XcronError) -> tuple[bool, bool, bool]:
+def classify(error: XcronError) -> tuple[bool, bool, bool]:
     """Whether the request may have been applied, may succeed later, and may do better at another node."""
     match error:
         case NotSentError():
-            return False, True, True
+            return False, True, not isinstance(error, StillWaitingError)
         case ResponseTooLargeError():
             return True, False, False
         case RejectedError(problem=problem):
@@ -168,7 +189,8 @@ class Exchange(Generic[T]):
 
     def __init__(self, settings: Settings, call: Call[T]) -> None:
         self._settings, self._call = settings, call
-        self._index = settings.current
+        # The index of the endpoint that gets the next attempt.
+        self.endpoint = settings.current
         self._untried = len(settings.endpoints) - 1
         self._retries = 0
         self._in_doubt = False
@@ -197,7 +219,7 @@ class Exchange(Generic[T]):
         timeout = httpx.Timeout(self._settings.timeout, connect=connect, pool=connect)
         return httpx.Request(
             self._call.method,
-            self._settings.endpoints[self._index] + self._target,
+            self._settings.endpoints[self.endpoint] + self._target,
             headers=self._headers,
             content=self._content,
             extensions={"timeout": timeout.as_dict()},
@@ -227,25 +249,28 @@ class Exchange(Generic[T]):
             call.after_doubt(result)
         return result  # type: ignore[no-any-return]
 
+    def as_error(self, cause: Exception) -> XcronError:
+        if isinstance(cause, XcronError):
+            return cause
+        kind = NotSentError if isinstance(cause, _NOT_SENT) else NoResponseError
+        error = kind(f"{self._settings.endpoints[self.endpoint]}: {str(cause) or type(cause).__name__}")
+        error.__cause__ = cause
+        return error
+
     def retry(self, cause: Exception) -> float:
         """Returns the seconds to wait before the next attempt, or raises the call's error."""
         settings, call = self._settings, self._call
-        if isinstance(cause, XcronError):
-            error = cause
-        else:
-            kind = NotSentError if isinstance(cause, _NOT_SENT) else NoResponseError
-            error = kind(f"{settings.endpoints[self._index]}: {str(cause) or type(cause).__name__}")
-            error.__cause__ = cause
-        may_be_applied, may_succeed_later, is_node_fault = _classify(error)
+        error = self.as_error(cause)
+        may_be_applied, may_succeed_later, is_node_fault = classify(error)
         # A later rejection says nothing about an earlier attempt.
         self._in_doubt |= may_be_applied and call.effect is not Effect.READ
 
         moves_on = is_node_fault and call.failover
         if moves_on:
-            failed, self._index = self._index, (self._index + 1) % len(settings.endpoints)
+            failed, self.endpoint = self.endpoint, (self.endpoint + 1) % len(settings.endpoints)
             # Concurrent calls that fail on the same node move on only once.
             if settings.current == failed:
-                settings.current = self._index
+                settings.current = self.endpoint
 
         if may_succeed_later and not (may_be_applied and call.effect is Effect.UNREPEATABLE):
             if moves_on and self._untried:

@@ -1,79 +1,185 @@
-"""Lets concurrent creates and deletes share requests. Nothing waits for a batch to fill."""
+"""Lets concurrent calls share requests, because a request costs far more CPU than an item of a batch.
+
+By default, only the first attempt of a create is shared. If that fails, the call continues alone, with its own retries
+and errors. The explicit mode also shares deletes. Only its batch's idempotency key makes such a delete safe to repeat,
+so that mode retries the batch as a whole.
+"""
 
 import asyncio
-import json
-from collections.abc import Awaitable, Callable
+import math
+import time
+from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import unquote
-from weakref import WeakValueDictionary
+
+import httpx
 
 from . import _calls
-from ._errors import RejectedError, UnknownOutcomeError
-from ._exchange import Call, Effect, encode
+from ._drivers import attempt_async, send_async
+from ._errors import NoResponseError, NotSentError, RejectedError, UnexpectedResponseError, UnknownOutcomeError
+from ._exchange import Call, Effect, Encoded, Exchange, FailedAttempt, Settings, classify, encode
 
-# Further calls gather while this many requests are in flight. A full batch leaves anyway.
+# By default, this many concurrent creates get their own requests, which have the lowest latency.
+ALONE_MAX = 8
+# While this many batches are in flight, further calls gather until their batch is full or GATHER_SECONDS have passed.
 IN_FLIGHT = 4
+GATHER_SECONDS = 0.01
 ITEMS_MAX = 100
 # A larger item travels alone, so a batch stays below the node's 4 MiB.
 ITEM_BYTES_MAX = 32 << 10
+# How long the default mode sends no batch after a proxy has blocked one.
+BLOCKED_SECONDS = 60
 
-# Each future gets the item's result, or `None` if it was not applied.
-Waiting = list[tuple[Any, asyncio.Future[Any]]]
+
+@dataclass(frozen=True)
+class Alone:
+    """Tells a call to continue with its own request. `failed` counts as its first attempt."""
+
+    failed: FailedAttempt | None = None
+
+
+# The JSON of each item, by the future that gets the item's result or `Alone`.
+Waiting = dict[asyncio.Future[Any], bytes]
 
 
 class Sharing:
-    def __init__(self, send: Callable[[Call[Any]], Awaitable[Any]]) -> None:
-        self._send = send
-        self._waiting: Waiting = []
+    def __init__(self, transport: httpx.AsyncBaseTransport, settings: Settings, *, is_explicit: bool) -> None:
+        self._transport, self._settings, self._is_explicit = transport, settings, is_explicit
+        # For each task, the end of the writes that a later one must wait for, because it could overtake their batch.
+        self._earlier_writes: dict[str, asyncio.Future[None]] = {}
+        self._waiting: Waiting = {}
         self._in_flight: set[asyncio.Task[None]] = set()
-        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._shareable_calls = 0
+        self._has_batch_succeeded = False
+        self._blocked_until = -math.inf
 
     async def send(self, call: Call[Any]) -> Any:
         if not isinstance(task_id := _written_id(call), str):
-            return await self._send(call)
-        # The lock is fair. Without it, a write could overtake an earlier one in another batch.
-        async with self._locks.setdefault(task_id, asyncio.Lock()):
-            return await (self._share if call.as_item else self._send)(call)
+            return await send_async(self._transport, self._settings, call)
+        earlier = self._earlier_writes.get(task_id)
+        is_shareable = bool(call.as_item) and not earlier and (self._is_explicit or call.method != "DELETE")
+        is_shared = is_shareable and (self._is_explicit or self._is_worth_sharing())
+        own = None
+        if is_shared or self._is_explicit:
+            own = self._earlier_writes[task_id] = asyncio.get_running_loop().create_future()
+        self._shareable_calls += is_shareable
+        try:
+            if is_shared:
+                return await self._share(call)
+            return await send_async(self._transport, self._settings, call, earlier=earlier)
+        finally:
+            self._shareable_calls -= is_shareable
+            if own and earlier and not earlier.done():
+                # This write gave up while it waited, and later ones must still wait for the earlier ones.
+                earlier.add_done_callback(lambda _: self._release(task_id, own))
+            elif own:
+                self._release(task_id, own)
+
+    def _is_worth_sharing(self) -> bool:
+        return self._shareable_calls >= ALONE_MAX and time.monotonic() >= self._blocked_until
+
+    def _release(self, task_id: str, write: asyncio.Future[None]) -> None:
+        write.set_result(None)
+        if self._earlier_writes.get(task_id) is write:
+            del self._earlier_writes[task_id]
 
     async def _share(self, call: Call[Any]) -> Any:
-        # Here, a value that is not JSON fails only its own call.
-        if len(item := encode(call.as_item)) > ITEM_BYTES_MAX:
-            return await self._send(call)
-        loop = asyncio.get_running_loop()
-        future = loop.create_future()
-        self._waiting.append((json.loads(item), future))
-        if len(self._waiting) == ITEMS_MAX:
-            self._flush()
-        elif len(self._waiting) == 1:
-            loop.call_soon(self._flush)
-        if (result := await future) is None:
-            # Alone, it gets the retries and the exact error of a single call.
-            return await self._send(call)
-        fields = ("deleted", "fired") if call.method == "DELETE" else ("id", "revision", "notes")
-        return {name: result[name] for name in fields if name in result}
+        # Encoded here, a value that is not JSON fails only its own call.
+        item, is_delete = encode(call.as_item), call.method == "DELETE"
+        result = await self._enqueue(item) if len(item) <= ITEM_BYTES_MAX else Alone()
+        if not isinstance(result, Alone):
+            if result and not result.get("problem"):
+                fields = ("deleted", "fired") if is_delete else ("id", "revision", "notes")
+                return {name: result[name] for name in fields if name in result}
+            result = self._after_problem(result and result["problem"], is_delete)
+        # The caller may have changed its objects meanwhile.
+        call = call if is_delete else replace(call, body=Encoded(item))
+        return await send_async(self._transport, self._settings, call, failed=result.failed)
 
-    def _flush(self, ended: asyncio.Task[None] | None = None) -> None:
-        self._in_flight -= {ended}
-        self._waiting = [(item, future) for item, future in self._waiting if not future.cancelled()]
-        if self._waiting and (len(self._in_flight) < IN_FLIGHT or len(self._waiting) == ITEMS_MAX):
-            task = asyncio.create_task(self._send_all(self._waiting))
-            self._waiting = []
+    def _after_problem(self, problem: Any, is_delete: bool) -> Alone:
+        if problem and problem["certainty"] == "not_done":
+            # Sent again, a delete that found nothing could hit a task that a later call has created.
+            if is_delete and problem["code"] == "task_not_found":
+                raise RejectedError(problem)
+            # Only a single request gets the exact error, with its Retry-After.
+            return Alone()
+        error = RejectedError(problem) if problem else NoResponseError("the batch has no result for this call")
+        if is_delete:
+            raise UnknownOutcomeError(str(error), None) from error
+        return Alone(FailedAttempt(error, self._settings.current))
+
+    async def _enqueue(self, item: bytes) -> Any:
+        loop = asyncio.get_running_loop()
+        future, batch = loop.create_future(), self._waiting
+        batch[future] = item
+        if len(batch) == ITEMS_MAX:
+            self._flush(batch)
+        elif len(batch) == 1:
+            loop.call_later(0 if len(self._in_flight) < IN_FLIGHT else GATHER_SECONDS, self._flush, batch)
+        try:
+            return await future
+        finally:
+            self._waiting.pop(future, None)
+
+    def _flush(self, batch: Waiting) -> None:
+        """Sends the batch, unless it has left already."""
+        if batch is not self._waiting:
+            return
+        self._waiting = {}
+        if calls := {future: item for future, item in batch.items() if not future.cancelled()}:
+            task = asyncio.create_task(self._send_all(calls))
             self._in_flight.add(task)
-            task.add_done_callback(self._flush)
+            task.add_done_callback(self._on_batch_end)
+
+    def _on_batch_end(self, task: asyncio.Task[None]) -> None:
+        self._in_flight.remove(task)
+        if len(self._in_flight) < IN_FLIGHT:
+            self._flush(self._waiting)
 
     async def _send_all(self, calls: Waiting) -> None:
         outcomes: list[Any] = []
         try:
-            outcomes = [_outcome(result) for result in await self._send(_calls.batch(item for item, _ in calls))]
+            batch = replace(_calls.batch([]), body=Encoded(b"[%b]" % b",".join(calls.values())))
+            results = await (self._send_with_retries if self._is_explicit else self._send_once)(batch)
+            outcomes = [results] * len(calls) if isinstance(results, Alone) else list(results)
         except Exception as error:
-            # One item may be the cause of a refusal.
-            is_refused = isinstance(error, RejectedError) and error.problem["retry"] == "never"
-            outcomes = [None if is_refused else error] * len(calls)
+            outcomes = [error] * len(calls)
         finally:
-            outcomes += [UnknownOutcomeError("it has no result", None)] * (len(calls) - len(outcomes))
-            for (_, future), outcome in zip(calls, outcomes, strict=False):
+            outcomes += [None] * (len(calls) - len(outcomes))
+            for future, outcome in zip(calls, outcomes, strict=False):
                 if not future.done():
                     (future.set_exception if isinstance(outcome, Exception) else future.set_result)(outcome)
+
+    async def _send_with_retries(self, batch: Call[list[Any]]) -> list[Any] | Alone:
+        try:
+            return await send_async(self._transport, self._settings, batch)
+        except (RejectedError, UnexpectedResponseError) as error:
+            _, may_succeed_later, _ = classify(error)
+            if may_succeed_later or error.status < 300:
+                raise
+            # One item may be the cause of a refusal, or a proxy may allow only the routes of single calls.
+            return Alone()
+
+    async def _send_once(self, batch: Call[list[Any]]) -> list[Any] | Alone:
+        exchange = Exchange(self._settings, batch)
+        try:
+            results = await attempt_async(self._transport, exchange, self._settings.timeout)
+        except Exception as cause:
+            error = exchange.as_error(cause)
+        else:
+            self._has_batch_succeeded = True
+            return results
+        may_be_applied, may_succeed_later, _ = classify(error)
+        may_be_proxy = not isinstance(error, RejectedError | NotSentError)
+        # Some proxies block a route by closing the connection. Once a batch has passed, that is more likely an outage.
+        if may_be_proxy and not (may_succeed_later and self._has_batch_succeeded):
+            self._blocked_until = time.monotonic() + BLOCKED_SECONDS
+        if may_succeed_later:
+            return Alone(FailedAttempt(error, exchange.endpoint))
+        # A failure that is final for the batch need not be final for a single call.
+        if may_be_applied or (isinstance(error, UnexpectedResponseError) and error.status < 300):
+            return Alone(FailedAttempt(NoResponseError(str(error)), exchange.endpoint))
+        return Alone()
 
 
 def _written_id(call: Call[Any]) -> object:
@@ -82,12 +188,3 @@ def _written_id(call: Call[Any]) -> object:
     if call.path == "/v1/tasks" and isinstance(call.body, dict):
         return call.body.get("id")
     return unquote(call.path.split("/")[3]) if call.path.startswith("/v1/tasks/") else None
-
-
-def _outcome(result: Any) -> object:
-    if not (problem := result.get("problem")):
-        return result
-    if problem["certainty"] != "not_done":
-        return UnknownOutcomeError(problem["detail"], None)
-    # Sent again, this delete could hit a task that a later call has created.
-    return RejectedError(problem) if problem["code"] == "task_not_found" else None

@@ -6,24 +6,33 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
+import java.util.concurrent.TimeUnit;
 
-/** Collects a response, and fails as soon as it is too large. */
+/** Collects a response, and fails as soon as it is too large or late. A request's timeout covers only the headers. */
 final class BoundedBody implements HttpResponse.BodySubscriber<byte[]> {
     private static final int BYTES_MAX = 128 << 20;
 
     private final HttpResponse.BodySubscriber<byte[]> all = HttpResponse.BodySubscribers.ofByteArray();
-    private Flow.Subscription subscription;
+    private final CompletionStage<byte[]> body;
     private long size;
+
+    BoundedBody(long deadlineNanos) {
+        body = all.getBody().toCompletableFuture().orTimeout(deadlineNanos - System.nanoTime(), TimeUnit.NANOSECONDS);
+    }
 
     @Override
     public CompletionStage<byte[]> getBody() {
-        return all.getBody();
+        return body;
     }
 
     @Override
     public void onSubscribe(Flow.Subscription given) {
-        subscription = given;
         all.onSubscribe(given);
+        body.whenComplete((bytes, error) -> {
+            if (error != null) {
+                given.cancel();
+            }
+        });
     }
 
     @Override
@@ -32,7 +41,6 @@ final class BoundedBody implements HttpResponse.BodySubscriber<byte[]> {
         if (size <= BYTES_MAX) {
             all.onNext(buffers);
         } else {
-            subscription.cancel();
             all.onError(new IOException("the response exceeds " + BYTES_MAX + " bytes"));
         }
     }

@@ -21,6 +21,9 @@ final class Json {
             .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
             .configure(JsonNodeFeature.STRIP_TRAILING_BIGDECIMAL_ZEROES, false);
 
+    /** A body that is JSON already. */
+    record Encoded(String text) { }
+
     private Json() { }
 
     static ObjectNode object() {
@@ -32,7 +35,8 @@ final class Json {
     }
 
     static byte[] bytes(Object value) {
-        return tree(value).toString().getBytes(StandardCharsets.UTF_8);
+        String text = value instanceof Encoded encoded ? encoded.text : tree(value).toString();
+        return text.getBytes(StandardCharsets.UTF_8);
     }
 
     /** Returns a missing node for anything that is not JSON. */

@@ -1,6 +1,7 @@
 package xcron;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.net.ConnectException;
 import java.net.URI;
@@ -14,14 +15,16 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.regex.Pattern;
 import javax.net.ssl.SSLHandshakeException;
 
 /** Sends a request until it succeeds or must not be repeated. {@code current} is the node that is tried first. */
 record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String token, Duration timeout, int retries) {
+    static final Duration DEFAULT_TIMEOUT = Duration.ofSeconds(10);
+    private static final Pattern JSON_TYPE = Pattern.compile("[/+]json\\b");
     private static final long BACKOFF_MS_MAX = 2_000;
     /** A longer Retry-After is left to the caller. */
     private static final long RETRY_AFTER_MS_MAX = 30_000;
@@ -34,25 +37,35 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
     /** {@code afterDoubt}: an earlier attempt may have been applied too. */
     record Result(JsonNode json, boolean afterDoubt) { }
 
-    private record Failure(XcronException error, boolean mayBeApplied, boolean isFinal, boolean isNodeFault,
+    record Failure(XcronException error, boolean mayBeApplied, boolean isFinal, boolean isNodeFault,
             long retryAfterMs) { }
+
+    /** One attempt at the node with this index. Either {@code json} or {@code failure} is null. */
+    record Attempt(int node, JsonNode json, Failure failure) { }
 
     Sender with(Duration otherTimeout, int otherRetries) {
         return new Sender(http, nodes, current, token, otherTimeout, otherRetries);
     }
 
+    /** Makes one attempt for several calls. After a failure, each of them can continue with {@code send}. */
+    Attempt postOnce(String target, Object body, Map<String, String> headers) {
+        return attempt(prepare("POST", body, Effect.IDEMPOTENT, headers), target, current.get());
+    }
+
     Result send(String method, String target, Object body, Effect effect, Map<String, String> headers) {
-        HttpRequest.Builder request = prepare(method, body, effect);
-        headers.forEach(request::setHeader);
-        int index = current.get();
+        return send(method, target, body, effect, headers, null);
+    }
+
+    /** {@code first} is null, or an attempt that has been made already. */
+    Result send(String method, String target, Object body, Effect effect, Map<String, String> headers, Attempt first) {
+        HttpRequest.Builder request = prepare(method, body, effect, headers);
+        Attempt last = first == null ? attempt(request, target, current.get()) : first;
+        int index = last.node;
         int untried = nodes.size() - 1;
         int retried = 0;
         boolean inDoubt = false;
-        while (true) {
-            Object result = attempt(request.uri(URI.create(nodes.get(index) + target)).build(), nodes.get(index));
-            if (!(result instanceof Failure failure)) {
-                return new Result((JsonNode) result, inDoubt);
-            }
+        for (; last.failure != null; last = attempt(request, target, index)) {
+            Failure failure = last.failure;
             // A later rejection says nothing about an earlier attempt.
             inDoubt |= failure.mayBeApplied && effect != Effect.READ;
             if (failure.isNodeFault) {
@@ -70,17 +83,22 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
                 throw inDoubt ? new XcronException.UnknownOutcome(failure.error) : failure.error;
             }
         }
+        return new Result(last.json, inDoubt);
     }
 
-    private HttpRequest.Builder prepare(String method, Object body, Effect effect) {
+    private HttpRequest.Builder prepare(String method, Object body, Effect effect, Map<String, String> headers) {
         byte[] bytes = body == null ? new byte[0] : Json.bytes(body);
-        HttpRequest.Builder request = HttpRequest.newBuilder().version(HttpClient.Version.HTTP_1_1)
+        HttpRequest.Builder request = HttpRequest.newBuilder().version(HttpClient.Version.HTTP_1_1).timeout(timeout)
                 .method(method, HttpRequest.BodyPublishers.ofByteArray(bytes))
                 .headers("user-agent", "xcron-java", "content-type", "application/json");
         if (effect != Effect.READ) {
             request.header("idempotency-key", Texts.randomId());
         }
-        return token.isEmpty() ? request : request.header("authorization", "Bearer " + token);
+        if (!token.isEmpty()) {
+            request.header("authorization", "Bearer " + token);
+        }
+        headers.forEach(request::setHeader);
+        return request;
     }
 
     private static boolean sleep(long ms) {
@@ -88,19 +106,27 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         return !Thread.currentThread().isInterrupted();
     }
 
+    private Attempt attempt(HttpRequest.Builder request, String target, int index) {
+        Object result = exchange(request.uri(URI.create(nodes.get(index) + target)).build(), nodes.get(index));
+        return result instanceof Failure failure
+                ? new Attempt(index, null, failure) : new Attempt(index, (JsonNode) result, null);
+    }
+
     /** Returns the JSON, or a failure. Errors name only the node: the path of a report is a credential. */
-    private Object attempt(HttpRequest request, String node) {
-        // A request's own timeout would end with the response's headers.
-        CompletableFuture<HttpResponse<byte[]>> pending = http.sendAsync(request, info -> new BoundedBody());
-        if (!Background.await(pending, timeout)) {
-            pending.cancel(true);
-            var error = new XcronException("no response from " + node + " in " + timeout.toMillis() + " ms", null);
-            return new Failure(error, true, Thread.currentThread().isInterrupted(), true, 0);
-        }
+    private Object exchange(HttpRequest request, String node) {
+        long deadlineNanos = System.nanoTime() + timeout.toNanos();
         try {
-            return read(pending.join());
-        } catch (CompletionException e) {
-            Throwable cause = e.getCause();
+            // On one or two cores, sendAsync would start a new thread for each response.
+            return read(http.send(request, info -> new BoundedBody(deadlineNanos)));
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            return new Failure(new XcronException("interrupted while waiting for " + node, e), true, true, true, 0);
+        } catch (IOException | IllegalArgumentException cause) {
+            // The JDK throws IllegalArgumentException for some malformed responses.
+            if (System.nanoTime() - deadlineNanos >= 0) {
+                var error = new XcronException("no response from " + node + " in " + timeout.toMillis() + " ms", cause);
+                return new Failure(error, true, false, true, 0);
+            }
             logIfUntrusted(node, cause);
             boolean neverLeft = cause instanceof ConnectException || cause instanceof HttpConnectTimeoutException
                     || cause instanceof SSLHandshakeException;
@@ -121,7 +147,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
 
     private static Object read(HttpResponse<byte[]> response) {
         int status = response.statusCode();
-        boolean isJson = response.headers().firstValue("content-type").orElse("").matches(".*[/+]json\\b.*");
+        boolean isJson = JSON_TYPE.matcher(response.headers().firstValue("content-type").orElse("")).find();
         JsonNode json = isJson
                 ? Json.parse(response.body()) : Json.tree(new String(response.body(), StandardCharsets.UTF_8));
         if (status / 100 == 2 && !json.isMissingNode()) {

@@ -15,7 +15,7 @@ import java.util.stream.Stream;
 public final class Xcron {
     private final Sender sender;
     private final String namespace;
-    /** Null unless requests are shared. */
+    private final Sharing.Mode mode;
     private final Sharing sharing;
 
     /** For the URL of one node, or several with commas between them. */
@@ -25,13 +25,15 @@ public final class Xcron {
 
     /** The same with your own TLS or proxy settings. */
     public Xcron(String api, HttpClient http) {
-        this(new Sender(http, nodes(api), new AtomicInteger(), "", Duration.ofSeconds(10), 4), "", false);
+        this(new Sender(http, nodes(api), new AtomicInteger(), "", Sender.DEFAULT_TIMEOUT, 4), "",
+                Sharing.Mode.AUTOMATIC);
     }
 
-    private Xcron(Sender sender, String namespace, boolean shares) {
+    private Xcron(Sender sender, String namespace, Sharing.Mode mode) {
         this.sender = sender;
         this.namespace = namespace;
-        this.sharing = shares ? new Sharing(new Xcron(sender, namespace, false)) : null;
+        this.mode = mode;
+        this.sharing = new Sharing(sender, scoped("POST", "/v1/tasks:batch"), mode);
     }
 
     private static List<String> nodes(String api) {
@@ -48,11 +50,11 @@ public final class Xcron {
             throw new IllegalArgumentException("the token has an invalid character");
         }
         return new Xcron(new Sender(sender.http(), sender.nodes(), sender.current(), token.strip(), sender.timeout(),
-                sender.retries()), namespace, sharing != null);
+                sender.retries()), namespace, mode);
     }
 
     public Xcron withNamespace(String name) {
-        return new Xcron(sender, name, sharing != null);
+        return new Xcron(sender, name, mode);
     }
 
     /** The time for each attempt, and the retries beyond one try of each node. Default: 10 seconds, and 4. */
@@ -60,23 +62,35 @@ public final class Xcron {
         if (timeout.toMillis() < 1 || retries < 0) {
             throw new IllegalArgumentException("the timeout must be positive, and retries at least 0");
         }
-        return new Xcron(sender.with(timeout, retries), namespace, sharing != null);
+        return new Xcron(sender.with(timeout, retries), namespace, mode);
     }
 
-    /** The creates and deletes of the threads that use the new client travel in batches. */
+    /**
+     * The creates with an id and the deletes of the threads that use the new client travel in batches. By default, only
+     * such creates do, and only while many are in progress.
+     */
     public Xcron withSharedRequests() {
-        return new Xcron(sender, namespace, true);
+        return new Xcron(sender, namespace, Sharing.Mode.EXPLICIT);
     }
 
-    private Optional<JsonNode> shared(JsonNode item) {
-        return sharing == null ? Optional.empty() : sharing.send(item);
+    /** Every call of the new client has its own request. */
+    public Xcron withoutSharedRequests() {
+        return new Xcron(sender, namespace, Sharing.Mode.OFF);
+    }
+
+    private JsonNode shared(JsonNode item, String method, String target, Object body) {
+        return sharing.write(item, failed -> call(method, target, body, Map.of(), failed).json());
     }
 
     /** Creates a task. It also succeeds if an identical task has this id. */
     public Written create(String id, Definition task) {
         JsonNode fields = task.with("/id", id).fields();
-        Optional<JsonNode> result = id == null || fields.has("delete") ? Optional.empty() : shared(fields);
-        return Json.as(result.orElseGet(() -> call("POST", "/v1/tasks", fields)), Written.class);
+        // Without an id, only its own idempotency key makes a create safe to repeat.
+        // The result of a batch lacks the notes on a new task's periods.
+        if (id == null || fields.hasNonNull("period") || fields.has("delete")) {
+            return Json.as(call("POST", "/v1/tasks", fields), Written.class);
+        }
+        return Json.as(shared(fields, "POST", "/v1/tasks", fields), Written.class);
     }
 
     /**
@@ -100,9 +114,7 @@ public final class Xcron {
 
     /** Deletes a task. No attempt starts after the response. */
     public Deleted delete(String id) {
-        String path = path("tasks", id);
-        Optional<JsonNode> result = shared(Json.object().put("delete", id));
-        return Json.as(result.orElseGet(() -> call("DELETE", path, null)), Deleted.class);
+        return Json.as(shared(Json.object().put("delete", id), "DELETE", path("tasks", id), null), Deleted.class);
     }
 
     /** Creates or replaces a calendar whose weekend is Saturday and Sunday. */
@@ -130,8 +142,13 @@ public final class Xcron {
 
     /** For a route that is safe to repeat, and returns an object. */
     Sender.Result call(String method, String target, Object body, Map<String, String> headers) {
+        return call(method, target, body, headers, null);
+    }
+
+    private Sender.Result call(String method, String target, Object body, Map<String, String> headers,
+            Sender.Attempt first) {
         Sender.Effect effect = method.equals("GET") ? Sender.Effect.READ : Sender.Effect.IDEMPOTENT;
-        Sender.Result result = sender.send(method, scoped(method, target), body, effect, headers);
+        Sender.Result result = sender.send(method, scoped(method, target), body, effect, headers, first);
         if (!result.json().isObject()) {
             throw new XcronException("the response is not one of xcron's", null);
         }
@@ -143,7 +160,8 @@ public final class Xcron {
     }
 
     private String scoped(String method, String target) {
-        if (namespace.isEmpty() || target.matches(".*[?&]namespace=.*") || !Routes.takesNamespace(method, target)) {
+        boolean hasNamespace = target.contains("?namespace=") || target.contains("&namespace=");
+        if (namespace.isEmpty() || hasNamespace || !Routes.takesNamespace(method, target)) {
             return target;
         }
         return target + (target.contains("?") ? "&" : "?") + "namespace=" + Texts.escape(namespace);

@@ -21,7 +21,7 @@ class SharingTest {
         IntStream.range(0, 64).mapToObj(number -> CompletableFuture.runAsync(() -> {
             String id = "o" + number;
             assertThrows(XcronException.Rejected.class, () -> xcron.delete("none" + number));
-            assertEquals(id, xcron.create(id, SchedulesTest.daily(1)).id());
+            assertEquals(id, xcron.create(id, SchedulesTest.daily(1).with("/period", null)).id());
             assertEquals(new Deleted("no"), xcron.delete(id));
         }, work -> new Thread(work).start())).toList().forEach(CompletableFuture::join);
         assertFalse(xcron.request("GET", "/metrics", null).asText().contains("\"postTask\""));

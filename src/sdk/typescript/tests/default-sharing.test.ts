@@ -1,0 +1,118 @@
+// A client with default options shares requests under load, and each call still ends as it would alone.
+import { expect, onTestFinished, test, vi } from "vitest";
+import { type ClientOptions, Xcron } from "xcron";
+import { eventually, gate, problem, refused, reset, sharedNode } from "./support.js";
+
+const node = sharedNode();
+const realFetch = fetch;
+const task = (id: string) => ({ id, schedule: { after: "1h" }, callback: { url: "http://127.0.0.1:9000/" } });
+/** The first eight concurrent creates travel alone, so the last two of these share a request. */
+const IDS = Array.from({ length: 10 }, (_, number) => `o${number}`);
+const CREATED = IDS.map((id) => ({ id, revision: 1 }));
+
+type Proxy = (forward: () => Promise<Response>) => Response | Promise<Response>;
+const pass: Proxy = (forward) => forward();
+
+/** A client whose batches and single requests each pass through a proxy. */
+function connect(onBatch = pass, options: ClientOptions = {}, onSingle = pass) {
+  const sent = { batches: 0, singles: 0 };
+  vi.stubGlobal("fetch", async (url: string, init: RequestInit) => {
+    const isBatch = url.includes(":batch");
+    sent[isBatch ? "batches" : "singles"]++;
+    if (!url.startsWith(node.url)) throw refused();
+    return (isBatch ? onBatch : onSingle)(() => realFetch(url, init));
+  });
+  onTestFinished(() => void vi.unstubAllGlobals());
+  const { tasks } = new Xcron({ endpoints: node.url, namespace: crypto.randomUUID().slice(0, 8), ...options });
+  return { tasks, sent, createAll: () => IDS.map((id) => tasks.create(task(id))) };
+}
+
+test("creates beyond eight share a request, and deletes never do", async () => {
+  const { tasks, sent, createAll } = connect();
+  expect(await Promise.all(createAll())).toStrictEqual(CREATED);
+  await Promise.all(IDS.map((id) => tasks.delete(id)));
+  expect(sent).toEqual({ batches: 1, singles: 18 });
+});
+
+test.for<ClientOptions>([{ shareRequests: false }, { retries: 0 }, { timeoutMs: 9_999 }, { fetch: (url, init) => fetch(url, init) }])(
+  "a client with %o shares nothing",
+  async (options) => {
+    const { sent, createAll } = connect(pass, options, () => Response.json({}));
+    await Promise.all(createAll());
+    expect(sent).toEqual({ batches: 0, singles: 10 });
+  },
+);
+
+test.for<[string, Proxy]>([
+  ["403", () => new Response("forbidden", { status: 403 })],
+  ["502", () => new Response("no route", { status: 502 })],
+  ["a page", () => new Response("<html>")],
+  ["other JSON", () => Response.json({})],
+  ["a reset", () => Promise.reject(reset())],
+])("a proxy that blocks batches with %s fails no call, and gets no second batch", async ([, proxy]) => {
+  const { sent, createAll } = connect(proxy);
+  for (let round = 0; round < 2; round++) expect(await Promise.all(createAll())).toEqual(CREATED);
+  expect(sent.batches).toBe(1);
+});
+
+test.for<[string, Proxy]>([
+  ["RejectedError", pass],
+  ["UnknownOutcomeError", (forward) => forward().then(() => Promise.reject(reset()))],
+])("a wrong create fails alone, with %s", async ([name, proxy]) => {
+  const { tasks, createAll } = connect(proxy);
+  const others = Promise.all(createAll());
+  await expect(tasks.create({ ...task("wrong"), schedule: { after: "soon" } })).rejects.toMatchObject({ name });
+  expect(await others).toEqual(CREATED);
+});
+
+test("a create whose item has an unknown outcome is retried", async () => {
+  const item = { problem: await problem(504, "unknown", "later").json() };
+  const { sent, createAll } = connect(() => Response.json({ results: [item, item] }));
+  expect(await Promise.all(createAll())).toEqual(CREATED);
+  expect(sent).toEqual({ batches: 1, singles: 10 });
+});
+
+test("under a rate limit, the shared request counts as each call's first attempt", async () => {
+  const limited = () => problem(429, "not_done", "later", { "retry-after": "0" });
+  const { sent, createAll } = connect(limited, { retries: 1 }, limited);
+  expect(await Promise.allSettled(createAll())).toMatchObject(IDS.map(() => ({ reason: { status: 429, retryAfterMs: 0 } })));
+  expect(sent).toEqual({ batches: 1, singles: 8 * 2 + 2 });
+});
+
+test("the calls of a batch move on from a dead node, and keep sharing", async () => {
+  const { sent, createAll } = connect(pass, { endpoints: ["http://127.0.0.2:9", node.url] });
+  for (let round = 0; round < 2; round++) expect(await Promise.all(createAll())).toEqual(CREATED);
+  expect(sent).toEqual({ batches: 2, singles: 8 * 2 + 2 + 8 });
+});
+
+test("a create with a period keeps its own request", async () => {
+  const { tasks, sent, createAll } = connect();
+  await Promise.all([...createAll(), tasks.create({ ...task("daily"), schedule: { cron: "0 1 * * *" }, period: { unit: "day" } })]);
+  expect(sent).toEqual({ batches: 1, singles: 9 });
+});
+
+test.for([undefined, true])("a write behind a shared create keeps its order, timeout and signal (%s)", async (shareRequests) => {
+  const { open, opened } = gate();
+  const { tasks, createAll } = connect((forward) => opened.then(forward), { shareRequests });
+  const [created, controller] = [Promise.all(createAll()), new AbortController()];
+  const aborted = tasks.delete("o9", { signal: controller.signal });
+  controller.abort(new Error("stop"));
+  await expect(aborted).rejects.toBe(controller.signal.reason);
+  await expect(tasks.delete("o9", { timeoutMs: 1 })).rejects.toMatchObject({ name: "NotSentError" });
+  await expect(tasks.pause("o9", {}, { timeoutMs: 1 })).rejects.toMatchObject({ name: "NotSentError" });
+  const deleted = tasks.delete("o9");
+  open();
+  expect(await Promise.all([created, deleted])).toEqual([CREATED, { deleted: true, fired: "no" }]);
+});
+
+test("batches that hang do not hold back the next one", async () => {
+  const { open, opened } = gate();
+  const { tasks, sent } = connect((forward) => opened.then(forward), { shareRequests: true });
+  const calls: Promise<unknown>[] = [];
+  for (const id of IDS.slice(0, 5)) {
+    calls.push(tasks.create(task(id)));
+    await eventually(() => expect(sent.batches).toBe(calls.length));
+  }
+  open();
+  await Promise.all(calls);
+});
