@@ -11,6 +11,8 @@ from pathlib import Path
 from lab import network, publish, sh
 
 USER = 65532
+# A pod with this image stays pending.
+MISSING_IMAGE = "missing"
 
 
 def volume(name, files=None):
@@ -51,10 +53,18 @@ class Pod(Container):
         self.name, self.spec, self.spawn = pod["metadata"]["name"], pod["spec"], spawn
         (self.container,) = self.spec["containers"]
         fields = {"metadata.name": self.name, "metadata.namespace": "default", "status.podIP": self.address}
+        # Stands in for the scheduler, at whose binding Kubernetes copies the machine's zone to the pod.
+        fields["metadata.labels['topology.kubernetes.io/zone']"] = f"zone-{self.name[-1]}"
         for source in self.container.get("envFrom", []):
             self.variables |= secret(source["secretRef"]["name"])
         for entry in self.container["env"]:
-            value = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in entry else entry.get("value", "")
+            match entry.get("valueFrom"):
+                case {"fieldRef": {"fieldPath": path}}:
+                    value = fields[path]
+                case {"configMapKeyRef": {"name": name, "key": key}}:
+                    value = sh(f"kubectl get configmap {name} -o jsonpath={{.data.{key}}}")
+                case _:
+                    value = entry.get("value", "")
             self.variables[entry["name"]] = re.sub(r"\$\((\w+)\)", lambda name: self.variables[name[1]], value)
         for mount in self.container["volumeMounts"]:
             (own,) = (own for own in self.spec["volumes"] if own["name"] == mount["name"])
@@ -99,6 +109,7 @@ class Pods:
     def follow(self, stop):
         while not stop.wait(1):
             wanted = {pod["metadata"]["uid"]: pod for pod in json.loads(sh("kubectl get pods -o json"))["items"]}
+            wanted = {uid: pod for uid, pod in wanted.items() if pod["spec"]["containers"][0]["image"] != MISSING_IMAGE}
             for uid in self.running.keys() - wanted.keys():
                 self.running[uid].process.terminate()
                 self.running[uid].process.wait()

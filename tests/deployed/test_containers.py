@@ -12,6 +12,7 @@ from lab import (
     DEPLOY,
     HOST,
     S3,
+    XCRON,
     check_restored,
     eventually,
     publish,
@@ -19,7 +20,7 @@ from lab import (
     three_stories,
     write_before_disaster,
 )
-from pods import Container, Pods, secret, volume
+from pods import MISSING_IMAGE, Container, Pods, secret, volume
 
 
 def test_the_usage_of_the_image_works(image, spawn):
@@ -67,7 +68,7 @@ def test_the_plain_manifest(pods):
         $NEW -subj /CN=ca -addext keyUsage=critical,keyCertSign -keyout ca.key -out ca.crt
         $NEW -subj /CN=xcron -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE \
             -addext subjectAltName=DNS:localhost,DNS:xcron.default.svc""")
-    sh(re.search(r"(?s)## Your own secrets.*?```sh(.*?)```", manual)[1])
+    sh(f'xcron() {{ {XCRON} "$@"; }}' + re.search(r"(?s)## Your own secrets.*?```sh(.*?)```", manual)[1])
     sh(f"""sed 's/TARGETS, value: ""/TARGETS, value: {HOST}/' {DEPLOY}/kubernetes.yaml | kubectl apply --validate=strict -f - -f {DEPLOY}/kubernetes-backup.yaml""")
     eventually(lambda: all(pods[f"xcron-{number}"].passes("livenessProbe") for number in range(3)))
     pods["xcron-0"].run("xcron cluster init")
@@ -91,11 +92,44 @@ def test_the_chart_from_its_installation_to_a_restore(bucket, pods):
     assert (secret("xcron"), secret("xcron-tls")["ca.crt"]) == (keys, tls["ca.crt"])
     eventually(lambda: run("xcron check"))
 
+    node = pods["xcron-0"]
+    sh(f"kubectl delete statefulset xcron --cascade=orphan; helm upgrade {chart} --set storage.size=50Gi")
+    assert pods["xcron-0"] is node
+
     write_before_disaster(run, lambda: pods["xcron-backup"].run(f"xcron backup verify {bucket} --key-file /etc/xcron/backup.key"))
-    sh("helm uninstall xcron; kubectl delete pvc --all")
+    restore = f"{chart} --set restore.location={bucket}"
+    assert "nothing would be restored" in sh(f"! helm upgrade {restore} 2>&1")
+    assert "needs empty volumes" in sh(f"helm uninstall xcron; ! helm install {restore} 2>&1")
+    sh("kubectl delete pvc --all")
     eventually(lambda: not pods.running)
-    sh(f"rm -r data-xcron-*; helm install {chart} --set restore.location={bucket}")
+    sh(f"rm -r data-xcron-*; helm install {restore} --wait-for-jobs")
     check_restored(run)
+    assert "has not restored it again" in sh(f"helm upgrade {restore}")
+    assert "nothing would be restored" in sh(f"! helm upgrade {restore} --set restore.until=2100-01-01T00:00:00Z 2>&1")
+
+
+def test_an_upgrade_finishes_a_failed_installation_but_makes_no_second_cluster(pods: Pods) -> None:
+    sh("kubectl create priorityclass timers --value 1000")
+    upgrade = f"""helm upgrade --install xcron {DEPLOY}/chart --set-string env.XCRON_GROUPS=4 \
+        --set zoneLabel=topology.kubernetes.io/zone,priorityClassName=timers,podAnnotations.team=shop"""
+    for _ in range(2):
+        sh(f"! {upgrade} --set image={MISSING_IMAGE} --wait --timeout 10s")
+    sh(f"{upgrade} --wait --wait-for-jobs")
+    eventually(lambda: "any one of its zones: zone-0, zone-1, zone-2" in pods["xcron-0"].run("xcron cluster status"))
+    assert sh("kubectl get pod xcron-0 -o 'jsonpath={.spec.priority} {.metadata.annotations.team}'") == "1000 shop"
+
+    sh("kubectl delete statefulset xcron; kubectl delete pvc --all")
+    eventually(lambda: all("subdomain" not in pod.spec for pod in list(pods.running.values())))
+    sh("rm -r data-xcron-*")
+    for _ in range(2):
+        assert "initialises no cluster" in sh(upgrade)
+    sh("helm rollback xcron 3; kubectl wait --for condition=complete --timeout 2m job/xcron-found-3")
+    eventually(lambda: "waiting for a cluster" in pods["xcron-0"].run("! xcron check"))
+
+
+@pytest.mark.parametrize("values", ["restore.history=a", "restore.rehearsal=true", "restore.until=x", "found=false,restore.location=s3://a"])
+def test_a_restore_value_without_effect_is_refused(values: str) -> None:
+    assert "restore" in sh(f"! helm template xcron {DEPLOY}/chart --set {values} 2>&1")
 
 
 def test_a_chart_that_cannot_see_the_secrets_makes_none():

@@ -1,7 +1,9 @@
 """The Debian package and its units, on machines that boot systemd."""
 
+import json
 import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -31,11 +33,11 @@ def package():
 
 class Machine:
     def __init__(self, spawn, package):
-        self.address, namespace = network()
+        self.address, self.namespace = network()
         self.cgroups = " ".join(f"{path}/xcron-test-{self.address}" for path in CGROUPS)
         sh(f"cp -a {TOOLS}/debian/ {self.address}; cp {package} {self.address}/opt; echo 'hosts: files' >{self.address}/etc/nsswitch.conf")
         self.process = spawn(self.address, f"""for own in {self.cgroups}; do mkdir -p $own; echo $$ >$own/cgroup.procs; done
-            exec systemd-nspawn -D {self.address} --boot --register=no --keep-unit --network-namespace-path={namespace} \
+            exec systemd-nspawn -D {self.address} --boot --register=no --keep-unit --network-namespace-path={self.namespace} \
                 --bind-ro /run/hosts:/etc/hosts --link-journal=no --resolv-conf=off --console=read-only""")
         eventually(lambda: self.run("systemctl is-active multi-user.target"))
 
@@ -94,3 +96,21 @@ def test_three_commands_and_the_loss_of_all_machines(bucket, boot):
     check_restored(machine.run)
     machine.run("xcron task delete last")
     eventually(lambda: "(1 pending)" in machine.run(f"xcron backup verify {backup}"))
+
+
+def test_a_failed_join_is_repeated_and_a_dead_machine_is_replaced(boot: Callable[[int], list[Machine]]) -> None:
+    first, second, third, fourth = boot(4)
+    first.run("xcron setup node1 node2 node3")
+    kept = first.run("cat /etc/xcron/join.json")
+    rule = f"nsenter --net={second.namespace} ip rule"
+    sh(f"{rule} add ipproto udp blackhole")
+    assert "could not join" in second.run("! xcron join - 2>&1", input=kept)
+    sh(f"{rule} del ipproto udp blackhole")
+    for machine in second, third, third:
+        machine.run("xcron join -", input=kept)
+    assert "reading /etc/xcron/node.toml" in third.run("xcron doctor")
+
+    first.stop()
+    fourth.run("xcron join - --host node4 --replace node1", input=second.run("xcron setup --print-join-file"))
+    eventually(lambda: fourth.run("xcron check"))
+    eventually(lambda: json.loads(fourth.run("xcron setup --print-join-file"))["hosts"] == ["node2", "node3", "node4"])

@@ -3,7 +3,7 @@ image: xcron:0.4.0
 imagePullSecrets: []
 # Lower it only through Helm, which drains the last pods first.
 replicas: 3
-# The installation founds the cluster. No upgrade ever does.
+# Initialise the cluster. An upgrade does so only if the installation failed before that.
 found: true
 # Private names and networks that callbacks may go to, such as [.shop.svc.cluster.local]
 allowTargets: []
@@ -23,6 +23,11 @@ resources:
 onePerMachine: true
 nodeSelector: {}
 tolerations: []
+# The pod label that holds each node's zone. Kubernetes 1.35 and later set topology.kubernetes.io/zone.
+zoneLabel: ""
+# These two apply to all pods: the nodes, the backup and the jobs.
+podAnnotations: {}
+priorityClassName: ""
 
 backup:
   # s3://BUCKET/PATH, for a continuous backup.
@@ -36,6 +41,10 @@ restore:
   # The installation founds the cluster from this backup, with runs on hold.
   location: ""
   until: latest
+  # The id of the cluster to restore, if the job's log asks for a choice.
+  history: ""
+  # Restore a copy that can neither send callbacks nor write to the backup.
+  rehearsal: false
 
 # These need the Prometheus Operator.
 monitoring:

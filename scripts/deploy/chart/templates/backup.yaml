@@ -1,5 +1,5 @@
 {{- with .Values.backup }}
-{{- if .location }}
+{{- if and .location (not $.Values.restore.rehearsal) }}
 {{- $labels := printf "{app.kubernetes.io/name: xcron-backup, app.kubernetes.io/instance: %s}" $.Release.Name }}
 apiVersion: apps/v1
 kind: Deployment
@@ -9,7 +9,7 @@ spec:
   strategy: {type: Recreate}
   selector: {matchLabels: {{ $labels }}}
   template:
-    metadata: {labels: {{ $labels }}}
+    metadata: {labels: {{ $labels }}, annotations: {{ toJson $.Values.podAnnotations }}}
     spec:
       {{- include "xcron.pod" $ | nindent 6 }}
       serviceAccountName: {{ .serviceAccountName | default "default" }}

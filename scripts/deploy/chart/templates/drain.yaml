@@ -4,11 +4,13 @@ kind: Job
 metadata:
   name: {{ .Release.Name }}-drain
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
+    # Before the cluster is initialised, there is nothing to drain.
+    helm.sh/hook: pre-rollback{{ if not (and .Release.IsUpgrade (include "xcron.state" . | fromJson).initJob) }},pre-upgrade{{ end }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 2
   template:
+    metadata: {annotations: {{ toJson .Values.podAnnotations }}}
     spec:
       {{- include "xcron.pod" . | nindent 6 }}
       restartPolicy: Never

@@ -39,7 +39,7 @@ spec:
   minReadySeconds: 20
   selector: {matchLabels: {{ $labels }}}
   template:
-    metadata: {labels: {{ $labels }}}
+    metadata: {labels: {{ $labels }}, annotations: {{ toJson $.Values.podAnnotations }}}
     spec:
       {{- include "xcron.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 15
@@ -53,10 +53,14 @@ spec:
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: {{ if .Values.zoneLabel }}DoNotSchedule{{ else }}ScheduleAnyway{{ end }}
           labelSelector: {matchLabels: {{ $labels }}}
       containers:
         - ports: [{name: api, containerPort: 8000}, {name: metrics, containerPort: 9100}]
+          {{- with .Values.zoneLabel }}
+          # A node without its zone would start, and give up the protection without an error.
+          command: [bash, -c, ': "${XCRON_ZONE:?this pod has no label {{ . }}: see doc/kubernetes.md}"; exec xcron serve']
+          {{- end }}
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
@@ -67,6 +71,9 @@ spec:
           {{- include "xcron.container" (dict "root" . "api" "https://localhost:8000" "data" true "resources" .Values.resources) | nindent 10 }}
             - {name: XCRON_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            {{- with .Values.zoneLabel }}
+            - {name: XCRON_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}}}
+            {{- end }}
             {{- range $name, $value := merge dict .Values.env (dict
               "XCRON_PEER_LISTEN" "$(POD_IP):8100"
               "XCRON_JOIN" (join "," $seeds)
