@@ -2,16 +2,22 @@
 
 mod create;
 mod follow;
+mod history;
 mod key;
 mod location;
 mod manifest;
+mod probe;
+mod problems;
 mod restore;
 mod rotation;
 mod s3;
+mod series;
 mod source;
 
 pub(super) use follow::expect;
-pub(super) use restore::Restore;
+pub(super) use probe::{check_unused, probe_as_service};
+pub(super) use restore::{Restore, store_config};
+pub(super) use source::Point;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -20,19 +26,18 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Subcommand;
 
-use crate::backup::follow::Follower;
-use crate::backup::key::KeyFile;
+use crate::backup::key::{BackupKey, KeyFile, PUBLIC_KEY_WARNING, pem_refusal};
 use crate::backup::location::Location;
-use crate::backup::source::Point;
 use crate::exit::{CliError, Exit};
 use crate::online::{Api, Online};
-use crate::{print, process};
+use crate::{complain, print, process};
 use xcron_runtime::clock::{Clock, SystemClock};
 
 const EXAMPLES: &str = "\
 Examples:
   xcron backup follow s3://bucket/xcron             continuously, until it is stopped
   xcron backup restore s3://bucket/xcron --until 2026-12-24T07:59:00Z --data /var/lib/xcron
+  xcron backup restore s3://bucket/xcron --rehearsal --data /var/tmp/rehearsal
   xcron backup create /backups/monday
   xcron backup create s3://bucket/xcron/monday      with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT
   xcron backup create /backups --keep 7             into /backups/<time>; removes older backups there
@@ -80,6 +85,9 @@ enum Command {
         #[command(flatten)]
         online: Online,
     },
+    /// Try the follower's operations on a location; 'xcron setup' runs this as the service's user
+    #[command(hide = true)]
+    Probe { location: String },
     /// Verify a backup's checksums and digests
     Verify {
         location: String,
@@ -123,25 +131,16 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 online,
                 ..
             } => {
-                let (key, client) = (keys.first()?, whole_cluster(&online)?.with_failover().await?);
-                match (Follower {
-                    client,
-                    location,
-                    keep,
-                    key,
-                    new_base,
-                })
-                .run()
-                .await? {}
+                let client = whole_cluster(&online)?.with_failover().await?;
+                match follow::run(client, &location, keep, &keys, new_base).await? {}
             }
+            Command::Probe { location } => probe::probe(&location).await.map(|()| String::new()),
             Command::Follow { online, .. } => {
                 expect(whole_cluster(&online)?.sdk(), false).await?;
                 Ok("the cluster expects no continuous backup until a follower runs again\n".to_owned())
             }
             Command::Verify { location, point } => {
-                let mut source = point
-                    .open(&location, &std::env::temp_dir(), &restore::store_config()?)
-                    .await?;
+                let mut source = point.open(&location, &std::env::temp_dir(), &store_config()?).await?;
                 source.read(async |_| Ok(())).await?;
                 Ok(format!("verified {}\n", source.manifest))
             }
@@ -164,35 +163,41 @@ fn whole_cluster(online: &Online) -> anyhow::Result<Api> {
     Ok(api)
 }
 
-/// Fails unless a new cluster can keep its continuous backup there.
-pub(super) async fn check_unused(location: &str) -> anyhow::Result<()> {
-    Location::create(location).await?.probe().await?;
-    anyhow::ensure!(
-        rotation::list(location, rotation::CONTINUOUS).await?.is_empty(),
-        "{location} has the backup of another cluster. To restore it, run 'xcron join' with that cluster's file (doc/backup.md)"
-    );
-    Ok(())
+/// Refuses a public key, unless a backup in `location` uses it already: an upgrade must not stop a daily backup.
+async fn check_key(location: &str, key: Option<&BackupKey>) -> anyhow::Result<()> {
+    let Some(key) = key.filter(|key| key.is_public) else {
+        return Ok(());
+    };
+    for (_, path) in rotation::list(location).await? {
+        let file = Location::open(&path).await?.read(manifest::MANIFEST).await?;
+        if file
+            .and_then(|file| manifest::Manifest::decode(&file).ok()?.details.key)
+            .as_ref()
+            == Some(&key.id)
+        {
+            complain(&format!("warning: {PUBLIC_KEY_WARNING}"));
+            return Ok(());
+        }
+    }
+    Err(pem_refusal())
 }
 
 async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyFile) -> anyhow::Result<String> {
-    let now_ms = SystemClock::default().wall_ms();
-    let own = keep.map_or_else(
-        || location.to_owned(),
-        |_| rotation::inside(location, &rotation::name_at(now_ms)),
-    );
-    Location::refuse_data_directory(location)?;
-    if keep.is_none()
-        && rotation::list(location, rotation::CONTINUOUS)
-            .await
-            .is_ok_and(|all| !all.is_empty())
-    {
+    let (now_ms, key) = (SystemClock::default().wall_ms(), keys.read()?.into_iter().next());
+    let mut written = match keep {
+        Some(_) => Location::prepare(location).await?.child(&rotation::name_at(now_ms))?,
+        None => Location::create(location).await?,
+    };
+    if keep.is_none() && !series::names(&written).await?.is_empty() {
         return Err(
             CliError::new(Exit::Conflict, format!("{location} has a continuous backup"))
                 .next("use a separate location for each backup")
                 .into(),
         );
     }
-    let (written, manifest) = create::save_parts(api.sdk(), &own, keys.first()?).await?;
+    check_key(location, key.as_ref()).await?;
+    written.key = key;
+    let manifest = create::save_parts(api.sdk(), &written).await?;
     written.finish(&manifest).await?;
     let Some(keep) = keep else {
         create::record(api.lookup()).await;
@@ -201,7 +206,7 @@ async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyF
     // No backup is given up for one that cannot be read back.
     source::read_parts(&written, &written.manifest().await?, async |_| Ok(())).await?;
     create::record(api.lookup()).await;
-    print(&format!("saved {manifest}\nlocation {own}\n"))?;
-    let pruned = rotation::prune(location, "", now_ms, &manifest.cluster, keep).await;
+    print(&format!("saved {manifest}\nlocation {}\n", written.text))?;
+    let pruned = rotation::prune(location, now_ms, &manifest.cluster, keep).await;
     pruned.context("the backup was saved, but old ones could not be removed")
 }

@@ -23,7 +23,7 @@ pub mod resource;
 mod team;
 
 pub use alerting::Conflict;
-pub use marks::{Followed, Restored};
+pub use marks::{Followed, Lineage, Restored};
 pub use order::EditLog;
 pub use team::Denied;
 

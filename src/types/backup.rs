@@ -55,6 +55,9 @@ pub struct BackupLogRequest {
     pub restorable: bool,
     /// Nobody follows this cluster any more.
     pub stop: bool,
+    /// The follower's current problem, for the health report. An empty text clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 /// One step of `POST /v1/cluster/restore`.
@@ -68,6 +71,9 @@ pub struct RestoreRequest {
     pub number: u32,
     /// Its content, in base64.
     pub step: String,
+    /// Declares that the steps make a restore rehearsal. Nodes before 0.4.0, which cannot enforce one, refuse this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<bool>,
 }
 
 /// How far a restore has come.

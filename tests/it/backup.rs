@@ -1,7 +1,11 @@
 //! Backups of real nodes, and clusters that are made of them.
 
 mod continuous;
+mod directories;
 mod export;
+mod follower;
+mod histories;
+mod keys;
 mod recover;
 mod restore;
 mod s3;

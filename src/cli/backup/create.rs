@@ -6,7 +6,6 @@ use anyhow::Context;
 use http::StatusCode;
 use indicatif::ProgressBar;
 
-use crate::backup::key::BackupKey;
 use crate::backup::location::Location;
 use crate::backup::manifest::{FORMAT, Manifest};
 use crate::complain;
@@ -23,21 +22,15 @@ const TRIES_MAX: u32 = 20;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Saves all parts. They are a backup once the caller has written the manifest.
-pub(super) async fn save_parts(
-    client: &Client,
-    location: &str,
-    key: Option<BackupKey>,
-) -> anyhow::Result<(Location, Manifest)> {
+pub(super) async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<Manifest> {
     let began_at = rfc3339_ms(SystemClock::default().wall_ms());
     let status = client.cluster().await?;
     let groups = GroupCount::new(status.groups.len().try_into()?).context("the node knows no groups")?;
-    let mut location = Location::create(location).await?;
-    location.key = key;
     let (mut check, mut parts) = (BackupCheck::default(), Vec::new());
     let progress = ProgressBar::new(u64::from(groups.get()) + 1);
     for group in groups.with_directory() {
         for tries in 1..=TRIES_MAX {
-            match save_group(client, &location, group, check.clone()).await {
+            match save_group(client, location, group, check.clone()).await {
                 Ok((checked, names)) => {
                     check = checked;
                     parts.extend(names);
@@ -69,7 +62,7 @@ pub(super) async fn save_parts(
     if let Ok(signing) = client.get_secret(FINGERPRINT_NAME).await {
         manifest.details.secrets = fingerprints(&signing.secrets);
     }
-    Ok((location, manifest))
+    Ok(manifest)
 }
 
 /// Notifies the cluster of a finished backup, for its metric. The backup is good without that, so a failure is only a warning.

@@ -4,43 +4,59 @@
 //! no instant is lost between them. See doc/decisions/065-continuous-backup.md.
 
 use std::num::NonZeroUsize;
+use std::rc::Rc;
 use std::time::Duration;
 
+use anyhow::Context;
 use bytes::Bytes;
+use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::backup::key::BackupKey;
+use crate::backup::history::{directory_in, lineage_of};
+use crate::backup::key::{BackupKey, KeyFile, PUBLIC_KEY_WARNING, pem_refusal};
 use crate::backup::location::{Location, log_name};
+use crate::backup::manifest::{SERIES, SeriesStart};
+use crate::backup::problems::{Problems, Work};
 use crate::backup::rotation::{self, CONTINUOUS};
-use crate::backup::{create, source};
+use crate::backup::series::{self, Series, position_of};
+use crate::backup::{create, probe, source};
 use crate::complain;
 use crate::exit::{CliError, Exit};
 use xcron_client::Client;
+use xcron_core::backup::BackupPart;
 use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
 use xcron_types::backup::BackupLogRequest;
+use xcron_types::id::GroupId;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const BASE_INTERVAL_MS: u64 = 24 * 3_600_000;
-/// After a base has failed.
-const BASE_PAUSE_MS: u64 = 60_000;
-/// How often it looks whether its files are still there.
-const CHECK_INTERVAL_MS: u64 = 60_000;
+/// The wait after a base has failed.
+const BASE_PAUSE: Duration = Duration::from_mins(1);
+/// How often the follower checks that all its files are still there.
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
-#[derive(Clone)]
-pub(super) struct Follower {
-    pub client: Client,
-    pub location: String,
-    pub keep: NonZeroUsize,
-    pub key: Option<BackupKey>,
-    pub new_base: bool,
+type Background = JoinHandle<anyhow::Result<()>>;
+
+struct Follower {
+    client: Client,
+    root: Location,
+    keep: NonZeroUsize,
+    /// The first key encrypts new series.
+    keys: Vec<BackupKey>,
+    new_base: bool,
+    problems: Problems,
+    progress: Progress,
+    /// Ends the wait between two reads, so that a failed base is reported at once.
+    wake: Rc<Notify>,
 }
 
-struct Series {
+/// A series that the follower is extending.
+struct OpenSeries {
     location: Location,
-    at_ms: u64,
+    start: SeriesStart,
     release: u16,
     length: u64,
     link: ChainLink,
@@ -48,15 +64,19 @@ struct Series {
 
 #[derive(Default)]
 struct Progress {
-    /// Whose backup the location has.
+    /// The cluster that was admitted to the location; empty before that.
     cluster: String,
+    /// The epoch and the position that the cluster's logs have reached, as in [`SeriesStart`].
+    reach: (u64, u64),
     /// The last read that every open series has.
     last: Option<LogRead>,
     saved_ms: Option<u64>,
-    restorable: Option<Series>,
-    forming: Option<(Series, JoinHandle<anyhow::Result<()>>)>,
-    next_base_ms: u64,
-    next_check_ms: u64,
+    restorable: Option<OpenSeries>,
+    /// The series whose base is being written.
+    forming: Option<(OpenSeries, Background)>,
+    pruning: Option<Background>,
+    base_failed: Option<Instant>,
+    files_checked: Option<Instant>,
 }
 
 async fn read(client: &Client, request: &BackupLogRequest) -> anyhow::Result<LogRead> {
@@ -72,171 +92,351 @@ pub(crate) async fn expect(client: &Client, is_expected: bool) -> anyhow::Result
     read(client, &request).await.map(drop)
 }
 
-impl Follower {
-    /// Ends only with an error that waiting cannot cure. It can be killed at any time.
-    pub(super) async fn run(&self) -> anyhow::Result<std::convert::Infallible> {
-        Location::create(&self.location).await?;
-        let mut progress = self.resume().await?;
-        loop {
-            let next = sleep(INTERVAL);
-            match read(&self.client, &progress.request()).await {
-                Ok(read) => {
-                    let has_more = read
-                        .slices
-                        .iter()
-                        .any(|slice| slice.digest.is_none() && !slice.entries.is_empty());
-                    self.save(&mut progress, read).await?;
-                    if has_more {
-                        continue;
-                    }
-                }
-                Err(error)
-                    if matches!(
-                        Exit::of_error(&error),
-                        Exit::Unauthorised | Exit::NotFound | Exit::Usage
-                    ) =>
-                {
-                    return Err(error);
-                }
-                Err(error) => complain(&format!("warning: cannot read the cluster; retrying: {error:#}")),
-            }
-            next.await;
-        }
-    }
-
-    /// Goes on with the newest series, if it can.
-    async fn resume(&self) -> anyhow::Result<Progress> {
-        let mut progress = Progress::default();
-        for (at_ms, path) in rotation::list(&self.location, CONTINUOUS).await? {
-            let mut location = Location::open(&path).await?;
-            let Ok(manifest) = location.manifest().await else {
-                continue;
-            };
-            location.key.clone_from(&self.key);
-            let length = location.log_length().await?;
-            // With another key it cannot be read.
-            if !self.new_base
-                && let (Ok(first), Ok(last)) = (location.log_object(1).await, location.log_object(length).await)
-            {
-                complain(&format!("continuing {path}"));
-                progress.restorable = Some(Series {
-                    location,
-                    at_ms,
-                    release: first.read.release,
-                    length,
-                    link: last.checksum,
-                });
-                progress.last = Some(last.read);
-            }
-            progress.cluster = manifest.cluster;
-            break;
-        }
-        Ok(progress)
-    }
-
-    async fn save(&self, progress: &mut Progress, read: LogRead) -> anyhow::Result<()> {
-        if !progress.cluster.is_empty() && progress.cluster != read.cluster && !read.has_past {
-            let text = format!(
-                "{} has the backup of another cluster, and this one was not restored from a backup",
-                self.location
-            );
-            return Err(CliError::new(Exit::Conflict, text)
-                .next("restore that backup, or choose another location")
-                .into());
-        }
-        progress.cluster.clone_from(&read.cluster);
-        progress.end_broken(&read).await;
-        let is_current =
-            |series: &Series| read.began_ms < series.at_ms + BASE_INTERVAL_MS && read.release <= series.release;
-        if progress.forming.is_none()
-            && !progress.restorable.as_ref().is_some_and(is_current)
-            && read.is_whole()
-            && read.began_ms >= progress.next_base_ms
-        {
-            progress.forming = self
-                .begin(&read)
-                .await
-                .inspect_err(|error| complain(&format!("warning: {error:#}")))
-                .ok();
-        }
-        for series in progress
-            .restorable
-            .iter_mut()
-            .chain(progress.forming.as_mut().map(|(series, _)| series))
-        {
-            series.append(&read).await?;
-        }
-        if let Some((series, base)) = progress.forming.take_if(|(_, base)| base.is_finished()) {
-            if let Err(error) = base.await? {
-                complain(&format!("warning: the base failed; retrying in a minute: {error:#}"));
-                progress.next_base_ms = read.began_ms + BASE_PAUSE_MS;
-                series.discard().await;
+/// Follows the cluster until an error that waiting cannot cure. The process can be killed at any time.
+pub(super) async fn run(
+    client: Client,
+    location: &str,
+    keep: NonZeroUsize,
+    key_file: &KeyFile,
+    new_base: bool,
+) -> anyhow::Result<std::convert::Infallible> {
+    let (keys, is_reloadable) = (key_file.read()?, key_file.is_reloadable());
+    probe::warn_of_temporary_credentials(location);
+    let mut follower = Follower {
+        client,
+        root: Location::create(location).await?,
+        keep,
+        keys,
+        new_base,
+        problems: Problems::default(),
+        progress: Progress::default(),
+        wake: Rc::default(),
+    };
+    loop {
+        let next = Instant::now() + INTERVAL;
+        if !follower.progress.cluster.is_empty() {
+            follower.adopt_keys(if is_reloadable {
+                key_file.read()
             } else {
-                spawn_local(self.clone().prune(series.at_ms, read.cluster.clone()));
-                progress.restorable = Some(series);
+                Ok(follower.keys.clone())
+            });
+        }
+        match read(&follower.client, &follower.progress.request()).await {
+            Ok(read) => {
+                if Box::pin(follower.step(read)).await? {
+                    continue;
+                }
             }
+            Err(error) if is_fatal(&error) => return Err(error),
+            Err(error) => complain(&format!("warning: cannot read the cluster; retrying: {error:#}")),
         }
-        if read.is_whole() {
-            progress.saved_ms = Some(read.began_ms);
-        }
-        progress.last = (progress.restorable.is_some() || progress.forming.is_some()).then_some(read);
-        Ok(())
-    }
-
-    async fn begin(&self, from: &LogRead) -> anyhow::Result<(Series, JoinHandle<anyhow::Result<()>>)> {
-        let path = rotation::inside(&self.location, &(rotation::name_at(from.began_ms) + CONTINUOUS));
-        let mut location = Location::create(&path).await?;
-        location.key.clone_from(&self.key);
-        let (client, key, began_ms) = (self.client.clone(), self.key.clone(), from.began_ms);
-        let base = spawn_local(async move {
-            let (location, mut manifest) = create::save_parts(&client, &path, key).await?;
-            manifest.began_at = rfc3339_ms(began_ms);
-            manifest.details.ended_ms = Some(read(&client, &BackupLogRequest::default()).await?.ended_ms);
-            source::read_parts(&location, &manifest, async |_| Ok(())).await?;
-            location.finish(&manifest).await?;
-            create::record(&client).await;
-            complain(&format!("saved a base of {} tasks in {path}", manifest.tasks));
-            Ok(())
-        });
-        Ok((
-            Series {
-                location,
-                at_ms: began_ms,
-                release: from.release,
-                length: 0,
-                link: ChainLink::default(),
-            },
-            base,
-        ))
-    }
-
-    async fn prune(self, own_ms: u64, cluster: String) {
-        match rotation::prune(&self.location, CONTINUOUS, own_ms, &cluster, self.keep).await {
-            Ok(removed) => removed.lines().for_each(complain),
-            Err(error) => complain(&format!("warning: old backups could not be removed: {error:#}")),
-        }
+        let _ = timeout_at(next, follower.wake.notified()).await;
     }
 }
 
-impl Progress {
-    /// Ends the series that this read cannot extend.
-    async fn end_broken(&mut self, read: &LogRead) {
-        if self.last.take().is_some_and(|last| !read.continues(&last)) {
-            complain("warning: the cluster no longer has the next entries, so the backup has a gap");
-            self.restorable = None;
-            if let Some((series, base)) = self.forming.take() {
-                base.abort();
-                series.discard().await;
+fn is_fatal(error: &anyhow::Error) -> bool {
+    matches!(
+        Exit::of_error(error),
+        Exit::Unauthorised | Exit::NotFound | Exit::Usage | Exit::Conflict
+    )
+}
+
+fn key_id(key: Option<&BackupKey>) -> Option<&String> {
+    key.map(|key| &key.id)
+}
+
+async fn result_of(task: Background) -> anyhow::Result<()> {
+    task.await?
+}
+
+impl Follower {
+    /// Takes the keys that the file has now. An unusable file must not stop the backup, so the previous keys then stay.
+    fn adopt_keys(&mut self, read: anyhow::Result<Vec<BackupKey>>) {
+        let checked = read.and_then(|keys| match keys.first() {
+            Some(key) if key.is_public && key_id(self.keys.first()) != Some(&key.id) => Err(pem_refusal()),
+            _ => Ok(keys),
+        });
+        match checked.map(|keys| self.keys = keys) {
+            Err(error) => self
+                .problems
+                .set(Work::Key, format!("the previous key stays in use: {error:#}")),
+            Ok(()) if self.keys.first().is_some_and(|key| key.is_public) => {
+                self.problems.set(Work::Key, PUBLIC_KEY_WARNING.to_owned())
+            }
+            Ok(()) => self.problems.clear(Work::Key),
+        }
+    }
+
+    /// Saves a read, or admits its cluster first. Returns whether the next read should follow at once.
+    async fn step(&mut self, read: LogRead) -> anyhow::Result<bool> {
+        let (cluster, mut has_more) = (read.cluster.clone(), false);
+        if cluster == self.progress.cluster {
+            has_more = read
+                .slices
+                .iter()
+                .any(|slice| slice.digest.is_none() && !slice.entries.is_empty());
+            self.save(read).await?;
+        } else {
+            match self.admit(&read).await {
+                Ok(()) => return Ok(true),
+                Err(error) if is_fatal(&error) => return Err(error),
+                Err(error) => self.problems.set(
+                    Work::Write,
+                    format!("cannot check who owns the location; retrying: {error:#}"),
+                ),
             }
         }
-        if let Some(series) = self.restorable.as_ref().filter(|_| read.began_ms >= self.next_check_ms) {
-            self.next_check_ms = read.began_ms + CHECK_INTERVAL_MS;
-            if series.location.lacks_files(series.length).await {
-                complain(&format!(
-                    "warning: files of {} are missing; taking a new base",
-                    series.location.text
-                ));
-                self.restorable = None;
+        self.problems.publish(&self.client, &cluster).await;
+        Ok(has_more)
+    }
+
+    /// Checks that this cluster and this key may write to the location, and continues the cluster's latest series if possible.
+    async fn admit(&mut self, read: &LogRead) -> anyhow::Result<()> {
+        self.progress.end_series().await;
+        self.progress = Progress::default();
+        let histories = series::survey(&self.root, &self.keys).await?;
+        let own = histories.get(&read.cluster).map(Vec::as_slice).unwrap_or_default();
+        if let Some(owner) = histories.keys().next().filter(|_| own.is_empty()) {
+            let part = BackupPart::decode(&self.client.backup_group(GroupId::DIRECTORY.0).await?)?;
+            let lineage = lineage_of(&directory_in(&part)?, &read.cluster, read.began_ms, &histories);
+            if !lineage
+                .ancestors
+                .iter()
+                .any(|ancestor| histories.contains_key(ancestor))
+            {
+                let text = format!(
+                    "{} has the backup of another cluster, {owner}, and this one was not restored from it",
+                    self.root.text
+                );
+                return Err(CliError::new(Exit::Conflict, text)
+                    .next("restore that backup, or choose another location")
+                    .into());
+            }
+        }
+        if let Some(key) = self.keys.first().filter(|key| key.is_public)
+            && !histories
+                .values()
+                .flatten()
+                .any(|series| key_id(series.location.key.as_ref()) == Some(&key.id))
+        {
+            return Err(pem_refusal());
+        }
+        if let Some(latest) = own
+            .iter()
+            .find(|series| series.finished_ms.is_some() && series.is_managed())
+        {
+            self.resume(latest).await?;
+        }
+        self.progress.reach = own.iter().map(Series::reach).max().unwrap_or_default();
+        self.progress.cluster.clone_from(&read.cluster);
+        Ok(())
+    }
+
+    async fn resume(
+        &mut self,
+        Series {
+            location,
+            start,
+            length,
+            ..
+        }: &Series,
+    ) -> anyhow::Result<()> {
+        // A follower that has a key writes nothing in plain text.
+        if !self.new_base
+            && location.key.is_none() == self.keys.is_empty()
+            && let Some(first) = location.intact_log_object(1).await?
+            && let Some(last) = location.intact_log_object(*length).await?
+        {
+            complain(&format!("continuing {}", location.text));
+            self.progress.restorable = Some(OpenSeries {
+                location: location.clone(),
+                start: start.clone(),
+                release: first.read.release,
+                length: *length,
+                link: last.checksum,
+            });
+            self.progress.last = Some(last.read);
+        }
+        Ok(())
+    }
+
+    async fn save(&mut self, read: LogRead) -> anyhow::Result<()> {
+        if self.progress.last.as_ref().is_some_and(|last| !read.continues(last)) {
+            complain("warning: the cluster no longer has the next entries, so the backup has a gap");
+            self.progress.end_series().await;
+        }
+        match self.end_damaged_series().await {
+            Ok(()) => self.problems.clear(Work::ReadBack),
+            Err(error) if Exit::of_error(&error) == Exit::Conflict => return Err(error),
+            Err(error) => self
+                .problems
+                .set(Work::ReadBack, format!("cannot read the backup back: {error:#}")),
+        }
+        self.collect_background_work().await;
+        if read.is_whole() {
+            let ((epoch, before), position) = (self.progress.reach, position_of(&read));
+            self.progress.reach = (epoch + u64::from(position < before), position);
+            if self.needs_base(&read)
+                && let Err(error) = self.begin_series(&read).await
+            {
+                self.problems
+                    .set(Work::Base, format!("cannot begin a base; retrying: {error:#}"));
+            }
+        }
+        let Progress {
+            restorable, forming, ..
+        } = &mut self.progress;
+        for series in restorable.iter_mut().chain(forming.as_mut().map(|(series, _)| series)) {
+            series.append(&read, &self.client, &mut self.problems).await?;
+        }
+        let is_open = restorable.is_some() || forming.is_some();
+        if read.is_whole() {
+            self.progress.saved_ms = Some(read.began_ms);
+        }
+        self.progress.last = is_open.then_some(read);
+        Ok(())
+    }
+
+    fn needs_base(&self, read: &LogRead) -> bool {
+        let is_current = |series: &OpenSeries| {
+            read.began_ms.abs_diff(series.start.began_ms) < BASE_INTERVAL_MS
+                && read.release <= series.release
+                && key_id(series.location.key.as_ref()) == key_id(self.keys.first())
+        };
+        // Pruning would count a base that is finished meanwhile as a surplus one.
+        self.progress.forming.is_none()
+            && self.progress.pruning.is_none()
+            && !self.progress.restorable.as_ref().is_some_and(is_current)
+            && self
+                .progress
+                .base_failed
+                .is_none_or(|failed| failed.elapsed() >= BASE_PAUSE)
+    }
+
+    async fn begin_series(&mut self, from: &LogRead) -> anyhow::Result<()> {
+        let mut location = self.root.child(&(rotation::name_at(from.began_ms) + CONTINUOUS))?;
+        location.key = self.keys.first().cloned();
+        let (epoch, position) = self.progress.reach;
+        let start = SeriesStart {
+            cluster: from.cluster.clone(),
+            epoch,
+            position,
+            began_ms: from.began_ms,
+        };
+        location.put_new(SERIES, &start.encode()?.into()).await?;
+        let (saving, wake) = (
+            save_base(self.client.clone(), location.clone(), start.clone()),
+            self.wake.clone(),
+        );
+        let base = spawn_local(async move { saving.await.inspect_err(|_| wake.notify_one()) });
+        let series = OpenSeries {
+            location,
+            start,
+            release: from.release,
+            length: 0,
+            link: ChainLink::default(),
+        };
+        self.progress.forming = Some((series, base));
+        Ok(())
+    }
+
+    /// Switches to a series whose base is finished, and then removes old series.
+    async fn collect_background_work(&mut self) {
+        if let Some(pruning) = self.progress.pruning.take_if(|task| task.is_finished()) {
+            match result_of(pruning).await {
+                Ok(()) => self.problems.clear(Work::Prune),
+                Err(error) => self
+                    .problems
+                    .set(Work::Prune, format!("old backups could not be removed: {error:#}")),
+            }
+        }
+        let Some((series, base)) = self.progress.forming.take_if(|(_, base)| base.is_finished()) else {
+            return;
+        };
+        if let Err(error) = result_of(base).await {
+            self.give_up(series, &format!("{error:#}"));
+            return;
+        }
+        self.problems.clear(Work::Base);
+        let (root, keys, start, keep) = (self.root.clone(), self.keys.clone(), series.start.clone(), self.keep);
+        self.progress.pruning = Some(spawn_local(
+            async move { series::prune(&root, &keys, &start, keep).await },
+        ));
+        self.progress.restorable = Some(series);
+    }
+
+    fn give_up(&mut self, forming: OpenSeries, why: &str) {
+        self.problems
+            .set(Work::Base, format!("the new base failed; retrying in a minute: {why}"));
+        self.progress.base_failed = Some(Instant::now());
+        forming.discard();
+    }
+
+    /// Reads back the last object of each open series, and now and then lists all files.
+    async fn end_damaged_series(&mut self) -> anyhow::Result<()> {
+        if let Some((series, _)) = &self.progress.forming
+            && !series.has_last_object().await?
+            && let Some((series, base)) = self.progress.forming.take()
+        {
+            base.abort();
+            self.give_up(series, "its log cannot be read back");
+        }
+        let Some(series) = &self.progress.restorable else {
+            return Ok(());
+        };
+        let mut is_intact = series.has_last_object().await?;
+        if self
+            .progress
+            .files_checked
+            .is_none_or(|checked| checked.elapsed() >= CHECK_INTERVAL)
+            && is_intact
+        {
+            is_intact = !series.location.lacks_files(series.length).await?;
+            self.progress.files_checked = Some(Instant::now());
+        }
+        if !is_intact {
+            let text = format!(
+                "files of {} are missing or damaged; taking a new base",
+                series.location.text
+            );
+            self.problems.set(Work::Base, text);
+            self.progress.restorable = None;
+        }
+        Ok(())
+    }
+}
+
+/// Writes a base, and reads all of it back.
+async fn save_base(client: Client, location: Location, start: SeriesStart) -> anyhow::Result<()> {
+    const UNREADABLE: &str = "it cannot be read back";
+    let mut manifest = create::save_parts(&client, &location).await?;
+    let end = read(&client, &BackupLogRequest::default()).await?;
+    anyhow::ensure!(
+        end.cluster == start.cluster,
+        "another cluster responds at the same address"
+    );
+    (manifest.began_at, manifest.details.ended_ms) = (rfc3339_ms(start.began_ms), Some(end.ended_ms));
+    source::read_parts(&location, &manifest, async |_| Ok(()))
+        .await
+        .context(UNREADABLE)?;
+    location.finish(&manifest).await?;
+    location.manifest().await.context(UNREADABLE)?;
+    create::record(&client).await;
+    complain(&format!(
+        "saved a base of {} tasks in {}",
+        manifest.tasks, location.text
+    ));
+    Ok(())
+}
+
+impl Progress {
+    /// Stops extending the open series, and removes one whose base is unfinished.
+    async fn end_series(&mut self) {
+        self.restorable = None;
+        if let Some((series, base)) = self.forming.take() {
+            base.abort();
+            if result_of(base).await.is_err() {
+                series.discard();
             }
         }
     }
@@ -251,39 +451,46 @@ impl Progress {
     }
 }
 
-impl Series {
+impl OpenSeries {
     /// Waits for as long as the store is down. Meanwhile the nodes hold their logs, and nothing piles up here.
-    async fn append(&mut self, read: &LogRead) -> anyhow::Result<()> {
+    async fn append(&mut self, read: &LogRead, client: &Client, problems: &mut Problems) -> anyhow::Result<()> {
         let (link, file) = LogObject::encode(&self.link, read);
         let (name, file) = (log_name(self.length + 1), Bytes::from(self.location.encrypt(file)?));
         while let Err(error) = self.location.put_new(&name, &file).await {
             if matches!(self.location.read(&name).await, Ok(Some(there)) if there != file) {
-                return Err(CliError::new(
-                    Exit::Conflict,
-                    format!("another follower writes to {}", self.location.text),
-                )
-                .next("run only one; the other goes on")
-                .into());
+                return Err(self.conflict());
             }
-            complain(&format!(
-                "warning: cannot write {name}; retrying: {}",
-                error.root_cause()
-            ));
+            problems.set(
+                Work::Write,
+                format!("cannot write {name}; retrying: {}", error.root_cause()),
+            );
+            problems.publish(client, &read.cluster).await;
             sleep(INTERVAL).await;
         }
+        problems.clear(Work::Write);
         (self.length, self.link) = (self.length + 1, link);
         Ok(())
     }
 
-    /// Removes it, unless its base was completed. What stays is pruned after a day.
-    async fn discard(self) {
-        if self
-            .location
-            .manifest()
-            .await
-            .is_err_and(|error| Exit::of_error(&error) == Exit::NotFound)
-        {
-            spawn_local(async move { drop(self.location.remove().await) });
+    /// Whether the last object can be read back. Without conditional writes, a second follower may have replaced it.
+    async fn has_last_object(&self) -> anyhow::Result<bool> {
+        match self.location.intact_log_object(self.length).await? {
+            Some(last) if last.checksum != self.link => Err(self.conflict()),
+            last => Ok(last.is_some()),
         }
+    }
+
+    fn conflict(&self) -> anyhow::Error {
+        CliError::new(
+            Exit::Conflict,
+            format!("another follower writes to {}", self.location.text),
+        )
+        .next("run only one; the other goes on")
+        .into()
+    }
+
+    /// Removes the series in the background. If that fails, it is pruned after a day.
+    fn discard(self) {
+        spawn_local(async move { drop(self.location.remove().await) });
     }
 }

@@ -6,9 +6,9 @@ use anyhow::{Context, anyhow};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SystemRandom, generate};
 
-use crate::exit::usage;
+use crate::exit::{CliError, Exit, usage};
 use xcron_core::backup::file::checksum;
-use xcron_runtime::secret::{derive, key_lines, read_key_file};
+use xcron_runtime::secret::{PEM_REFUSAL, derive, has_public_key, key_lines, read_key_file};
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct KeyFile {
@@ -21,43 +21,92 @@ pub(crate) struct KeyFile {
 pub(super) struct BackupKey {
     /// Names the key in a manifest.
     pub id: String,
+    /// The key is a line that PEM files have in common, so anybody can decrypt with it.
+    pub is_public: bool,
     cipher: LessSafeKey,
 }
 
+pub(super) const PUBLIC_KEY_WARNING: &str = "the backup key is the first line of a PEM or SSH key file, which is public. \
+    Rotate it: put the output of 'xcron key generate' on the first line of the key file";
+
+/// The keys that can open backups.
+pub(super) struct Keys {
+    pub all: Vec<BackupKey>,
+    /// The error for a backup whose key is not among them.
+    missing: CliError,
+}
+
+impl Keys {
+    /// The key that a manifest names; `None` for a backup that is not encrypted.
+    pub(super) fn find(&self, id: Option<&String>) -> anyhow::Result<Option<BackupKey>> {
+        let find = |id: &String| {
+            self.all
+                .iter()
+                .find(|key| key.id == *id)
+                .cloned()
+                .ok_or_else(|| self.missing.clone())
+        };
+        Ok(id.map(find).transpose()?)
+    }
+}
+
 impl KeyFile {
-    pub(super) fn first(&self) -> anyhow::Result<Option<BackupKey>> {
-        Ok(self
-            .key_file
-            .as_deref()
-            .map(read)
-            .transpose()?
-            .and_then(|keys| keys.into_iter().next()))
+    /// Reads the file. The first key encrypts.
+    pub(super) fn read(&self) -> anyhow::Result<Vec<BackupKey>> {
+        self.key_file.as_deref().map_or(Ok(Vec::new()), read)
     }
 
-    pub(super) fn find(&self, id: &str) -> anyhow::Result<BackupKey> {
-        let path = self
-            .key_file
-            .as_ref()
-            .ok_or_else(|| usage("this backup is encrypted: pass --key-file"))?;
-        read(path)?
-            .into_iter()
-            .find(|key| key.id == id)
-            .ok_or_else(|| usage(format!("{} does not contain the key of this backup", path.display())))
+    /// Whether the file can be read more than once, which a pipe cannot.
+    pub(super) fn is_reloadable(&self) -> bool {
+        self.key_file.as_deref().is_some_and(Path::is_file)
     }
+
+    /// Reads the file to open a backup. An unreadable file is an error only once a key is needed.
+    pub(super) fn for_reading(&self) -> Keys {
+        let read = self.read();
+        let missing = match (&read, &self.key_file) {
+            (Err(error), _) => CliError::new(Exit::of_error(error), format!("{error:#}")),
+            (_, Some(path)) => CliError::new(
+                Exit::Usage,
+                format!("{} does not contain the key of this backup", path.display()),
+            ),
+            (_, None) => CliError::new(Exit::Usage, "this backup is encrypted: pass --key-file"),
+        };
+        Keys {
+            all: read.unwrap_or_default(),
+            missing,
+        }
+    }
+}
+
+pub(super) fn pem_refusal() -> anyhow::Error {
+    usage(format!("--key-file: {PEM_REFUSAL}"))
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let (text, _) = read_key_file(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let lines = key_lines(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| usage(format!("{}: {error}", path.display())))?;
-    Ok(lines.into_iter().map(BackupKey::of).collect())
+    let is_pem = has_public_key(&text);
+    let lines = key_lines(text.trim_start_matches('\u{feff}')).map_err(|error| {
+        let why = if is_pem {
+            PEM_REFUSAL.to_owned()
+        } else {
+            error.to_string()
+        };
+        usage(format!("{}: {why}", path.display()))
+    })?;
+    // Some tools print a description above the BEGIN line, which is public too. A generated key has no space.
+    Ok(lines
+        .into_iter()
+        .map(|line| BackupKey::of(line, has_public_key(line) || is_pem && line.contains(' ')))
+        .collect())
 }
 
 impl BackupKey {
-    fn of(line: &str) -> Self {
+    fn of(line: &str, is_public: bool) -> Self {
         let key = UnboundKey::new(&CHACHA20_POLY1305, &derive(line, b"backup")).expect("the length is right");
         Self {
             id: checksum(&derive(line, b"backup id"))[..16].to_owned(),
+            is_public,
             cipher: LessSafeKey::new(key),
         }
     }

@@ -1,4 +1,4 @@
-//! The file that describes a backup.
+//! The files that describe a backup. They are never encrypted.
 
 use std::fmt;
 
@@ -10,8 +10,31 @@ use xcron_core::backup::{BackupCheck, Inventory};
 
 pub(super) const FORMAT: u32 = 1;
 pub(super) const MANIFEST: &str = "manifest.json";
+pub(super) const SERIES: &str = "series.json";
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The first file of a series of a continuous backup. It names the owner, and orders the owner's series without a clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SeriesStart {
+    pub cluster: String,
+    /// How often the cluster's logs have gone backwards, as they do when its disks are reset to a snapshot.
+    pub epoch: u64,
+    /// The sum of the log positions of all groups.
+    pub position: u64,
+    pub began_ms: u64,
+}
+
+impl SeriesStart {
+    pub(super) fn encode(&self) -> anyhow::Result<Vec<u8>> {
+        Ok(serde_json::to_vec_pretty(&Checked::new(self)?)?)
+    }
+
+    /// Returns `None` for a damaged file.
+    pub(super) fn decode(file: &[u8]) -> Option<Self> {
+        serde_json::from_slice::<Checked<Self>>(file).ok()?.verified().ok()
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub format: u32,
     pub cluster: String,
@@ -27,7 +50,7 @@ pub(super) struct Manifest {
 }
 
 /// What releases before 0.3.0 ignore. It has a checksum of its own, because they compute theirs over the fields that they know.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Details {
     /// The digest that is printed: [`BackupCheck::content_digest`].
     pub content: Option<String>,

@@ -3,22 +3,25 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::backup::history::directory_in;
 use crate::backup::source::{Point, Source};
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::{complain, print, process};
-use xcron_core::backup::{BackupCheck, Provenance, RestoreStep};
+use xcron_core::apply::digest_of_row;
+use xcron_core::backup::{BackupCheck, BackupPart, BackupRow, Provenance, RestoreStep};
+use xcron_core::directory::{Directory, Edit};
+use xcron_core::stored::encode_directory;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_server::config::{Config, parse_groups};
 use xcron_server::node::Restoring;
 use xcron_types::backup::RestoreRequest;
 use xcron_types::cluster::ClusterFounded;
-use xcron_types::id::GroupCount;
-use xcron_types::instant::instant_ms;
+use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
 const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
@@ -30,6 +33,9 @@ const RISK: &str = "warning: tasks that were deleted after the backup, such as t
     To review them first, empty the directory and restore with --hold-runs";
 const REVIEW: &str = "        Tasks that were deleted after the backup are back: 'xcron cluster resume-runs --dry-run' lists what is overdue.\n";
 const EXACT: &str = "        The old cluster was frozen, so nothing is lost or repeated. If it has run since, restore again with --ran-since.\n";
+const STOP_OLD: &str = "  next: stop the old cluster, or both will run the tasks.\n";
+const REHEARSAL: &str =
+    "This is a rehearsal: the new cluster sends no callbacks or alerts, and cannot write to a backup.\n";
 /// A step is repeated so often while the node does not respond.
 const TRIES_MAX: u32 = 240;
 const PAUSE: Duration = Duration::from_millis(250);
@@ -45,10 +51,13 @@ pub(crate) struct Restore {
     /// The backup is of a frozen cluster, which was unfrozen afterwards
     #[arg(long)]
     ran_since: bool,
+    /// Make a cluster for inspection only, which can never send callbacks or write to a backup
+    #[arg(long)]
+    rehearsal: bool,
 }
 
 /// The settings of a store on this machine.
-pub(super) fn store_config() -> anyhow::Result<Config> {
+pub(crate) fn store_config() -> anyhow::Result<Config> {
     let mut config = Config::default();
     process::fit(&mut config, process::raise_open_files())?;
     // A replay has two stores.
@@ -58,8 +67,8 @@ pub(super) fn store_config() -> anyhow::Result<Config> {
 }
 
 impl Restore {
-    fn plan(&self, Source { manifest, .. }: &Source) -> anyhow::Result<(GroupCount, Provenance)> {
-        let at_ms = instant_ms(&manifest.began_at).context("the backup has no valid time")?;
+    fn plan(&self, source: &Source) -> anyhow::Result<(GroupCount, Provenance)> {
+        let (at_ms, manifest) = (source.at_ms()?, &source.manifest);
         if at_ms > SystemClock::default().wall_ms() {
             complain(
                 "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
@@ -77,6 +86,63 @@ impl Restore {
         ))
     }
 
+    /// Passes the parts of `source` to `take`, with the new cluster's lineage and rehearsal mark added to the directory.
+    ///
+    /// The marks travel as data, so no node ever runs without them.
+    async fn read_marked(
+        &self,
+        source: &mut Source,
+        mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
+    ) -> anyhow::Result<BackupCheck> {
+        let (cluster, seen, mut check) = (source.cluster().to_owned(), source.seen.clone(), BackupCheck::default());
+        let mut digest_change = 0;
+        let mark = async |mut part: BackupPart| {
+            if part.head.group == GroupId::DIRECTORY {
+                if part.from.is_empty() {
+                    let old = directory_in(&part)?;
+                    let lineage = old
+                        .lineage()
+                        .restored_from(&cluster, &seen, SystemClock::default().wall_ms());
+                    digest_change = replace_directory(&mut part.rows, &self.marked(old, Edit::lineage(&lineage))?);
+                }
+                part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);
+            }
+            check.add(&part)?;
+            take(part).await
+        };
+        source.read(mark).await?;
+        Ok(check)
+    }
+
+    fn marked(&self, mut directory: Directory, lineage: Edit) -> anyhow::Result<Directory> {
+        let mut edits = vec![Edit::follower_problem("")];
+        if self.rehearsal {
+            edits.extend([Edit::followed(None), Edit::rehearsal()]);
+        } else {
+            edits.push(lineage);
+        }
+        for edit in edits {
+            match directory.edited(&edit) {
+                Some(edited) => directory = edited,
+                None if self.rehearsal => bail!("too many flows have limits, so the rehearsal cannot be recorded"),
+                None => {
+                    complain("warning: too many flows have limits, so the new cluster may need a new backup location")
+                }
+            }
+        }
+        Ok(directory)
+    }
+
+    /// The text that a finished restore prints. `next` does not apply to a rehearsal.
+    fn report(&self, groups: GroupCount, source: &Source, next: &[&str]) -> String {
+        let next = if self.rehearsal {
+            REHEARSAL.to_owned()
+        } else {
+            next.concat()
+        };
+        format!("restored into {} groups: {}\n{next}", groups.get(), source.manifest)
+    }
+
     pub(super) async fn fill(&self, location: &str, data: PathBuf, hold_firing: bool) -> anyhow::Result<String> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
@@ -84,7 +150,7 @@ impl Restore {
         let (groups, provenance) = self.plan(&source)?;
         let (config, holds) = (
             Config { data, groups, ..config },
-            hold_firing || self.point.is_given() || source.is_replayed(),
+            hold_firing || self.rehearsal || self.point.is_given() || source.is_replayed(),
         );
         let mut restoring = Restoring::begin(&config)?;
         restoring.set_provenance(provenance);
@@ -92,21 +158,16 @@ impl Restore {
             restoring.hold_firing();
         }
         let unusable = || format!("not restored; empty {} before trying again", config.data.display());
-        let found = source
-            .read(async |part| Ok(restoring.add(part)?))
+        let check = self
+            .read_marked(&mut source, async |part| Ok(restoring.add(part)?))
             .await
             .with_context(unusable)?;
         let is_exact = restoring.is_exact();
-        restoring.finish(found).await.with_context(unusable)?;
+        restoring.finish(check.finish()?).await.with_context(unusable)?;
         if !holds && !is_exact {
             complain(RISK);
         }
-        Ok(format!(
-            "restored into {} groups: {}\n{RESTORED}{}",
-            groups.get(),
-            source.manifest,
-            advice(holds, is_exact)
-        ))
+        Ok(self.report(groups, &source, &[RESTORED, &advice(holds, is_exact)]))
     }
 
     pub(crate) async fn upload(
@@ -131,11 +192,8 @@ impl Restore {
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
         let (groups, provenance) = self.plan(&source)?;
-        let (mut request, mut check, has_run_since) = (
-            RestoreRequest::default(),
-            BackupCheck::default(),
-            provenance.has_run_since,
-        );
+        let (mut request, has_run_since) = (RestoreRequest::default(), provenance.has_run_since);
+        request.rehearsal = self.rehearsal.then_some(true);
         request.restore = u32::try_from(SystemEntropy::default().next_u64() >> 32)?;
         send(
             api,
@@ -147,27 +205,34 @@ impl Restore {
             },
         )
         .await?;
-        let found = source
-            .read(async |part| {
-                check.add(&part)?;
+        let check = self
+            .read_marked(&mut source, async |part| {
                 request.number += 1;
                 send(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
             })
             .await?;
         request.number += 1;
         loop {
-            if let Some(founded) = send(api, &mut request, &RestoreStep::Finish(found)).await? {
+            if let Some(founded) = send(api, &mut request, &RestoreStep::Finish(check.finish()?)).await? {
                 let advice = advice(true, check.is_frozen() && !has_run_since);
-                print(&format!(
-                    "restored into {} groups: {}\n  next: stop the old cluster, or both will run the tasks.\n{advice}",
-                    groups.get(),
-                    source.manifest
-                ))?;
+                print(&self.report(groups, &source, &[STOP_OLD, &advice]))?;
                 return Ok(founded);
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
+}
+
+/// Replaces the directory's row, which is the first of its group. Returns the change of the group's digest.
+fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
+    let (key, new) = (TaskKey([0; 16]), encode_directory(directory));
+    let mut change = digest_of_row(key, &new);
+    if let Some(BackupRow::Directory(old)) = rows.first() {
+        change = change.wrapping_sub(digest_of_row(key, old));
+        rows.remove(0);
+    }
+    rows.insert(0, BackupRow::Directory(new.into()));
+    change
 }
 
 fn advice(holds: bool, is_exact: bool) -> String {

@@ -6,15 +6,15 @@
 use std::fmt::Write;
 use std::num::NonZeroUsize;
 
-use crate::backup::location::Location;
+use crate::backup::location::{Location, inside};
 use crate::complain;
 use crate::exit::Exit;
 use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 /// An unfinished backup of this age was abandoned, in milliseconds. A younger one may still be running.
-const ABANDONED_MS: u64 = 24 * 60 * 60 * 1_000;
+pub(super) const ABANDONED_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// What the names of continuous backups end with. Each kind is rotated by itself.
+/// The suffix of the directories of a continuous backup. Each kind is rotated by itself.
 pub(super) const CONTINUOUS: &str = "-continuous";
 
 /// The name of a backup that begins at this instant. It has no colons, which some file systems refuse.
@@ -23,40 +23,26 @@ pub(super) fn name_at(at_ms: u64) -> String {
 }
 
 /// The reverse of [`name_at`]; `None` for any other name.
-fn time_of(name: &str) -> Option<u64> {
+pub(super) fn time_of(name: &str) -> Option<u64> {
     let (day, time) = name.split_once('T')?;
     instant_ms(&format!("{day}T{}", time.replace('-', ":"))).filter(|at_ms| name_at(*at_ms) == name)
 }
 
-pub(super) fn inside(location: &str, name: &str) -> String {
-    format!("{}/{name}", location.strip_suffix('/').unwrap_or(location))
-}
-
-/// The times and paths of the backups of one kind, newest first.
-pub(super) async fn list(location: &str, suffix: &str) -> anyhow::Result<Vec<(u64, String)>> {
+/// The times and paths of the single backups in a location, newest first.
+pub(super) async fn list(location: &str) -> anyhow::Result<Vec<(u64, String)>> {
     let children = Location::open(location).await?.children().await?;
     let mut found: Vec<_> = children
         .iter()
-        .filter_map(|name| Some((time_of(name.strip_suffix(suffix)?)?, inside(location, name))))
+        .filter_map(|name| Some((time_of(name)?, inside(location, name))))
         .collect();
     found.sort_unstable_by(|a, b| b.cmp(a));
     Ok(found)
 }
 
 /// Keeps the backup that began at `own_ms` and the newest others of `cluster`, `keep` in all. Returns a line for each removed one.
-pub(super) async fn prune(
-    location: &str,
-    suffix: &str,
-    own_ms: u64,
-    cluster: &str,
-    keep: NonZeroUsize,
-) -> anyhow::Result<String> {
+pub(super) async fn prune(location: &str, own_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
     let (mut kept, mut removed) = (1, String::new());
-    for (at_ms, path) in list(location, suffix)
-        .await?
-        .into_iter()
-        .filter(|(at_ms, _)| *at_ms != own_ms)
-    {
+    for (at_ms, path) in list(location).await?.into_iter().filter(|(at_ms, _)| *at_ms != own_ms) {
         let backup = Location::open(&path).await?;
         let is_surplus = match backup.manifest().await {
             Ok(manifest) if manifest.cluster == cluster => {

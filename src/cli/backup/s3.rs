@@ -1,7 +1,6 @@
 //! The way to a bucket of S3: the variables, the keys of a path, and what an error of the store means.
 //!
-//! `object_store` panics at the first request if a value makes no valid URL or header, so every value is checked here. Used only by
-//! `location.rs`.
+//! `object_store` panics at the first request if a value makes no valid URL or header, so every value is checked here.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -74,6 +73,21 @@ impl Variables {
         } else {
             Credentials::Instance
         }
+    }
+
+    /// Whether the credentials expire without being renewed. The library renews those of a role by itself.
+    pub(super) fn are_temporary(&self) -> bool {
+        self.credentials() == Credentials::Keys && self.get(Key::Token).is_some()
+    }
+
+    /// Adds a checksum header to every write. This is not the default, because some stores refuse the header.
+    pub(super) fn with_checksums(mut self) -> Self {
+        self.0.push(Variable {
+            name: "AWS_CHECKSUM_ALGORITHM".to_owned(),
+            key: Key::Checksum,
+            value: "sha256".to_owned(),
+        });
+        self
     }
 
     /// Sends no request yet.
@@ -185,7 +199,15 @@ pub(super) fn lacks_bucket(error: &object_store::Error) -> bool {
     element(&error.to_string(), "Code") == Some("NoSuchBucket")
 }
 
-/// What has happened, and what to do next.
+/// Whether the store refused a write for lack of a checksum, as buckets with Object Lock do.
+pub(super) fn wants_checksum(error: &object_store::Error) -> bool {
+    let message = element(&error.to_string(), "Message")
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    message.contains("content-md5") || message.contains("x-amz-checksum")
+}
+
+/// Describes an error of the store, and says what to do next.
 pub(super) fn explain(error: &object_store::Error, bucket: &str, credentials: Credentials) -> (String, String) {
     if lacks_bucket(error) {
         let next = "check its name and AWS_ENDPOINT, or create the bucket";

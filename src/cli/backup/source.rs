@@ -1,5 +1,6 @@
-//! What a restore reads: a backup, or a continuous one that is replayed up to a point in time.
+//! The input of a restore: a single backup, or a continuous one that is replayed up to a point in time.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -7,12 +8,14 @@ use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
 use tempfile::TempDir;
 
-use crate::backup::key::KeyFile;
-use crate::backup::location::{Location, REQUESTS_AT_ONCE, log_name};
+use crate::backup::history::{self, Tip};
+use crate::backup::key::{KeyFile, Keys, PUBLIC_KEY_WARNING};
+use crate::backup::location::{Location, REQUESTS_AT_ONCE, is_denied, log_name};
 use crate::backup::manifest::{MANIFEST, Manifest};
-use crate::backup::rotation::{self, CONTINUOUS};
+use crate::backup::series::{self, Series};
+use crate::complain;
 use crate::exit::{CliError, Exit, usage};
-use xcron_core::backup::log::ChainLink;
+use xcron_core::backup::log::{ChainLink, LogRead};
 use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
 use xcron_server::config::Config;
 use xcron_server::node::{Replaying, Restoring};
@@ -27,6 +30,9 @@ pub(crate) struct Point {
     /// In a continuous backup: a time such as 2026-12-24T07:59:00+08:00, or latest [default: latest]
     #[arg(long, value_name = "TIME", value_parser = parse_until)]
     until: Option<u64>,
+    /// The id of the cluster whose history to read, if several clusters have written to the location
+    #[arg(long, value_name = "ID")]
+    history: Option<String>,
     #[command(flatten)]
     keys: KeyFile,
 }
@@ -37,11 +43,17 @@ fn parse_until(text: &str) -> Result<u64, &'static str> {
         .ok_or("must be latest, or a time with its offset, such as 2026-12-24T07:59:00Z")
 }
 
-pub(super) struct Source {
+pub(crate) struct Source {
     location: Location,
-    /// After a replay, it describes the result.
-    pub manifest: Manifest,
+    /// After a replay, the manifest describes the result.
+    pub(super) manifest: Manifest,
+    /// Where each history at the location ended when this source was opened.
+    pub(super) seen: Vec<Tip>,
     replayed: Option<(Replaying, TempDir)>,
+    /// The last entry that the replayed state has of each group.
+    positions: Vec<u64>,
+    /// The log objects after the replayed ones, series by series.
+    later: Vec<(Location, RangeInclusive<u64>)>,
 }
 
 /// Names what is wrong, and offers the last point before it.
@@ -63,56 +75,109 @@ impl Point {
         self.until.unwrap_or(LATEST) == LATEST
     }
 
-    /// A replay needs room for all tasks in `scratch`.
-    pub(super) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
-        let location = Location::open(text).await?;
-        let (manifest, inside) = tokio::join!(location.manifest(), rotation::list(text, CONTINUOUS));
-        let inside = inside.unwrap_or_default();
-        let all = match manifest {
-            // An older release may have put a single backup beside them.
-            _ if !inside.is_empty() => inside,
-            Ok(manifest) if manifest.details.ended_ms.is_some() => vec![(0, text.to_owned())],
-            Ok(manifest) if self.is_latest() => return self.unlock(location, manifest),
-            Ok(_) => {
-                return Err(usage(format!(
-                    "{text} is not a continuous backup, so --until cannot choose a time"
-                )));
+    /// Opens the backup at `text` at this point. A replay needs room for all tasks in `scratch`.
+    pub(crate) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
+        let (root, keys) = (Location::open(text).await?, self.keys.for_reading());
+        let (manifest, names) = tokio::join!(root.manifest(), series::names(&root));
+        match (names, &manifest) {
+            // A release before 0.3.0 may have put a single backup beside the series, which must not hide them.
+            (Ok(names), _) if !names.is_empty() => {
+                let histories = series::survey(&root, &keys.all).await?;
+                if !histories.is_empty() {
+                    let chosen =
+                        history::choose(&histories, self.history.as_ref(), self.until.unwrap_or(LATEST), &keys);
+                    let history = &histories[&chosen.await.with_context(|| text.to_owned())?];
+                    let mut source = self.replay(text, history, &keys, scratch, config).await?;
+                    source.seen = histories.values().flat_map(|history| history::tips(history)).collect();
+                    source.seen.sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
+                    return Ok(source);
+                }
             }
-            Err(error) => return Err(error),
-        };
-        let (until_ms, mut unfinished, mut earliest_ms) = (self.until.unwrap_or(LATEST), None, None);
-        for (index, (at_ms, path)) in all.iter().enumerate() {
-            let older = |error: anyhow::Error| match all.get(index + 1) {
-                Some((_, older)) => CliError::new(Exit::Failed, format!("{path}: {error:#}"))
+            (Ok(_), _) => {}
+            // A single backup needs only s3:GetObject.
+            (Err(error), Ok(_)) if is_denied(&error) => {
+                complain(&format!(
+                    "warning: {text} may not be listed, so only its own {MANIFEST} is considered"
+                ));
+            }
+            (Err(error), _) => {
+                // A read names a missing bucket or permission more exactly than a listing does.
+                root.read(MANIFEST).await?;
+                return Err(error);
+            }
+        }
+        let manifest = manifest?;
+        if let Some(wanted) = self.history.as_ref().filter(|wanted| **wanted != manifest.cluster) {
+            let text = format!("{text} is a backup of cluster {}, not of {wanted:?}", manifest.cluster);
+            return Err(CliError::new(Exit::NotFound, text).into());
+        }
+        if manifest.details.ended_ms.is_some() {
+            let history = [Series::inspect(root, &keys.all).await?];
+            self.replay(text, &history, &keys, scratch, config).await
+        } else if self.is_latest() {
+            Source::unlock(root, manifest, &keys)
+        } else {
+            Err(usage(format!(
+                "{text} is not a continuous backup, so --until cannot choose a time"
+            )))
+        }
+    }
+
+    /// Replays the latest series of `history` whose base is old enough.
+    async fn replay(
+        &self,
+        text: &str,
+        history: &[Series],
+        keys: &Keys,
+        scratch: &Path,
+        config: &Config,
+    ) -> anyhow::Result<Source> {
+        let (until_ms, mut earliest_ms) = (self.until.unwrap_or(LATEST), None);
+        for (index, series) in history.iter().enumerate() {
+            let path = &series.location.text;
+            let older = |error: anyhow::Error| match history[index + 1..].iter().find(|older| older.manifest.is_some())
+            {
+                // An error of the store is no reason to settle for older data.
+                Some(older) if !error.is::<CliError>() => CliError::new(Exit::Failed, format!("{path}: {error:#}"))
                     .next(format!(
-                        "the last whole point before it is the end of {older}: use that location"
+                        "the last whole point before it is the end of {}: use that location",
+                        older.location.text
                     ))
                     .into(),
-                None => error.context(path.clone()),
+                _ => error.context(path.clone()),
             };
-            let location = Location::open(path).await?;
-            let manifest = match location.manifest().await {
-                Err(error) if Exit::of_error(&error) == Exit::NotFound || *at_ms > until_ms => {
-                    unfinished.get_or_insert((*at_ms, location));
-                    continue;
-                }
-                manifest => manifest.map_err(older)?,
+            let manifest = match series.manifest.clone() {
+                Some(manifest) => manifest,
+                None if series.finished_ms.is_none() || series.start.began_ms > until_ms => continue,
+                None => series.location.manifest().await.map_err(older)?,
             };
             if manifest.details.ended_ms > Some(until_ms) {
                 earliest_ms = manifest.details.ended_ms;
                 continue;
             }
-            let mut source = self.unlock(location, manifest)?;
+            let mut source = Source::unlock(series.location.clone(), manifest, keys)?;
             std::fs::create_dir_all(scratch).with_context(|| format!("cannot create {}", scratch.display()))?;
             let directory = TempDir::with_prefix_in(Restoring::SCRATCH_PREFIX, scratch)?;
             let mut replaying = Replaying::begin(directory.path(), config)?;
-            source
-                .read(async |part| Ok(replaying.add(part)?))
+            let add = async |part: BackupPart| {
+                source
+                    .positions
+                    .extend(part.from.is_empty().then_some(part.head.log_index));
+                Ok(replaying.add(part)?)
+            };
+            read_parts(&source.location, &source.manifest, add)
                 .await
                 .map_err(older)?;
-            let end_ms = source.replay(&mut replaying, until_ms).await?;
-            if let Some((at_ms, newer)) = unfinished.filter(|_| self.is_latest()) {
-                source.refuse_later(newer, at_ms, end_ms).await?;
+            let end_ms = source.replay(&mut replaying, series.length, until_ms).await?;
+            for newer in history[..index].iter().rev() {
+                if self.is_latest() && goes_further(newer, series, end_ms) {
+                    let text = format!(
+                        "{}/{MANIFEST} is missing: the newest base is unfinished or lost",
+                        newer.location.text
+                    );
+                    return Err(offer(text, end_ms));
+                }
+                source.later.push((newer.location.clone(), 1..=newer.length));
             }
             source.replayed = Some((replaying, directory));
             return Ok(source);
@@ -123,30 +188,56 @@ impl Point {
         );
         Err(CliError::new(Exit::NotFound, format!("{text} cannot be restored to that time: {why}")).into())
     }
+}
 
-    fn unlock(&self, mut location: Location, manifest: Manifest) -> anyhow::Result<Source> {
-        location.key = manifest.details.key.as_ref().map(|id| self.keys.find(id)).transpose()?;
-        Ok(Source {
-            location,
-            manifest,
-            replayed: None,
-        })
-    }
+/// Whether a series without a base proves that the cluster went on after `replayed`, which ends at `end_ms`.
+fn goes_further(unfinished: &Series, replayed: &Series, end_ms: u64) -> bool {
+    let at_ms = unfinished.end.map_or(unfinished.start.began_ms, |end| end.at_ms);
+    let is_ahead = unfinished.reach() > replayed.reach() || unfinished.end.is_none() && at_ms > end_ms;
+    // A running follower extends both series while they are read, so a small lead proves nothing.
+    is_ahead && at_ms.abs_diff(end_ms) > SHORTFALL_MS_MAX
 }
 
 impl Source {
-    pub(super) fn is_replayed(&self) -> bool {
+    fn unlock(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
+        location.key = keys.find(manifest.details.key.as_ref())?;
+        if location.key.as_ref().is_some_and(|key| key.is_public) {
+            complain(&format!("warning: {PUBLIC_KEY_WARNING}"));
+        }
+        Ok(Self {
+            location,
+            manifest,
+            seen: Vec::new(),
+            replayed: None,
+            positions: Vec::new(),
+            later: Vec::new(),
+        })
+    }
+
+    pub(crate) fn is_replayed(&self) -> bool {
         self.replayed.is_some()
     }
 
+    /// The id of the cluster that was backed up.
+    pub(crate) fn cluster(&self) -> &str {
+        &self.manifest.cluster
+    }
+
+    /// The source has every write that was acknowledged before this time.
+    pub(crate) fn at_ms(&self) -> anyhow::Result<u64> {
+        instant_ms(&self.manifest.began_at).context("the backup has no valid time")
+    }
+
     /// Applies the objects that have no write after `until_ms`. Returns the point that it has reached.
-    async fn replay(&mut self, replaying: &mut Replaying, until_ms: u64) -> anyhow::Result<u64> {
-        let Self { location, manifest, .. } = self;
-        let (mut link, mut end_ms, length) = (
-            ChainLink::default(),
-            manifest.details.ended_ms.unwrap_or(0),
-            location.log_length().await?,
-        );
+    async fn replay(&mut self, replaying: &mut Replaying, length: u64, until_ms: u64) -> anyhow::Result<u64> {
+        let Self {
+            location,
+            manifest,
+            positions,
+            later,
+            ..
+        } = self;
+        let (mut link, mut end_ms, mut applied) = (ChainLink::default(), manifest.details.ended_ms.unwrap_or(0), 0);
         let (mut objects, progress) = (
             stream::iter(1..=length)
                 .map(|number| location.log_object(number))
@@ -170,6 +261,9 @@ impl Source {
                 Ok(object)
             }) {
                 Err(_) if end_ms == until_ms => break,
+                Err(error) if error.is::<CliError>() => {
+                    return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(end_ms))));
+                }
                 object => object.map_err(broken)?,
             };
             if object.read.ended_ms > until_ms {
@@ -177,12 +271,17 @@ impl Source {
                 break;
             }
             replaying.replay(&object.read).map_err(|error| broken(error.into()))?;
+            applied += 1;
+            for (position, slice) in positions.iter_mut().zip(&object.read.slices) {
+                *position = slice.last().max(*position);
+            }
             if object.read.is_whole() {
                 manifest.began_at = rfc3339_ms(object.read.began_ms);
             }
             (link, end_ms, manifest.details.secrets) =
                 (object.checksum, end_ms.max(object.read.ended_ms), object.read.secrets);
         }
+        later.push((location.clone(), applied + 1..=length));
         let is_short = next_ms.is_none() || instant_ms(&manifest.began_at).unwrap_or(0) + SHORTFALL_MS_MAX < until_ms;
         if is_short && until_ms != LATEST && until_ms != end_ms {
             let next = next_ms.map_or_else(
@@ -197,24 +296,39 @@ impl Source {
         Ok(end_ms)
     }
 
-    /// A newer series without a base proves that the cluster went on, if its log reaches further.
-    async fn refuse_later(&self, mut newer: Location, at_ms: u64, end_ms: u64) -> anyhow::Result<()> {
-        newer.key.clone_from(&self.location.key);
-        let last = newer.log_object(newer.log_length().await?).await;
-        if last.map_or(at_ms, |last| last.read.ended_ms) > end_ms + SHORTFALL_MS_MAX {
-            return Err(offer(
-                format!(
-                    "{}/{MANIFEST} is missing: the newest base is unfinished or lost",
-                    newer.text
-                ),
-                end_ms,
-            ));
+    /// Passes the rest of the history's log to `take`, in order and with no entry twice. A gap is an error.
+    pub(crate) async fn read_later(
+        &self,
+        mut take: impl AsyncFnMut(LogRead) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut positions = self.positions.clone();
+        for (location, numbers) in &self.later {
+            let objects = stream::iter(numbers.clone()).map(|number| location.log_object(number));
+            let mut objects = objects.buffered(REQUESTS_AT_ONCE);
+            while let Some(object) = objects.next().await {
+                let unreadable = || {
+                    format!(
+                        "cannot read a log object of {}; is its key in --key-file?",
+                        location.text
+                    )
+                };
+                let mut read = object.with_context(unreadable)?.read;
+                for (position, slice) in positions.iter_mut().zip(&mut read.slices) {
+                    let gap = || format!("the backup has a gap before {}", rfc3339_ms(read.began_ms));
+                    let known = usize::try_from(position.checked_sub(slice.after).with_context(gap)?)?;
+                    slice.digest = slice.digest.filter(|_| known <= slice.entries.len());
+                    slice.entries.drain(..known.min(slice.entries.len()));
+                    slice.after = *position;
+                    *position = slice.last();
+                }
+                take(read).await?;
+            }
         }
         Ok(())
     }
 
     /// Checks each part, and passes it to `take`.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &mut self,
         mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<Inventory> {

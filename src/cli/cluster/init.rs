@@ -22,7 +22,7 @@ const START_TRIES: u32 = 20;
 const WAIT_MAX: Duration = Duration::from_mins(2);
 
 #[derive(Debug, clap::Args)]
-#[command(group(clap::ArgGroup::new("of_backup").args(["until", "key_file", "groups", "ran_since", "new_secret"]).multiple(true).requires("from_backup")))]
+#[command(group(clap::ArgGroup::new("of_backup").args(["until", "history", "rehearsal", "key_file", "groups", "ran_since", "new_secret"]).multiple(true).requires("from_backup")))]
 pub(super) struct Args {
     /// Return before all groups are replicated; until they are, losing a disk can lose tasks
     #[arg(long)]

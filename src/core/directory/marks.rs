@@ -17,6 +17,13 @@ pub(super) const LAST_BACKUP: &str = "xcron.internal/last-backup";
 const FOLLOWED: &str = "xcron.internal/followed";
 const RESTORED: &str = "xcron.internal/restored";
 const FROZEN: &str = "xcron.internal/frozen";
+const LINEAGE: &str = "xcron.internal/lineage";
+const REHEARSAL: &str = "xcron.internal/rehearsal";
+const FOLLOWER_PROBLEM: &str = "xcron.internal/follower-problem";
+
+/// Maximum length of each list in a [`Lineage`], because every node keeps the directory in memory.
+const LINEAGE_MAX: usize = 64;
+const PROBLEM_CHARS_MAX: usize = 1_000;
 
 /// From this lag on, the continuous backup is a problem in the status.
 const LAG_MS_MAX: u64 = 2 * 60_000;
@@ -67,7 +74,66 @@ impl Restored {
     }
 }
 
+/// The clusters from which this cluster's data came, by restores and recoveries.
+///
+/// A backup location uses the lineage to refuse unrelated clusters, and to tell which history replaces which.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Lineage {
+    /// The id of the cluster that last had a follower on this data. Empty just after a restore.
+    cluster: String,
+    /// The ids of the earlier clusters, nearest first.
+    pub ancestors: Vec<String>,
+    /// When the data left the nearest ancestor.
+    pub since_ms: u64,
+    /// The open-ended series that the restore saw at the backup location: cluster id, start time and number of log objects.
+    pub seen: Vec<(String, u64, u64)>,
+}
+
+impl Lineage {
+    /// The lineage of `cluster`, which has the data now. A different recorded id becomes an ancestor: a recovery has changed it.
+    #[must_use]
+    pub fn held_by(mut self, cluster: &str, now_ms: u64) -> Self {
+        let previous = std::mem::replace(&mut self.cluster, cluster.to_owned());
+        if !previous.is_empty() && previous != cluster {
+            self.ancestors.insert(0, previous);
+            self.ancestors.truncate(LINEAGE_MAX);
+            self.since_ms = now_ms;
+        }
+        self
+    }
+
+    /// The lineage of a new cluster that is restored from a backup of `source`.
+    #[must_use]
+    pub fn restored_from(self, source: &str, seen: &[(String, u64, u64)], now_ms: u64) -> Self {
+        Self {
+            seen: seen.iter().take(LINEAGE_MAX).cloned().collect(),
+            ..self.held_by(source, now_ms).held_by("", now_ms)
+        }
+    }
+}
+
 impl Edit {
+    pub fn lineage(mark: &Lineage) -> Self {
+        Self::mark(LINEAGE, Some(mark))
+    }
+
+    /// Makes the cluster a restore rehearsal. No edit undoes this.
+    pub fn rehearsal() -> Self {
+        Self::mark(REHEARSAL, Some(true))
+    }
+
+    /// Records the problem that the backup follower reports, as one line. An empty text clears it.
+    pub fn follower_problem(text: &str) -> Self {
+        let line: String = text
+            .replace(char::is_control, " ")
+            .chars()
+            .take(PROBLEM_CHARS_MAX)
+            .collect();
+        Self::mark(FOLLOWER_PROBLEM, Some(line).filter(|line| !line.is_empty()))
+    }
+
     /// Records that a backup was completed at this instant.
     pub fn backed_up(at_ms: u64) -> Self {
         let note = String::new();
@@ -113,6 +179,15 @@ impl Directory {
         self.mark(RESTORED)
     }
 
+    pub fn lineage(&self) -> Lineage {
+        self.mark(LINEAGE).unwrap_or_default()
+    }
+
+    /// Whether the cluster is a restore rehearsal, which sends no callbacks or alerts and cannot be backed up.
+    pub fn is_rehearsal(&self) -> bool {
+        self.flows.contains_key(REHEARSAL)
+    }
+
     pub(crate) fn without_marks(mut self) -> Self {
         self.flows.retain(|key, _| !key.starts_with(PREFIX));
         Self {
@@ -128,7 +203,7 @@ impl Directory {
 
     /// Whether no node may begin a callback.
     pub fn holds_firing(&self) -> bool {
-        self.firing_held_ms.is_some() || self.is_frozen()
+        self.firing_held_ms.is_some() || self.is_frozen() || self.is_rehearsal()
     }
 
     fn mark<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
@@ -137,6 +212,11 @@ impl Directory {
 
     /// The line in the cluster's status while firing is held.
     pub fn hold_problem(&self) -> Option<String> {
+        if self.is_rehearsal() {
+            return Some(
+                "This cluster is a restore rehearsal: it never runs tasks, and cannot be backed up".to_owned(),
+            );
+        }
         if self.is_frozen() {
             return Some(
                 "The cluster is frozen: no task runs or changes. To go on, run 'xcron cluster unfreeze'".to_owned(),
@@ -163,7 +243,9 @@ impl Directory {
             (self.firing_held_ms.is_some() || now_ms < mark.at_ms + SECRET_CHECKED_MS)
                 && crate::backup::is_other_secret(&mark.secrets, secrets)
         };
-        lag.into_iter().chain(
+        let reported = self.followed().and(self.mark::<String>(FOLLOWER_PROBLEM));
+        let reported = reported.map(|line| format!("The continuous backup has a problem: {line}"));
+        lag.into_iter().chain(reported).chain(
             self.restored()
                 .filter(is_other)
                 .map(|_| crate::backup::OTHER_SECRET.to_owned()),

@@ -37,11 +37,12 @@ static READ: Operation = Operation {
     summary: "Read a group for a backup",
     description: "Used by `xcron backup create`. The `Link` header points to the group's next part; it works once, within a minute.",
     scope: Some(Scope::Admin),
-    problems: &[READS],
+    problems: &[READS, &[Code::DeliveryPaused]],
     ..Operation::get("/v1/backup")
 };
 
 async fn read(State(api): Shared, QueryFirst(query): QueryFirst<BackupQuery>) -> Result<Page<Binary>, ApiError> {
+    refuse_rehearsal(&api)?;
     let bad_cursor = || ApiError::malformed("`cursor` is invalid or has expired; read the group again from the start");
     let cursor = query.cursor.as_deref().map(BackupCursor::parse);
     let cursor = cursor.map(|parsed| parsed.ok_or_else(bad_cursor)).transpose()?;
@@ -79,7 +80,7 @@ static LOG: Operation = Operation {
     summary: "Read the new entries of all groups",
     description: "Used by `xcron backup follow`. Sets the metric `xcron_continuous_backup_timestamp_seconds`.",
     scope: Some(Scope::Admin),
-    problems: &[READS],
+    problems: &[READS, &[Code::DeliveryPaused]],
     examples: &["{}"],
     ..Operation::post("/v1/backup/log")
 };
@@ -89,6 +90,7 @@ async fn read_log(
     Context { limit, .. }: Context,
     Json(request): Json<BackupLogRequest>,
 ) -> Result<Binary, ApiError> {
+    refuse_rehearsal(&api)?;
     let (cluster, directory, began_ms) = (format!("{:032x}", api.cluster.id()), known(&api)?, api.clock.wall_ms());
     let (request, last) = (
         Some(request)
@@ -96,6 +98,7 @@ async fn read_log(
             .unwrap_or_default(),
         directory.followed(),
     );
+    let mut marks = Vec::from_iter(request.problem.as_deref().map(Edit::follower_problem));
     if request.stop {
         edit(&api, limit, Edit::followed(None)).await?;
     } else if let Some(saved_ms) = request.saved_at.map(|at| at.as_millis().min(began_ms))
@@ -104,18 +107,20 @@ async fn read_log(
         let restorable_ms = last
             .filter(|_| !request.restorable)
             .map_or(saved_ms, |last| last.restorable_ms);
-        // The other groups are saved even while the directory has no leader.
-        drop(
-            edit(
-                &api,
-                Some(RECORD_TIMEOUT),
-                Edit::followed(Some(Followed {
-                    saved_ms,
-                    restorable_ms,
-                })),
-            )
-            .await,
-        );
+        marks.push(Edit::followed(Some(Followed {
+            saved_ms,
+            restorable_ms,
+        })));
+        marks.push(Edit::lineage(&directory.lineage().held_by(&cluster, began_ms)));
+    }
+    for mark in marks {
+        if directory
+            .edited(&mark)
+            .is_some_and(|next| next.revision != directory.revision)
+        {
+            // The follower repeats these marks, and the other groups must be saved even while the directory has no leader.
+            drop(edit(&api, Some(RECORD_TIMEOUT), mark).await);
+        }
     }
     let read = of_groups(
         limit,
@@ -132,6 +137,17 @@ async fn read_log(
         ..read
     };
     Ok(Binary(read.encode().into()))
+}
+
+/// Fails on a restore rehearsal, so that no client of any release can resume it or write it to a backup location.
+pub(super) fn refuse_rehearsal(api: &ApiState) -> Result<(), ApiError> {
+    if known(api)?.is_rehearsal() {
+        return Err(ApiError::new(
+            Code::DeliveryPaused,
+            "this cluster is a restore rehearsal, so it cannot run tasks or be backed up; for that, restore without --rehearsal",
+        ));
+    }
+    Ok(())
 }
 
 pub(super) fn own_fingerprints(api: &ApiState) -> Vec<String> {

@@ -7,7 +7,7 @@ use xcron_types::json::Timestamp;
 use crate::Shared;
 use crate::http::operation::{Operation, READS};
 use crate::http::{ApiError, Context, Json, QueryFirst, Routes};
-use crate::v1::backup::of_groups;
+use crate::v1::backup::{of_groups, refuse_rehearsal};
 use crate::v1::directory::{edit, known};
 use xcron_cluster::router::continuity::OverdueCursor;
 use xcron_core::directory::{Edit, Restored};
@@ -118,7 +118,7 @@ static RESUME_FIRING: Operation = Operation {
     summary: "Resume runs after a restore or recovery",
     description: "Overdue tasks then follow their `misfire` policy. Has no effect unless runs are on hold.",
     scope: Some(Scope::Operate),
-    problems: &[&[Code::Unknown]],
+    problems: &[&[Code::Unknown, Code::DeliveryPaused]],
     ..Operation::post("/v1/cluster/resume-firing")
 };
 
@@ -127,6 +127,7 @@ async fn resume_firing(
     Context { limit, .. }: Context,
     QueryFirst(query): QueryFirst<ResumeQuery>,
 ) -> Result<Json<FiringResumed>, ApiError> {
+    refuse_rehearsal(&api)?;
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = known(&api)?;
         if let Some(held_ms) = directory.firing_held_ms {

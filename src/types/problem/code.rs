@@ -134,7 +134,7 @@ codes! {
         "The task is due within 100 ms, or its current run has no outcome yet."
         "Read the task again in a moment, then retry.";
     DeliveryPaused: 409 "delivery_paused" "Delivery is paused"
-        "The callback's flow is paused, or all runs are on hold, so no test call is sent."
+        "The callback's flow is paused, or all runs are on hold, so no test call is sent. A restore rehearsal also refuses to be resumed or backed up."
         "Resume the flow, or ask an operator to.";
     NotRunning: 409 "not_running" "No run to cancel"
         "The task has no run that is running or waiting for a retry, or none with this `fire_id`."

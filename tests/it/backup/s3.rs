@@ -1,5 +1,7 @@
 //! Backups in S3. The store is a small one of this file, on loopback, and the credentials are made up.
 
+mod errors;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use url::form_urlencoded;
 
+use crate::backup::follower::{Follower, health_shows};
 use crate::harness::node::{Node, Place};
 
 /// What the store does wrong.
@@ -34,6 +37,13 @@ enum Fault {
     /// Another manifest appears with the first part, and conditions are ignored.
     IsOvertakenAndIgnoresConditions,
     DeniesAll,
+    DeniesListing,
+    /// Refuses a write without a checksum, as a bucket with Object Lock does.
+    NeedsChecksums,
+    /// Acknowledges the parts of a base, but stores other bytes.
+    DamagesParts,
+    /// Responds to the call with this number, counted from 1, with this status.
+    FailsCall(usize, u16),
 }
 
 /// The bucket `b`.
@@ -41,6 +51,7 @@ enum Fault {
 struct Bucket {
     objects: BTreeMap<String, Bytes>,
     fault: Fault,
+    calls: usize,
 }
 
 fn error(status: u16, code: &str) -> (u16, Bytes) {
@@ -60,9 +71,26 @@ impl Bucket {
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
         let query: BTreeMap<_, _> = query.into_owned().collect();
         let (bucket, key) = path[1..].split_once('/').unwrap_or((&path[1..], ""));
+        self.calls += 1;
+        if let Fault::FailsCall(number, status) = self.fault
+            && number == self.calls
+        {
+            return error(status, if status == 403 { "AccessDenied" } else { "Injected" });
+        }
         match head.method.as_str() {
             _ if self.fault == Fault::DeniesAll => error(403, "AccessDenied"),
             _ if bucket != "b" => error(404, "NoSuchBucket"),
+            "GET" if key.is_empty() && self.fault == Fault::DeniesListing => error(403, "AccessDenied"),
+            "PUT" if self.fault == Fault::NeedsChecksums && !head.headers.contains_key("x-amz-checksum-sha256") => {
+                let message = "Content-MD5 OR x-amz-checksum- HTTP header is required";
+                (
+                    400,
+                    format!("<Error><Code>InvalidRequest</Code><Message>{message}</Message></Error>").into(),
+                )
+            }
+            "PUT" if self.fault == Fault::DamagesParts && key.contains("/parts/") => {
+                self.put(key, "other".into(), false)
+            }
             "GET" if key.is_empty() => (200, self.list(query.get("prefix").map_or("", String::as_str))),
             "PUT" => self.put(key, body, head.headers.contains_key("if-none-match")),
             "POST" => {
@@ -173,14 +201,20 @@ impl Stage {
         }
     }
 
-    /// Runs `xcron backup` with only these variables besides those of the store, and checks its exit code and a part of its output.
-    #[track_caller]
-    fn ends(&self, line: &str, variables: &[(&str, &str)], code: i32, part: &str) -> String {
+    /// `xcron backup`, with only the variables of the store and the node.
+    fn command(&self, line: &str) -> std::process::Command {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_xcron"));
         command.arg("backup").args(line.split(' ')).env_clear();
         command.env("XCRON_API", format!("http://{}", self.node.address()));
         command.envs([("AWS_ACCESS_KEY_ID", "madeup"), ("AWS_SECRET_ACCESS_KEY", "madeup")]);
         command.envs([("AWS_ENDPOINT", self.endpoint.as_str()), ("AWS_ALLOW_HTTP", "true")]);
+        command
+    }
+
+    /// Runs `xcron backup` with these further variables, and checks its exit code and a part of its output.
+    #[track_caller]
+    fn ends(&self, line: &str, variables: &[(&str, &str)], code: i32, part: &str) -> String {
+        let mut command = self.command(line);
         command.envs(variables.iter().copied());
         let output = tokio::task::block_in_place(|| command.output()).expect("the program is built");
         let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
@@ -289,4 +323,37 @@ async fn each_mistake_is_named() {
             .ends("verify s3://b/x", &[], 1, "AccessDenied: No.")
             .contains("session-token")
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_with_object_lock_takes_a_backup() {
+    let stage = Stage::start().await;
+    stage.reset(Fault::NeedsChecksums);
+    stage.ends("probe s3://b/x", &[], 0, "");
+    stage.ends("create s3://b/x", &[], 0, "saved");
+    stage.ends("verify s3://b/x", &[], 0, "verified");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_backup_is_read_without_the_permission_to_list() {
+    let stage = Stage::start().await;
+    stage.ends("create s3://b/x", &[], 0, "saved");
+    stage.bucket.lock().fault = Fault::DeniesListing;
+    stage.ends("verify s3://b/x", &[], 0, "verified");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probe_warns_of_temporary_credentials_and_leaves_nothing() {
+    let stage = Stage::start().await;
+    stage.ends("probe s3://b/x", &[("AWS_SESSION_TOKEN", "madeup")], 0, "temporary");
+    assert!(stage.bucket.lock().objects.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_base_that_cannot_be_read_back_is_in_the_health_report() {
+    let stage = Stage::start().await;
+    stage.reset(Fault::DamagesParts);
+    let _follower = Follower::spawn(stage.command("follow s3://b/x"));
+    health_shows(&stage.node, "cannot be read back", true).await;
+    stage.ends("verify s3://b/x", &[], 3, "manifest.json");
 }

@@ -205,7 +205,11 @@ impl Sender<'_> {
 }
 
 /// While runs are on hold or frozen, messages wait until work becomes overdue, which suggests that the hold was forgotten.
+/// A restore rehearsal never sends any, because its channels are those of production.
 fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
+    if directory.is_rehearsal() {
+        return false;
+    }
     let mut digests = mailbox
         .message
         .iter()

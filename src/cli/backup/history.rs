@@ -1,0 +1,276 @@
+//! Decides which cluster may write to a location, and which history a restore reads.
+//!
+//! A history is all series of one cluster. A restore records in the new cluster where each history ended. The new history *replaces*
+//! those that have not grown since. Unless exactly one history remains, a person must choose.
+
+use anyhow::Context;
+
+use crate::backup::key::Keys;
+use crate::backup::location::log_name;
+use crate::backup::series::{Histories, Series};
+use crate::complain;
+use crate::exit::{CliError, Exit};
+use xcron_core::backup::{BackupPart, BackupRow};
+use xcron_core::directory::{Directory, Lineage};
+use xcron_core::stored::decode_directory;
+use xcron_types::instant::rfc3339_ms;
+
+/// The end of a series: cluster id, start time and number of log objects, as in [`Lineage::seen`].
+pub(super) type Tip = (String, u64, u64);
+
+/// The facts about one history that decide whether another one replaces it.
+#[derive(Clone, Default)]
+struct Summary {
+    cluster: String,
+    lineage: Lineage,
+    tips: Vec<Tip>,
+    /// The number of tasks in the latest base, if there is a base.
+    tasks: Option<u64>,
+    /// The time of the last write, by the cluster's clock if that can be read.
+    ended_ms: u64,
+    /// When the store received the oldest base and the last write.
+    first_stored_ms: u64,
+    last_stored_ms: u64,
+}
+
+impl Summary {
+    async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
+        let history = &histories[cluster];
+        let (latest, base) = (&history[0], history.iter().find(|series| series.manifest.is_some()));
+        let last_stored_ms = latest
+            .location
+            .stored_ms(&log_name(latest.length))
+            .await?
+            .unwrap_or(latest.start.began_ms);
+        let mut summary = Self {
+            cluster: cluster.to_owned(),
+            tips: tips(history).collect(),
+            ended_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
+            first_stored_ms: history
+                .iter()
+                .filter_map(|series| series.finished_ms)
+                .min()
+                .unwrap_or(0),
+            last_stored_ms,
+            ..Self::default()
+        };
+        if let Some(Series {
+            manifest: Some(manifest),
+            location,
+            start,
+            ..
+        }) = base
+        {
+            summary.tasks = Some(manifest.tasks);
+            // The directory is the last group of a base.
+            match location
+                .part(manifest.parts.last().context("a base has no parts")?)
+                .await
+            {
+                Ok(part) => summary.lineage = lineage_of(&directory_in(&part)?, cluster, start.began_ms, histories),
+                Err(error) if error.is::<CliError>() => return Err(error),
+                // A base that is damaged, or whose key is retired, replaces no history.
+                Err(_) => {}
+            }
+        }
+        Ok(summary)
+    }
+
+    /// Whether this cluster was restored after `other` had stopped writing.
+    fn replaces(&self, other: &Self) -> bool {
+        let Lineage {
+            seen,
+            ancestors,
+            since_ms,
+            ..
+        } = &self.lineage;
+        if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
+            return other.tips.iter().all(|tip| seen.contains(tip));
+        }
+        // The cluster came from a recovery, a single backup or release 0.3.0, so two separate clocks must agree.
+        ancestors.contains(&other.cluster)
+            && other.ended_ms <= *since_ms
+            && other.last_stored_ms <= self.first_stored_ms
+    }
+
+    fn line(&self) -> String {
+        let base = self.tasks.map_or_else(
+            || "no usable base".to_owned(),
+            |tasks| format!("{tasks} tasks in its last base"),
+        );
+        let origin = self
+            .lineage
+            .ancestors
+            .first()
+            .map(|parent| format!(", restored from {parent} at {}", rfc3339_ms(self.lineage.since_ms)));
+        format!(
+            "\n  {}  last write {}, {base}{}",
+            self.cluster,
+            rfc3339_ms(self.ended_ms),
+            origin.unwrap_or_default()
+        )
+    }
+}
+
+/// The ends of the series that a follower may still be extending: the latest finished one, and unfinished ones after it.
+pub(super) fn tips(history: &[Series]) -> impl Iterator<Item = Tip> {
+    let unfinished = history.iter().take_while(|series| series.finished_ms.is_none()).count();
+    let open = history.iter().take(unfinished + 1);
+    open.map(|series| (series.start.cluster.clone(), series.start.began_ms, series.length))
+}
+
+/// The directory in a part of the directory group. A cluster that has never edited it stores no row.
+pub(super) fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
+    match part.rows.first() {
+        Some(BackupRow::Directory(bytes)) => Ok(decode_directory(bytes)?),
+        _ => Ok(Directory::default()),
+    }
+}
+
+/// The lineage of the cluster that has this directory at `at_ms`.
+pub(super) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
+    let mut lineage = directory.lineage().held_by(cluster, at_ms);
+    // A restore by release 0.3.0 recorded only the fingerprints of the old cluster's secret.
+    if let Some(restored) = directory.restored().filter(|_| lineage.ancestors.is_empty()) {
+        lineage.since_ms = restored.at_ms;
+        for (other, history) in histories.iter().filter(|(other, _)| *other != cluster) {
+            let bases = history.iter().filter_map(|series| series.manifest.as_ref());
+            if bases
+                .flat_map(|base| &base.details.secrets)
+                .any(|secret| restored.secrets.contains(secret))
+            {
+                lineage.ancestors.push(other.clone());
+            }
+        }
+    }
+    lineage
+}
+
+/// The histories that no other one replaces.
+fn remaining(all: &[Summary]) -> Vec<&Summary> {
+    all.iter()
+        .filter(|own| !all.iter().any(|other| other.replaces(own)))
+        .collect()
+}
+
+/// Returns the id of the history to restore to `until_ms`, or an error that lists the choices.
+pub(super) async fn choose(
+    histories: &Histories,
+    wanted: Option<&String>,
+    until_ms: u64,
+    keys: &Keys,
+) -> anyhow::Result<String> {
+    let only = histories.keys().next().filter(|_| histories.len() == 1);
+    if let Some(cluster) = only.filter(|only| wanted.is_none_or(|wanted| wanted == *only)) {
+        return Ok(cluster.clone());
+    }
+    let mut all = Vec::new();
+    for cluster in histories.keys() {
+        all.push(Summary::read(cluster, histories).await?);
+    }
+    all.sort_by_key(|summary| summary.lineage.ancestors.len());
+    let list: String = all.iter().map(Summary::line).collect();
+    if let Some(wanted) = wanted {
+        let unknown = || {
+            CliError::new(
+                Exit::NotFound,
+                format!("there is no history of cluster {wanted:?}, only of:{list}"),
+            )
+        };
+        let chosen = all
+            .iter()
+            .find(|summary| summary.cluster == *wanted)
+            .ok_or_else(unknown)?;
+        if let Some(newer) = all.iter().rfind(|other| other.replaces(chosen)) {
+            complain(&format!(
+                "warning: --history names a cluster that was replaced by this one:{}",
+                newer.line()
+            ));
+        }
+        return Ok(wanted.clone());
+    }
+    let bases = |summary: &Summary| {
+        histories[&summary.cluster]
+            .iter()
+            .filter_map(|series| series.manifest.as_ref())
+    };
+    while let [latest] = remaining(&all)[..] {
+        let cluster = latest.cluster.clone();
+        // A time before the restore belongs to the history that the restore replaced.
+        let has_time =
+            latest.lineage.since_ms <= until_ms || bases(latest).any(|base| base.details.ended_ms <= Some(until_ms));
+        if has_time || all.len() == 1 {
+            return Ok(cluster);
+        }
+        all.retain(|summary| summary.cluster != cluster);
+    }
+    // If no history opens, the missing key is the cause.
+    let opened = all
+        .iter()
+        .filter_map(|summary| bases(summary).next())
+        .map(|base| keys.find(base.details.key.as_ref()));
+    opened.reduce(Result::or).transpose()?;
+    let text = format!("several clusters have written here, and none of them replaces all others:{list}");
+    Err(CliError::new(Exit::Conflict, text)
+        .next("choose the cluster that served your users with --history ID, or with the Helm value restore.history")
+        .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn original(length: u64) -> Summary {
+        Summary {
+            cluster: "a".into(),
+            tips: vec![("a".into(), 1, length)],
+            ended_ms: 100,
+            last_stored_ms: 100,
+            ..Summary::default()
+        }
+    }
+
+    fn restored(cluster: &str, seen: &[Tip], at_ms: u64, first_stored_ms: u64) -> Summary {
+        let lineage = Lineage::default()
+            .restored_from("a", seen, at_ms)
+            .held_by(cluster, at_ms);
+        Summary {
+            cluster: cluster.into(),
+            lineage,
+            first_stored_ms,
+            ..Summary::default()
+        }
+    }
+
+    #[test]
+    fn a_history_is_replaced_unless_it_has_grown_whatever_the_clocks_say() {
+        for clock_ms in [0, 1_000] {
+            let new = restored("b", &original(5).tips, clock_ms, clock_ms);
+            assert!(new.replaces(&original(5)) && !new.replaces(&original(6)) && !original(6).replaces(&new));
+        }
+    }
+
+    #[test]
+    fn without_recorded_ends_both_clocks_must_agree() {
+        let replaces = |(at_ms, stored_ms)| restored("b", &[], at_ms, stored_ms).replaces(&original(5));
+        assert_eq!([(200, 200), (200, 50), (50, 200)].map(replaces), [true, false, false]);
+    }
+
+    #[test]
+    fn two_restores_that_did_not_see_each_other_both_remain() {
+        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).tips, 200, 200));
+        assert_eq!(remaining(&[original(5), first, second]).len(), 2);
+    }
+
+    #[test]
+    fn a_recovery_adds_an_ancestor_and_the_stored_text_is_frozen() {
+        let recovered = restored("b", &original(5).tips, 7, 7)
+            .lineage
+            .held_by("c", 9)
+            .held_by("c", 11);
+        assert_eq!(
+            serde_json::to_string(&recovered).expect("JSON"),
+            r#"{"cluster":"c","ancestors":["b","a"],"since_ms":9,"seen":[["a",1,5]]}"#
+        );
+    }
+}
