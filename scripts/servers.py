@@ -23,7 +23,7 @@ from pathlib import Path
 from threading import Event
 from typing import Any
 
-from bursts import CERTIFICATES, Server, one_shot, serving
+from benchmarks.node import CERTIFICATES, Server, one_shot, serving
 
 RUNS = 1_000
 PATIENCE_SECS = 60

@@ -71,6 +71,7 @@ mod fired;
 mod jobs;
 mod made;
 mod outcomes;
+mod pacing;
 mod prepare;
 mod read;
 mod record;
@@ -189,6 +190,10 @@ struct Inner {
     /// The limited flows: how many connections each can use at once, and when its next fires are due, by the monotonic clock.
     flow_connections: Mutex<BTreeMap<Target, usize>>,
     expected: Mutex<BTreeMap<Target, Vec<(Duration, usize)>>>,
+    /// The flows that have a `concurrency`.
+    explicit_flows: Mutex<BTreeSet<Target>>,
+    /// About how many nodes lead groups, and so share each burst.
+    sending_nodes: AtomicUsize,
     /// The fires in flight that have a second permit: group, generation and number.
     connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
@@ -236,6 +241,8 @@ impl Dispatcher {
             speeds: Mutex::default(),
             flow_connections: Mutex::default(),
             expected: Mutex::default(),
+            explicit_flows: Mutex::default(),
+            sending_nodes: AtomicUsize::new(1),
             events: Events::default(),
             pace: Arc::default(),
             searches: Searches::new(parts.groups.blocking().clone()),

@@ -227,10 +227,12 @@ impl Keeper {
             .iter()
             .map(|(target, flow)| (*target, flow.pace.map_or(0, at_once)));
         self.parts.dispatcher.limit_connections(connections.collect());
-        self.parts.dispatcher.limit(&limited);
         let is_counted = |flow: &Flow| flow.pace.is_some_and(|pace| pace.concurrency.is_some());
         let counted = self.flows.iter().filter(|(_, flow)| is_counted(flow));
-        self.jobs.watch(counted.map(|(target, _)| *target));
+        let counted: BTreeSet<Target> = counted.map(|(target, _)| *target).collect();
+        self.jobs.watch(counted.iter().copied());
+        self.parts.dispatcher.set_explicit_flows(counted);
+        self.parts.dispatcher.limit(&limited);
     }
 
     /// Lets callbacks begin whose time has come, and asks for more. Returns how long there is nothing to do.
@@ -240,6 +242,7 @@ impl Keeper {
         // After the loads, so that a request that has just become a job is counted twice rather than not at all.
         self.jobs.update(now_us);
         let led = self.parts.ledgers.led();
+        self.parts.dispatcher.note_led_groups(led);
         let (mut permits, mut expected) = (Vec::new(), self.parts.dispatcher.take_expected());
         for ((target, flow), mut load) in self.flows.iter_mut().zip(loads) {
             flow.waiting.set(load.wanting);

@@ -28,7 +28,6 @@ use xcron_types::id::{FireId, TaskId};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
 
 mod acquire;
-mod admission;
 mod ahead;
 mod answer;
 mod body;
@@ -40,6 +39,7 @@ mod credentials;
 mod endpoint;
 mod failure;
 mod headers;
+mod limiter;
 mod names;
 mod outbound;
 mod pool;
@@ -57,6 +57,7 @@ mod tunnel;
 pub use self::ahead::Expected;
 pub use self::capture::{Batched, Reading};
 pub use self::credentials::BadCredentials;
+pub use self::limiter::Precedence;
 pub use self::names::PeerNames;
 pub use self::redact::redact_report;
 pub use headers::traceparent;
@@ -124,8 +125,23 @@ pub type Exchanging = Pin<Box<dyn Future<Output = Exchanged> + Send>>;
 pub struct Learned {
     /// A connection that had been idle ended before any byte of a response. The target was probably closing it.
     pub was_stale: bool,
-    /// How many new connections may wait for the target to accept them.
+    /// The adaptive limit on requests in flight, each of which needs a connection.
     pub connect_limit: Option<usize>,
+}
+
+/// How the adaptive limit of its target applies to an attempt.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Pacing {
+    pub precedence: Precedence,
+    /// About how many nodes share a burst. 0 counts as 1.
+    pub nodes: usize,
+}
+
+impl Pacing {
+    pub fn new(precedence: Precedence, nodes: usize) -> Self {
+        Self { precedence, nodes }
+    }
 }
 
 /// The future of [`Deliver::attempt`].
@@ -224,6 +240,11 @@ pub trait Deliver: Debug + Send + Sync {
     fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
         let exchanging = self.exchange(attempt, extras, may_send);
         Box::pin(async move { (exchanging.await, Learned::default()) })
+    }
+
+    /// Like [`Self::attempt`], with the attempt's place under the adaptive limit. The default has no such limit.
+    fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, _pacing: Pacing) -> Attempting {
+        self.attempt(attempt, extras, may_send)
     }
 
     /// Has connections open when these attempts begin. It sends no request. The default does nothing.
@@ -432,7 +453,11 @@ impl Deliver for HttpDeliver {
     }
 
     fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
-        Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send))
+        self.attempt_paced(attempt, extras, may_send, Pacing::default())
+    }
+
+    fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
+        Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send, pacing))
     }
 
     fn connect_ahead(&self, expected: Expected) -> Connecting {

@@ -90,6 +90,21 @@ impl BusinessDays {
         }
     }
 
+    /// A bit for each business day among the 64 days from `first` on, the earliest in bit 0.
+    fn bits(&self, first: i64) -> u64 {
+        /// Multiplying a week's seven bits by this number repeats them eleven times.
+        const WEEKS: u128 = ((1 << 77) - 1) / 0x7f;
+        let weekends = (u128::from(self.weekend & 0x7f) * WEEKS) >> Day(first).weekday();
+        let weekends = u64::try_from(weekends & u128::from(u64::MAX)).expect("masked to 64 bits");
+        let last = self.valid_until.map_or(i64::MAX, |last| last.0).min(first + 63);
+        let listed = |list: &[Day]| {
+            let list = &list[..list.partition_point(|day| day.0 <= last)];
+            let list = &list[list.partition_point(|day| day.0 < first)..];
+            list.iter().fold(0_u64, |bits, day| bits | 1 << (day.0 - first))
+        };
+        (weekends & listed(&self.workdays)) | !(weekends | listed(&self.holidays))
+    }
+
     pub fn is_weekend(&self, day: Day) -> bool {
         self.weekend >> day.weekday() & 1 == 1
     }
@@ -255,9 +270,43 @@ impl CalendarVersion<'_> {
 
     /// So many business days after `day`, or before it. Where there is none within a year, any day counts.
     pub fn shifted(self, day: Day, count: i64) -> Day {
-        (0..count.abs()).fold(day, |day, _| {
-            let next = Day(day.0 + count.signum());
-            self.nearest(next, count.signum()).unwrap_or(next)
-        })
+        let (direction, mut day, mut left) = (count.signum(), day.0, count.abs());
+        while left > 0 {
+            let closed = self.closed_days(day + direction, direction, MOVE_DAYS_MAX + left);
+            // These days have no business day within a year, so each of them counts.
+            let counted = (closed - MOVE_DAYS_MAX).max(0);
+            if counted >= left {
+                return Day(day + direction * left);
+            }
+            (day, left) = (day + direction * (closed + 1), left - counted - 1);
+        }
+        Day(day)
+    }
+
+    /// How many days in a row are closed from `from` on. The search takes 64 days at a time, and may stop once it has `enough`.
+    fn closed_days(self, from: i64, direction: i64, enough: i64) -> i64 {
+        let (mut closed, mut is_found) = (0, self.has(Day(from)));
+        while !is_found && closed < enough {
+            let more = if direction > 0 {
+                self.bits(from + closed).trailing_zeros()
+            } else {
+                self.bits(from - closed - 63).leading_zeros()
+            };
+            (closed, is_found) = (closed + i64::from(more), more < 64);
+        }
+        closed
+    }
+
+    /// Like [`BusinessDays::bits`], for this version.
+    fn bits(self, first: i64) -> u64 {
+        let is_near = |earlier: &Earlier| (first - Day::at(earlier.until_ms).0).abs() <= KEPT_DAYS + 64;
+        if self.earlier.is_some_and(is_near) {
+            (0..64).fold(0, |bits, bit| bits | u64::from(self.has(Day(first + bit))) << bit)
+        } else {
+            self.present.bits(first)
+        }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,8 +5,9 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZoneDatabase};
 use jiff::{Span, Timestamp, Zoned};
 
 use crate::Cron;
-use crate::calendar::{CalendarVersion, Day};
+use crate::calendar::{CalendarVersion, Day, MOVE_DAYS_MAX};
 use crate::error::CronError;
+use crate::steps;
 use crate::zone::{LAST_SECOND, Zone, timestamp};
 use xcron_types::instant::rfc3339_ms;
 
@@ -80,6 +81,9 @@ impl LocalClock {
         calendar: Option<CalendarVersion<'_>>,
         format: Option<&str>,
     ) -> Result<String, String> {
+        if calendar.is_some() {
+            steps::spend(1).ok_or("the budget for searches is used up")?;
+        }
         let shift = |at: Zoned, shift: &Shift| {
             let span = match *shift {
                 Shift::Seconds(count) => Span::new().try_seconds(count),
@@ -87,7 +91,13 @@ impl LocalClock {
                 Shift::Months(count) => Span::new().try_months(count),
                 Shift::BusinessDays(count) => {
                     let day = Day::of(at.date());
-                    Span::new().try_days(calendar.map_or(count, |calendar| calendar.shifted(day, count).0 - day.0))
+                    let days = calendar.map_or(count, |calendar| {
+                        let days = calendar.shifted(day, count).0 - day.0;
+                        // The search may have looked a year beyond its result. A step covers about four days.
+                        steps::count((days.abs() + MOVE_DAYS_MAX).unsigned_abs() / 4);
+                        days
+                    });
+                    Span::new().try_days(days)
                 }
             };
             at.checked_add(span?)

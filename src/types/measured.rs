@@ -11,7 +11,7 @@ use crate::namespaces::NamespaceStatus;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LearnedLimits {
-    /// How many new connections of one node may wait for the target to accept them.
+    /// The adaptive limit on one node's requests in flight, each of which needs a connection. A flow's `concurrency` overrides it.
     pub connect_limit: usize,
     /// The maximum size of a batch. Null unless the target has refused one with 413.
     pub batch_bytes: Option<usize>,

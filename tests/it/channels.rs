@@ -311,3 +311,32 @@ async fn a_change_on_one_node_is_seen_by_the_next_request_to_another() {
         assert_eq!(refused, (409, "channel_in_use".to_owned()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_tests_four_channels_at_a_time_and_any_number_in_a_row() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    for (namespace, path) in [("a", "/hang"), ("b", "/ok")] {
+        let hook = json!({"kind": "webhook", "url": sink.url(path)});
+        call(
+            &mut node.client(),
+            Method::PUT,
+            &format!("/v1/channels/c?namespace={namespace}"),
+            hook,
+        )
+        .await;
+    }
+    let test = async |namespace: &str| {
+        let path = format!("/v1/channels/c/test?namespace={namespace}");
+        ask(&mut node.client(), Method::POST, &path, &Value::Null).await.0
+    };
+    let further = async {
+        sink.wait_for_count(4).await;
+        assert_eq!((test("a").await, sink.count()), (429, 4));
+        for _ in 0..5 {
+            assert_eq!(test("b").await, 200);
+        }
+        sink.release();
+    };
+    tokio::join!(futures_util::future::join_all((0..4).map(|_| test("a"))), further);
+}

@@ -167,3 +167,25 @@ async fn a_paused_flow_stays_paused_when_its_node_starts_again() {
     .await;
     node.terminate().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explicit_concurrency_overrides_the_adaptive_limit() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    let mut client = node.client();
+    call(
+        &mut client,
+        Method::PUT,
+        "/v1/flows/explicit",
+        json!({"concurrency": 200}),
+    )
+    .await;
+    // With this timeout, the first wave to a target has 96 requests.
+    let callback = json!({"url": sink.url("/hang"), "timeout": "30s"});
+    for (flow, total) in [("adaptive", 96), ("explicit", 96 + 200)] {
+        let task = json!({"flow": flow, "schedule": {"after": "0s"}, "callback": callback});
+        call(&mut client, Method::POST, "/v1/tasks:batch", json!(vec![task; 200])).await;
+        sink.wait_for_count(total).await;
+    }
+    assert_eq!(sink.count(), 96 + 200);
+}

@@ -44,7 +44,7 @@ impl Dispatcher {
                 Step::Again => continue,
                 Step::Done(made) => return Ok(made),
             };
-            let task = task.requesting(attempt.fire);
+            let task = task.requesting(attempt.fire, self.searches()).await;
             let claim = if task.at_most_once && attempt.skip.is_none() {
                 // `None`: this node is about to stop, and another one claims the fire.
                 Some(group.begin_claim().ok_or(Requeue)?)
@@ -237,7 +237,8 @@ impl Dispatcher {
         let (parts, now_ms) = (&self.0.parts, request.now_ms);
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
-        let ((delivered, captured), learned) = parts.deliver.attempt(request, extras, may_send).await;
+        let pacing = self.pacing(fire.target);
+        let ((delivered, captured), learned) = parts.deliver.attempt_paced(request, extras, may_send, pacing).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         self.note_reachability(task, delivered);
         let waited_ms =

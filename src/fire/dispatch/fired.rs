@@ -15,6 +15,7 @@ use xcron_core::task::{
 };
 use xcron_core::template;
 use xcron_outbound::deliver::{Attempt, Reading};
+use xcron_runtime::searches::Searches;
 use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
@@ -50,10 +51,13 @@ pub(super) struct Fired {
 
 impl Fired {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
-    pub(super) fn requesting(mut self: Box<Self>, fire: FireKey) -> Box<Self> {
+    pub(super) async fn requesting(mut self: Box<Self>, fire: FireKey, searches: &Searches) -> Box<Self> {
         if fire.trigger != Trigger::Result {
             if let Some(task) = self.template.as_ref().filter(|_| self.state.extract.is_template) {
-                let callback = template::render(task, &self.state, fire);
+                let render = move |task: &Task, state: &TaskState| template::render(task, state, fire);
+                let callback = searches
+                    .patiently(self.id.namespace(), (&**task, &self.state), render)
+                    .await;
                 // The content type comes after the task's own headers.
                 let typed = self.headers[callback.headers.len()..].iter().cloned();
                 self.headers = callback.headers.into_iter().chain(typed).collect();

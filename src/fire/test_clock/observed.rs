@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use xcron_core::retry::TargetAnswer;
 use xcron_outbound::deliver::{
-    Attempt, Attempting, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Ready,
+    Attempt, Attempting, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Pacing, Ready,
 };
 use xcron_runtime::clock::Clock;
 use xcron_types::clock::ClockAttempt;
@@ -75,6 +75,10 @@ impl Deliver for ObservedDeliver {
     }
 
     fn attempt(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Attempting {
+        self.attempt_paced(attempt, extras, may_send, Pacing::default())
+    }
+
+    fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
         let mut seen = ClockAttempt {
             at: Timestamp::from_millis(attempt.now_ms),
             namespace: attempt.task_id.namespace().to_owned(),
@@ -88,7 +92,10 @@ impl Deliver for ObservedDeliver {
             now_ms: self.clock.real_ms(),
             ..attempt
         };
-        let (exchanging, record) = (self.deliver.attempt(attempt, extras, may_send), self.record.clone());
+        let (exchanging, record) = (
+            self.deliver.attempt_paced(attempt, extras, may_send, pacing),
+            self.record.clone(),
+        );
         Box::pin(async move {
             let (exchanged, learned) = exchanging.await;
             if let (Delivered::Ended { answer, .. }, Some(record)) = (exchanged.0, &mut *record.lock()) {

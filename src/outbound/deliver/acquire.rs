@@ -11,14 +11,15 @@ use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
-use crate::deliver::endpoint::{Endpoint, Link, Pending, Turn};
+use crate::deliver::endpoint::{Endpoint, Link, Permit, Probe, Turn};
 use crate::deliver::failure::{Failure, Fault};
+use crate::deliver::limiter::{Demand, Outcome};
 use crate::deliver::site::Site;
 
 /// A server that closes after each response without saying so has usually done it within this time.
 const TRIAL: Duration = Duration::from_millis(10);
-/// A full listen queue drops a SYN, which the kernel repeats only after a second. So a handshake that takes four times as long as
-/// usual, and this much more, is begun anew. Each time it gets twice as long.
+/// The kernel repeats a lost SYN only after a second. So a TCP handshake that takes twice as long as usual, and this much more, is begun
+/// anew. Each further try gets twice the time.
 const STALL: Duration = Duration::from_millis(50);
 const STALLS_MAX: u32 = 4;
 
@@ -26,6 +27,7 @@ pub(super) struct Acquiring<'a> {
     pub(super) clients: &'a Clients,
     pub(super) endpoint: &'a Arc<Endpoint>,
     pub(super) site: &'a Site,
+    pub(super) demand: Demand,
     pub(super) needs_new: bool,
     /// That of the attempt. It is moved by the time in the queue, which is not the receiver's.
     pub(super) deadline: &'a mut Instant,
@@ -33,53 +35,52 @@ pub(super) struct Acquiring<'a> {
 
 impl Acquiring<'_> {
     /// `None`: the target is still busy with our other requests.
-    pub(super) async fn run(self, mut taken: Option<Link>) -> Result<Option<(Link, Option<Pending>)>, Failure> {
+    pub(super) async fn run(self, mut taken: Option<Turn>) -> Result<Option<(Link, Permit)>, Failure> {
         let (mut stalls, mut since) = (0, self.clients.now());
         let mut patience = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
         loop {
-            let turn = if let Some(link) = taken.take() {
-                Turn::Send(link)
+            let turn = if let Some(turn) = taken.take() {
+                turn
             } else {
                 tokio::select! {
                     biased;
                     () = &mut patience => return Ok(None),
-                    turn = self.endpoint.turn(self.needs_new) => turn,
+                    turn = self.endpoint.turn(self.demand, self.needs_new) => turn,
                 }
             };
-            if matches!(&turn, Turn::Send(link) if link.is_on_trial) {
+            if matches!(&turn, Turn::Send(link, _) if link.is_on_trial) {
                 sleep(TRIAL).await;
             }
             let now = self.clients.now();
             *self.deadline += now.saturating_sub(std::mem::replace(&mut since, now));
-            let pending = match turn {
-                Turn::Connect(pending) if pending.is_probe() => {
-                    self.probe(pending).await;
+            let mut permit = match turn {
+                Turn::Probe(probe) => {
+                    self.probe(probe).await;
                     continue;
                 }
-                Turn::Connect(pending) => pending,
-                Turn::Send(mut link) => {
+                Turn::Connect(permit) => permit,
+                Turn::Send(mut link, permit) => {
                     if link.connection.is_usable() {
-                        return Ok(Some((link, None)));
+                        return Ok(Some((link, permit)));
                     }
                     self.endpoint.broke(&link);
                     continue;
                 }
             };
-            let connected = timeout_at(*self.deadline, self.connect(&pending, stalls)).await;
-            match connected.map_err(|_| Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"))?? {
-                Some(mut link) if self.site.has_tls() => {
-                    pending.shook_hands(&mut link);
-                    return Ok(Some((link, None)));
-                }
-                Some(link) => return Ok(Some((link, Some(pending)))),
-                None => pending.overflowed(),
+            let connected = timeout_at(*self.deadline, self.connect(&permit, stalls)).await;
+            if let Some(link) =
+                connected.map_err(|_| Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"))??
+            {
+                permit.connected();
+                return Ok(Some((link, permit)));
             }
+            permit.finish(Outcome::Dropped);
             stalls += 1;
         }
     }
 
     /// With a place in the pool, the probe has an open file of its own, and this attempt need not wait for it.
-    async fn probe(&self, pending: Pending) {
+    async fn probe(&self, probe: Probe) {
         let (connector, uri, place) = (
             self.clients.connector().clone(),
             self.site.uri.clone(),
@@ -94,11 +95,7 @@ impl Acquiring<'_> {
                 .ok()
         };
         let probing = Box::pin(async move {
-            match timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed).await {
-                Ok(Some(())) => pending.accepted(),
-                Ok(None) => {}
-                Err(_) => pending.overflowed(),
-            }
+            probe.finish(timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed).await == Ok(Some(())));
         });
         match place {
             Some(place) => {
@@ -111,15 +108,15 @@ impl Acquiring<'_> {
         }
     }
 
-    /// `None`: the target had no room for it.
-    async fn connect(&self, pending: &Pending, stalls: u32) -> Result<Option<Link>, Failure> {
+    /// `None` means that the connection was lost or crowded out, and should be tried again.
+    async fn connect(&self, permit: &Permit, stalls: u32) -> Result<Option<Link>, Failure> {
         let (reached, mut has_reached) = tokio::sync::oneshot::channel();
         let stalled = async {
             // The first connections to a target tell each other what is usual.
             sleep(STALL).await;
-            if let Some(usual) = pending.usual_tcp_time().filter(|_| stalls < STALLS_MAX)
+            if let Some(usual) = permit.usual_tcp_time().filter(|_| stalls < STALLS_MAX)
                 && timeout(
-                    ((4 * usual + STALL) * (1 << stalls)).saturating_sub(STALL),
+                    ((2 * usual + STALL) * (1 << stalls)).saturating_sub(STALL),
                     &mut has_reached,
                 )
                 .await
@@ -139,7 +136,7 @@ impl Acquiring<'_> {
                 connection,
                 self.clients.pool().place().filter(|_| !self.needs_new),
             ))),
-            Err(failure) if failure.fault == Fault::Failed(NoAnswer::ConnectTimeout) && pending.was_crowded_out() => {
+            Err(failure) if failure.fault == Fault::Failed(NoAnswer::ConnectTimeout) && permit.was_crowded_out() => {
                 Ok(None)
             }
             Err(failure) => Err(failure),

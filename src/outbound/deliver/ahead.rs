@@ -14,6 +14,7 @@ use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
 use crate::deliver::endpoint::{Coming, Endpoint, Link};
 use crate::deliver::failure::Failure;
+use crate::deliver::limiter::Demand;
 use crate::deliver::site::Site;
 use xcron_types::id::TaskId;
 
@@ -24,6 +25,9 @@ const UNUSED: Duration = Duration::from_millis(500);
 /// Connections are begun at least three times as long before their due time as the last one took, and this much more. Each further one adds the
 /// work of a handshake.
 const MARGIN: Duration = Duration::from_millis(25);
+
+/// So many handshakes are timed to end at the due time, even if nothing is known of the target.
+const TLS_WAVE: usize = 32;
 
 const HANDSHAKE: Duration = Duration::from_millis(1);
 
@@ -44,7 +48,10 @@ pub struct Expected {
 
 /// Ends when the connections are open, or at the first that fails.
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
-    let (endpoint, due) = (clients.endpoint(site), clients.now() + expected.due_in);
+    let (endpoint, due) = (
+        clients.endpoint(expected.task_id.namespace(), site),
+        clients.now() + expected.due_in,
+    );
     let until = async |ahead: Duration| sleep(due.saturating_sub(clients.now() + ahead.min(expected.ahead_max))).await;
     until(expected.ahead_max).await;
     // The lookup is no part of later connections.
@@ -80,23 +87,34 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
                 .pop()
                 .filter(|_| endpoint.may_hold() > 0),
             first,
+            Duration::ZERO,
         );
         took
     };
-    let (limit, held) = (endpoint.limit(), endpoint.may_hold().min(expected.connections));
+    let ([limit, most], held) = (
+        endpoint.limits(Demand::ORDINARY),
+        endpoint.may_hold().min(expected.connections),
+    );
     if held > 0 {
         let [rounds, count] = [held.div_ceil(limit), held].map(|number| u32::try_from(number).unwrap_or(u32::MAX));
         until((2 + rounds) * connect_time + MARGIN + HANDSHAKE * count).await;
-        return ahead.open(held, connect_time).await;
+        ahead.open(held, limit, connect_time).await?;
     }
-    if connect_time > SLACK || is_untried {
+    // A TLS handshake ends only if the server takes the connection, so a small server gets no more requests than it has workers.
+    let wave = if site.has_tls() {
+        most.min(limit.max(TLS_WAVE))
+    } else {
+        limit
+    }
+    .min(expected.connections);
+    if (held == 0 || site.has_tls() && held < wave) && (connect_time > SLACK || is_untried) {
         until(connect_time + SLACK).await;
         let closing = async {
             sleep((due + ahead.grace).saturating_sub(clients.now())).await;
             endpoint.close_expired();
             Ok(())
         };
-        tokio::try_join!(ahead.open(limit.min(expected.connections), connect_time), closing)?;
+        tokio::try_join!(ahead.open(wave, wave, connect_time), closing)?;
     }
     Ok(())
 }
@@ -112,7 +130,7 @@ struct Ahead<'a> {
 
 impl Ahead<'_> {
     /// Opens what the target lacks to have `count` connections. An error if none of them could be opened.
-    async fn open(&self, count: usize, connect_time: Duration) -> Result<(), Failure> {
+    async fn open(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
         let Some(left) = self.due.checked_sub(self.clients.now()) else {
             return Ok(());
         };
@@ -122,25 +140,27 @@ impl Ahead<'_> {
             .map_while(|coming| Some((coming, self.clients.pool().place()?)))
             .collect();
         let opening = stream::iter(lacking).map(|(coming, place)| async move {
+            let began = self.clients.now();
             let connection = self.clients.open(self.site, self.endpoint, || ()).await?;
             drop(place);
-            self.offer(Some(coming), connection);
+            self.offer(Some(coming), connection, self.clients.now().saturating_sub(began));
             Ok(())
         });
         // Attempts wait for these, so they must not take much longer than new ones would.
-        let opening = opening.buffer_unordered(self.endpoint.limit()).collect::<Vec<_>>();
+        let opening = opening.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
         let results = timeout(left + connect_time + self.grace, opening)
             .await
             .unwrap_or_default();
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    /// Keeps a connection for the attempts, unless it might block the target until then.
-    fn offer(&self, coming: Option<Coming>, connection: Connection) {
+    /// Keeps a connection for the attempts, unless it might block the target until then. Handshakes vary, so one that `took` long may
+    /// also end that much earlier than planned.
+    fn offer(&self, coming: Option<Coming>, connection: Connection, took: Duration) {
         let (now, may_hold) = (self.clients.now(), self.endpoint.may_hold() > 0);
         match coming
             .zip(self.clients.pool().place())
-            .filter(|_| may_hold || now + MARGIN >= self.due)
+            .filter(|_| may_hold || now + MARGIN + took >= self.due)
         {
             Some((coming, place)) => {
                 let until = now.max(self.due) + if may_hold { UNUSED } else { self.grace };

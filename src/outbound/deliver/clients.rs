@@ -140,9 +140,11 @@ impl Clients {
         &self.parts.pool
     }
 
-    /// What is known of a target.
-    pub(super) fn endpoint(&self, site: &Site) -> Arc<Endpoint> {
-        self.parts.pool.endpoint((self.number, site.name.clone()))
+    /// Each namespace has its own state for a target, so that one team's slow requests cannot use up another team's limit.
+    pub(super) fn endpoint(&self, namespace: &str, site: &Site) -> Arc<Endpoint> {
+        self.parts
+            .pool
+            .endpoint((self.number, site.name.clone(), namespace.into()))
     }
 
     /// Opens a connection, and measures it. `reached` is called before the TLS handshake.

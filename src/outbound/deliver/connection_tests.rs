@@ -13,6 +13,7 @@ use super::*;
 use xcron_core::reason::NoAnswer;
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::SystemEntropy;
+use xcron_types::id::Namespace;
 use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX};
 
 /// Counts how often it is called, and returns the set answer.
@@ -359,4 +360,38 @@ async fn requests_wait_unsent_while_a_server_accepts_nothing() {
     let url: Arc<str> = format!("http://{}/", busy.local_addr().expect("bound")).into();
     let all = futures_util::future::join_all((0..40).map(|_| delivered(&deliver, attempt(url.clone())))).await;
     assert_eq!(all.iter().filter(|ended| **ended == Delivered::Withdrawn).count(), 36);
+}
+
+#[tokio::test]
+async fn a_full_limit_holds_back_neither_another_namespace_nor_a_priority_request() {
+    let (target, deliver) = (HostileTarget::start().await, patient());
+    let send = |attempt, precedence| {
+        deliver.attempt_paced(
+            attempt,
+            Extras::default(),
+            Box::new(|| true),
+            Pacing::new(precedence, 12),
+        )
+    };
+    let to = |path| Attempt {
+        timeout_ms: 30_000,
+        ..attempt(target.url(path))
+    };
+    let hanging = futures_util::future::join_all((0..20).map(|_| send(to("/hang"), Precedence::Normal)));
+    let others = async {
+        while target.seen().len() < 8 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let mut foreign = to("/204");
+        foreign.task_id = foreign
+            .task_id
+            .within(&Namespace::parse("other").expect("a valid name"));
+        for (attempt, precedence) in [(foreign, Precedence::Normal), (to("/204"), Precedence::Priority)] {
+            assert_ne!(send(attempt, precedence).await.0.0, Delivered::Withdrawn);
+        }
+    };
+    tokio::select! {
+        _ = hanging => panic!("the others have waited for the hanging requests"),
+        () = others => assert_eq!(target.seen().len(), 8 + 2),
+    }
 }

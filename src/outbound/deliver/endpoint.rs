@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
-use crate::deliver::admission::{Admission, SILENCE, Ticket};
 use crate::deliver::connection::Connection;
+use crate::deliver::limiter::{Demand, Limiter, Outcome, PROBE_INTERVAL, Ticket};
 
 const IDLE: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
 /// A target that has responded within this time is taken to be reachable.
@@ -24,15 +24,14 @@ pub(super) struct Endpoint {
     state: Mutex<State>,
     /// Has a further handle for each connection that has stayed open after a response.
     alive: Arc<()>,
-    /// The same for each that it has accepted by a TLS handshake, until its first response.
-    working: Arc<()>,
+    has_tls: bool,
     idle_max: usize,
     clock: Arc<dyn Clock>,
 }
 
 #[derive(Default)]
 struct State {
-    admission: Admission,
+    limiter: Limiter,
     waiting: VecDeque<Waiter>,
     /// The one that was used last is taken first, so that a surplus expires.
     idle: Vec<Link>,
@@ -59,14 +58,17 @@ enum Reuse {
 }
 
 struct Waiter {
+    demand: Demand,
     needs_new: bool,
     turn: oneshot::Sender<Turn>,
 }
 
 /// What an attempt gets when it leaves the queue.
 pub(super) enum Turn {
-    Send(Link),
-    Connect(Pending),
+    Send(Link, Permit),
+    Connect(Permit),
+    /// The attempt opens a probe, and queues again.
+    Probe(Probe),
 }
 
 /// An open connection.
@@ -77,7 +79,6 @@ pub(super) struct Link {
     /// Until when it may lie idle. `None` while it is with the attempt that has opened it.
     usable_until: Option<Duration>,
     alive: Option<Arc<()>>,
-    working: Option<Arc<()>>,
     /// Its target has never served two requests on one connection, and may be about to close this one.
     pub(super) is_on_trial: bool,
 }
@@ -89,7 +90,6 @@ impl Link {
             place,
             usable_until: None,
             alive: None,
-            working: None,
             is_on_trial: false,
         }
     }
@@ -103,50 +103,65 @@ impl Link {
     }
 }
 
-/// A new connection that its target is not known to have accepted.
-pub(super) struct Pending {
+/// A request's place under the limit. Dropping the permit reports its outcome, and lets the next attempt begin.
+pub(super) struct Permit {
     endpoint: Arc<Endpoint>,
     ticket: Ticket,
+    outcome: Outcome,
 }
 
-impl Pending {
-    pub(super) fn is_probe(&self) -> bool {
-        self.ticket.is_probe
+impl Permit {
+    pub(super) fn connected(&mut self) {
+        self.endpoint
+            .state
+            .lock()
+            .limiter
+            .connect(&mut self.ticket, self.endpoint.has_tls);
     }
 
-    pub(super) fn shook_hands(self, link: &mut Link) {
-        link.working = Some(self.endpoint.working.clone());
-        self.accepted();
-    }
-
-    pub(super) fn accepted(self) {
-        let (now, mut state) = (self.endpoint.clock.monotonic(), self.endpoint.state.lock());
-        let is_concurrent = state.held > 0 && state.reuse == Reuse::Works;
-        state.admission.accepted(self.ticket, is_concurrent, now);
-    }
-
-    /// How long its TCP handshake should take, if that is known and our other connections may have filled the listen queue.
+    /// How long the TCP handshake should take. `None` for the first requests after a pause, which must find out whether the target is down.
     pub(super) fn usual_tcp_time(&self) -> Option<Duration> {
         let (tcp, _) = self.endpoint.state.lock().connect_times?;
-        (self.ticket.ahead > 0).then_some(tcp)
+        (!self.ticket.is_baseline).then_some(tcp)
     }
 
-    /// Whether it has waited behind our other connections, which the target was accepting or working on.
+    /// Whether the target was busy with this node's other requests while this one tried to connect.
     pub(super) fn was_crowded_out(&self) -> bool {
-        Arc::strong_count(&self.endpoint.working) > 1
-            || self.ticket.ahead > 0 && self.endpoint.state.lock().admission.has_progressed(self.ticket)
+        let state = self.endpoint.state.lock();
+        state.reached_at > Some(self.ticket.admitted_at)
+            || self.endpoint.has_tls && state.limiter.awaiting_response() > 0
     }
 
-    pub(super) fn overflowed(self) {
-        let now = self.endpoint.clock.monotonic();
-        self.endpoint.state.lock().admission.overflowed(self.ticket, now);
+    pub(super) fn finish(mut self, outcome: Outcome) {
+        self.outcome = outcome;
     }
 }
 
-impl Drop for Pending {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.endpoint.state.lock();
-        state.admission.release(self.ticket, self.endpoint.clock.monotonic());
+        let (now, mut state) = (self.endpoint.clock.monotonic(), self.endpoint.state.lock());
+        state.limiter.finish(self.ticket, self.outcome, now);
+        self.endpoint.serve(state);
+    }
+}
+
+/// See [`Limiter::begin_probe`].
+pub(super) struct Probe {
+    endpoint: Arc<Endpoint>,
+    position: u64,
+    was_taken: bool,
+}
+
+impl Probe {
+    pub(super) fn finish(mut self, was_taken: bool) {
+        self.was_taken = was_taken;
+    }
+}
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        let (now, mut state) = (self.endpoint.clock.monotonic(), self.endpoint.state.lock());
+        state.limiter.finish_probe(self.was_taken.then_some(self.position), now);
         self.endpoint.serve(state);
     }
 }
@@ -173,21 +188,26 @@ impl Drop for Coming {
 impl Endpoint {
     pub(super) fn new(has_tls: bool, idle_max: usize, clock: Arc<dyn Clock>) -> Self {
         let state = Mutex::new(State {
-            admission: Admission::new(has_tls),
+            limiter: Limiter::new(),
             ..State::default()
         });
         Self {
             state,
             alive: Arc::default(),
-            working: Arc::default(),
+            has_tls,
             idle_max,
             clock,
         }
     }
 
-    /// How many new connections may wait to be accepted.
+    /// See [`Limiter::limits`].
+    pub(super) fn limits(&self, demand: Demand) -> [usize; 2] {
+        self.state.lock().limiter.limits(demand)
+    }
+
+    /// The limit for ordinary requests of a single node.
     pub(super) fn limit(&self) -> usize {
-        self.state.lock().admission.limit()
+        self.limits(Demand::ORDINARY)[0]
     }
 
     /// How many idle connections are known not to keep it from serving others.
@@ -225,20 +245,45 @@ impl Endpoint {
         )
     }
 
-    /// A connection that can take a request now. If there is one, no attempt waits that could use it.
-    pub(super) fn take(&self) -> Option<Link> {
-        let now = self.clock.monotonic();
-        self.state.lock().take(now)
+    /// An open connection, if the request need not wait for the limit or for earlier attempts.
+    pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<Turn> {
+        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
+        let link = (state.waiting.is_empty() && state.limiter.has_room(demand)).then(|| state.take(now))??;
+        Some(self.admit(&mut state, demand, Some(link), now))
     }
 
-    /// Waits in the queue.
-    pub(super) async fn turn(self: &Arc<Self>, needs_new: bool) -> Turn {
+    fn admit(self: &Arc<Self>, state: &mut State, demand: Demand, link: Option<Link>, now: Duration) -> Turn {
+        let mut permit = Permit {
+            endpoint: self.clone(),
+            ticket: state.limiter.admit(demand, now),
+            outcome: Outcome::Unknown,
+        };
+        let Some(link) = link else { return Turn::Connect(permit) };
+        state.limiter.connect(&mut permit.ticket, self.has_tls);
+        Turn::Send(link, permit)
+    }
+
+    /// Waits in the queue, which is ordered by precedence and then by age.
+    pub(super) async fn turn(self: &Arc<Self>, demand: Demand, needs_new: bool) -> Turn {
         let (turn, mut given) = oneshot::channel();
-        self.state.lock().waiting.push_back(Waiter { needs_new, turn });
+        {
+            let mut state = self.state.lock();
+            let index = state
+                .waiting
+                .partition_point(|other| other.demand.precedence >= demand.precedence);
+            state.waiting.insert(
+                index,
+                Waiter {
+                    demand,
+                    needs_new,
+                    turn,
+                },
+            );
+        }
         loop {
-            // Silence calls for a probe, and no event tells of silence.
+            // No event announces that a probe is due.
             self.serve(self.state.lock());
-            if let Ok(turn) = timeout(SILENCE, &mut given).await {
+            if let Ok(turn) = timeout(PROBE_INTERVAL, &mut given).await {
                 return turn.expect("only a waiter that has left is dropped");
             }
         }
@@ -252,24 +297,24 @@ impl Endpoint {
         let (now, mut turns, mut index) = (self.clock.monotonic(), Vec::new(), 0);
         let mut coming = state.coming;
         while let Some(waiter) = state.waiting.get(index) {
-            let needs_new = waiter.needs_new;
+            let (demand, needs_new) = (waiter.demand, waiter.needs_new);
             let turn = if waiter.turn.is_closed() {
                 None
+            } else if !state.limiter.has_room(demand) {
+                let probe = (!self.has_tls).then(|| state.limiter.begin_probe(demand, now));
+                let Some(position) = probe.flatten() else { break };
+                Some(Turn::Probe(Probe {
+                    endpoint: self.clone(),
+                    position,
+                    was_taken: false,
+                }))
             } else if !needs_new && let Some(link) = state.take(now) {
-                Some(Turn::Send(link))
+                Some(self.admit(&mut state, demand, Some(link), now))
             } else if !needs_new && coming > 0 {
                 (coming, index) = (coming - 1, index + 1);
                 continue;
-            } else if let Some(ticket) = state.admission.admit(now) {
-                Some(Turn::Connect(Pending {
-                    endpoint: self.clone(),
-                    ticket,
-                }))
-            } else if needs_new {
-                index += 1;
-                continue;
             } else {
-                break;
+                Some(self.admit(&mut state, demand, None, now))
             };
             turns.extend(state.waiting.remove(index).zip(turn));
         }
@@ -280,15 +325,19 @@ impl Endpoint {
         }
     }
 
-    /// Takes a connection back after a response.
-    pub(super) fn responded(self: &Arc<Self>, mut link: Link) {
+    /// Takes a connection back after a response. The permit is dropped last, so that the next attempt finds the connection.
+    pub(super) fn responded(&self, mut link: Link, mut permit: Permit) {
+        permit.outcome = Outcome::Response {
+            is_new_connection: !link.was_idle(),
+        };
         let (now, is_usable) = (
             self.clock.monotonic(),
             link.may_be_kept() && link.connection.is_usable(),
         );
         let mut state = self.state.lock();
-        (state.reached_at, link.working) = (Some(now), None);
+        state.reached_at = Some(now);
         if link.alive.is_some() {
+            state.limiter.takes_at_once(Arc::strong_count(&self.alive) as u64 - 1);
             if state.reuse == Reuse::Untried {
                 state.reuse = Reuse::Works;
             }
@@ -307,8 +356,7 @@ impl Endpoint {
         };
         if is_usable && state.idle.len() < room {
             link.usable_until = link.place.as_ref().map(|(_, old_at)| (now + IDLE).min(*old_at));
-            state.idle.push(link);
-            return self.serve(state);
+            return state.idle.push(link);
         }
         drop(state);
         link.connection.close();

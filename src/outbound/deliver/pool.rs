@@ -16,8 +16,8 @@ use crate::deliver::endpoint::Endpoint;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The TLS settings of a connection, by their number, and its scheme, host and port.
-type Key = (u64, Arc<str>);
+/// The TLS settings of a connection, by their number; its scheme, host and port; and its namespace.
+type Key = (u64, Arc<str>, Box<str>);
 
 pub(super) struct Pool {
     endpoints: Mutex<FastMap<Key, Arc<Endpoint>>>,

@@ -17,14 +17,15 @@ use crate::deliver::answer::summary;
 use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
-use crate::deliver::endpoint::Endpoint;
+use crate::deliver::endpoint::{Endpoint, Turn};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
+use crate::deliver::limiter::{Demand, Outcome};
 use crate::deliver::redact::Secrets;
 use crate::deliver::report::Reports;
 use crate::deliver::request::RequestBytes;
 use crate::deliver::site::{Site, path_of};
-use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend};
+use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Pacing};
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{self, Captured};
@@ -56,6 +57,7 @@ struct Sending<'a> {
     credential: Option<&'a Credential>,
     token: Option<Arc<Token>>,
     secret: &'a ClusterSecret,
+    demand: Demand,
     /// Everything ends then.
     deadline: Instant,
 }
@@ -73,9 +75,10 @@ impl Sender {
         attempt: Attempt,
         extras: Extras,
         may_send: MaySend,
+        pacing: Pacing,
     ) -> (Exchanged, Learned) {
         let mut progress = Progress::default();
-        let exchanged = match self.send(&attempt, &extras, &may_send, &mut progress).await {
+        let exchanged = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
             Ok(Some((answer, captured))) => (Delivered::Ended { answer, is_sent: true }, captured),
             Ok(None) => (Delivered::Withdrawn, None),
             Err(failure) => {
@@ -157,6 +160,7 @@ impl Sender {
         attempt: &Attempt,
         extras: &Extras,
         may_send: &MaySend,
+        pacing: Pacing,
         progress: &mut Progress,
     ) -> Result<Option<Answered>, Failure> {
         let time = match attempt.timeout_ms {
@@ -189,11 +193,12 @@ impl Sender {
             credential: credential.as_deref(),
             token,
             secret: &self.secret,
+            demand: Demand::new(time, pacing.nodes, pacing.precedence),
             deadline,
         };
-        let endpoint = clients.endpoint(&site);
+        let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
         let answered = sending.exchange(&endpoint, &site, &headers, progress).await;
-        progress.learned.connect_limit = Some(endpoint.limit());
+        progress.learned.connect_limit = Some(endpoint.limits(sending.demand)[0]);
         answered
     }
 }
@@ -228,9 +233,9 @@ impl Sending<'_> {
         headers: &HeaderMap,
         progress: &mut Progress,
     ) -> Result<Option<Answered>, Failure> {
-        let needs_new = self.attempt.needs_own_connection;
-        let acquired = match (!needs_new).then(|| endpoint.take()).flatten() {
-            Some(link) if !link.is_on_trial => Some((link, None)),
+        let (demand, needs_new) = (self.demand, self.attempt.needs_own_connection);
+        let acquired = match (!needs_new).then(|| endpoint.take(demand)).flatten() {
+            Some(Turn::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
             taken => {
                 let (clients, deadline) = (self.clients, &mut self.deadline);
                 // Boxed, so that the future of all other attempts stays small.
@@ -239,6 +244,7 @@ impl Sending<'_> {
                         clients,
                         endpoint,
                         site,
+                        demand,
                         needs_new,
                         deadline,
                     }
@@ -247,7 +253,7 @@ impl Sending<'_> {
                 .await?
             }
         };
-        let Some((mut link, pending)) = acquired else {
+        let Some((mut link, permit)) = acquired else {
             return Ok(None);
         };
         let (start, rest) = self.request(site, headers, link.may_be_kept())?;
@@ -263,8 +269,10 @@ impl Sending<'_> {
             .send([&start, rest], is_head_request, self.deadline)
             .await
         {
-            Ok(response) => {
-                response.ok_or_else(|| Failure::new(NoAnswer::Timeout, "timed out waiting for a response"))?
+            Ok(Some(response)) => response,
+            Ok(None) => {
+                permit.finish(Outcome::Timeout);
+                return Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response"));
             }
             Err(failure) => {
                 if failure.is_reset() && link.was_idle() && !link.connection.has_heard() {
@@ -274,15 +282,12 @@ impl Sending<'_> {
                 return Err(failure);
             }
         };
-        if let Some(pending) = pending {
-            pending.accepted();
-        }
         let answered = if response.body().is_end_stream() && !self.needs_body(&response) {
             (self.answer(&response), None)
         } else {
             Box::pin(self.read(response)).await
         };
-        endpoint.responded(link);
+        endpoint.responded(link, permit);
         Ok(Some(answered))
     }
 

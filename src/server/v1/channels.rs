@@ -88,7 +88,8 @@ static DELETE: Operation = Operation {
 static TEST: Operation = Operation {
     id: "testChannel",
     summary: "Send a test message",
-    description: "This node sends one message, without a retry. The status is 200 even if the service refuses it: check `sent`.",
+    description: "This node sends one message, without a retry. The status is 200 even if the service refuses it: check `sent`. \
+                  A namespace may make 4 tests at a time and per second, including its test calls.",
     scope: Some(Scope::Operate),
     problems: &[&[Code::ChannelNotFound]],
     ..Operation::post("/v1/channels/{name}/test")
@@ -103,7 +104,12 @@ async fn test(
 ) -> Result<Extended<Json<ChannelTest>, Change>, ApiError> {
     let call = editor.reading(api.clone(), name).await?;
     let (key, message) = (call.key(), test_message(&api, &call.editor.namespace));
-    let sending = api.channels.messenger.send(&key, call.find()?, &message);
+    let channel = call.find()?;
+    let _permit = api
+        .test_calls
+        .wait_for_permit(&call.editor.namespace, api.clock.as_ref())
+        .await?;
+    let sending = api.channels.messenger.send(&key, channel, &message);
     let time = call.editor.limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
     let late = || Err(NotSent::transient(format!("no reply within {} ms", time.as_millis())));
     let sent = within(Some(time), sending).await.unwrap_or_else(late);

@@ -26,7 +26,7 @@ use xcron_core::target::target_of;
 use xcron_core::task::secret::Sight;
 use xcron_core::task::{BodyFault, Callback, Captured, FireKey, JobTerms, Task, TaskState, TaskView, Trigger};
 use xcron_core::{batch, template};
-use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Reading};
+use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Pacing, Precedence, Reading};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::Namespace;
 use xcron_types::json::{JsonMembers, from_members};
@@ -51,7 +51,7 @@ pub struct TestCalls {
 }
 
 /// One of [`TEST_CALLS_MAX`].
-struct Permit<'a> {
+pub(super) struct Permit<'a> {
     calls: &'a TestCalls,
     namespace: &'a Namespace,
     began: Duration,
@@ -77,6 +77,19 @@ impl TestCalls {
             namespace,
             began,
         })
+    }
+
+    /// Like [`Self::permit`], but waits out the rate, so that a script can test all its channels in a row.
+    pub(super) async fn wait_for_permit<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+        clock: &dyn Clock,
+    ) -> Result<Permit<'a>, ApiError> {
+        if let Ok(permit) = self.permit(namespace, clock) {
+            return Ok(permit);
+        }
+        tokio::time::sleep(PERMIT_TIME).await;
+        self.permit(namespace, clock)
     }
 }
 
@@ -137,7 +150,12 @@ async fn test(
     let time = limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
     let (attempt, extras) = compose(&api, &namespace, &view, &callback, fire);
     let (fire_id, reading, began) = (attempt.fire_id, extras.reading.clone(), api.clock.monotonic());
-    let sending = api.test_calls.deliver.exchange(attempt, extras, Box::new(|| true));
+    let pacing = Pacing::new(Precedence::Exempt, 1);
+    let sending = api
+        .test_calls
+        .deliver
+        .attempt_paced(attempt, extras, Box::new(|| true), pacing);
+    let sending = async { sending.await.0 };
     let (mut answer, sent, captured) = match within(Some(time), sending).await {
         Some((Delivered::Ended { answer, is_sent }, captured)) => (answer, is_sent, captured),
         Some((Delivered::NotTried(lacking), _)) => {

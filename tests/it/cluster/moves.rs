@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::harness::client::{CallResult, one_shot};
 use crate::harness::cluster::Cluster;
+use crate::harness::command::ends;
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, random, wall_ms, wall_secs};
 
@@ -16,6 +17,13 @@ async fn a_stopping_node_transfers_its_leadership_first() {
     let mut cluster = Cluster::start(NODES).await;
     let sink = Sink::start().await;
     let busiest = cluster.busiest().await;
+    // The adaptive limit would hold some of the hanging callbacks back.
+    let (flow, api) = (sink.url(""), cluster.apis()[0]);
+    ends(
+        &format!("flow set {flow} --concurrency {} --api {api}", HANGING * NODES),
+        0,
+        "",
+    );
     // Callbacks in flight in most groups. They end only by their own timeout.
     let due = wall_secs() + 6;
     for number in 0..HANGING {

@@ -118,7 +118,7 @@ impl Channel {
 pub(crate) const UNCONFIRMED: &str = "not confirmed";
 
 impl NotSent {
-    /// The message has left, and no reply has come.
+    /// The message has left, and no reply has confirmed or refused it.
     pub fn unconfirmed(cause: impl std::fmt::Display) -> Self {
         Self::transient(format!("{UNCONFIRMED}: {cause}"))
     }

@@ -29,6 +29,8 @@ enum Said {
     /// Try again, not before so many milliseconds.
     Later(Option<u64>),
     Refused,
+    /// The message was not posted, for a reason that may pass.
+    Failed,
     /// It is not a reply of this service.
     Nothing,
 }
@@ -48,9 +50,10 @@ impl Channel {
         match (status, said(self.kind, body.trim())) {
             (200..=299, Said::Accepted) => Ok(told),
             (_, Said::Later(wait_ms)) => Err(later(wait_ms)),
-            (200..=299, Said::Nothing) => Err(NotSent::transient(format!("not a reply of {}: {told}", self.kind))),
+            // A compatible chat may have posted the message, whereas a login page has not.
+            (200..=299, Said::Nothing) => Err(NotSent::unconfirmed(format!("not a reply of {}: {told}", self.kind))),
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
-            (408 | 425 | 429 | 500.., _) => Err(later(None)),
+            (200..=299, Said::Failed) | (408 | 425 | 429 | 500.., _) => Err(later(None)),
             _ => Err(NotSent::permanent(told)),
         }
     }
@@ -96,6 +99,7 @@ fn said(kind: ChannelKind, body: &str) -> Said {
         ChannelKind::Slack if body.is_empty() || body == "ok" || json["ok"] == true || json["success"] == true => {
             return Said::Accepted;
         }
+        ChannelKind::Slack if json["ok"] == false || json["success"] == false => return Said::Failed,
         ChannelKind::Slack => return Said::Nothing,
         ChannelKind::Dingtalk | ChannelKind::Wecom => json["errcode"].as_i64(),
         ChannelKind::Feishu => json["code"].as_i64().or(json["StatusCode"].as_i64()),

@@ -66,3 +66,17 @@ fn a_reply_is_shown_as_one_short_line_without_secrets() {
     );
     assert_eq!(mail.expect("valid").shown("hush aHVzaA== AHUAaHVzaA=="), "*** *** ***");
 }
+
+#[test]
+fn only_an_unrecognised_success_is_unconfirmed() {
+    for (kind, status, body, is_unconfirmed) in [
+        (Slack, 200, r#"{"id":"7","text":"xcron: t failed"}"#, true),
+        (Feishu, 201, "created", true),
+        (Slack, 200, r#"{"ok":false}"#, false),
+        (Slack, 502, "<html>", false),
+    ] {
+        let failure = judge(kind, status, body).expect_err(body);
+        assert_eq!(failure.cause.starts_with(UNCONFIRMED), is_unconfirmed, "{body}");
+        assert!(!failure.is_permanent, "{body}");
+    }
+}

@@ -1,0 +1,311 @@
+//! The adaptive limit on requests in flight to one target (doc/decisions/049-connections.md). Pure; all times are monotonic.
+//!
+//! A request is admitted, then connected, then finished. Admission needs room under two bounds:
+//!
+//! - `capacity` keeps requests from timing out in the target's queue. Response times and timeouts adjust it after each round.
+//! - `ramp` is twice the requests that the target was seen to take at once. It protects a small server before any round has ended.
+//!
+//! For example, nginx takes every connection, so the ramp soon stops mattering. If the workers behind it finish 16 requests a second,
+//! the capacity goes from 32 to 40, which they finish in a quarter of a 10 s timeout.
+
+use std::time::Duration;
+
+/// The ramp starts low enough for the shortest listen queue in common use, which holds five.
+const RAMP_MIN: u64 = 4;
+/// The load of one ordinary request. See [`Demand::new`].
+const UNIT: u64 = 1_024;
+const CAPACITY_FIRST: u64 = 32 * UNIT;
+/// So many priority requests may exceed the capacity, so that a flow whose requests hang does not block the target's other flows.
+const RESERVE: u64 = 2;
+/// Response times are counted in thousandths of their request's timeout, so that different tasks can be compared.
+const TIMEOUT: u64 = 1_000;
+/// A slower exchange has probably waited behind other senders, even if this node has seen no quicker one.
+const PROMPT_MAX: Duration = Duration::from_secs(1);
+/// The pause before each probe.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A request's rank in the queue for its target, from the lowest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Precedence {
+    #[default]
+    Normal,
+    /// The request goes before those of a burst.
+    Priority,
+    /// The request has a limit of its own. It neither waits for the adaptive limit nor counts towards it.
+    Exempt,
+}
+
+/// How one request counts towards the limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    timeout: Duration,
+    load: u64,
+    pub(super) precedence: Precedence,
+}
+
+impl Demand {
+    pub(super) const ORDINARY: Self = Self {
+        timeout: Duration::from_secs(10),
+        load: UNIT,
+        precedence: Precedence::Normal,
+    };
+
+    /// A timeout above 10 s tolerates a longer queue, so it lowers the load. Each further sending node raises the load, so that
+    /// the first wave of a cluster is no larger than that of one node.
+    pub(super) fn new(timeout: Duration, nodes: usize, precedence: Precedence) -> Self {
+        Self {
+            timeout,
+            load: (UNIT * nodes.max(1) as u64 * 10).div_ceil(timeout.as_secs().max(10)),
+            precedence,
+        }
+    }
+
+    fn share_of_timeout(self, time: Duration) -> u64 {
+        let share = time.as_micros() * u128::from(TIMEOUT) / self.timeout.as_micros().max(1);
+        u32::try_from(share).unwrap_or(u32::MAX).into()
+    }
+}
+
+/// An admitted request, with the limiter's counters at its admission.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticket {
+    demand: Demand,
+    pub(super) admitted_at: Duration,
+    load: u64,
+    finished: u64,
+    /// One of the first two requests after a pause, which meet no queue of this node's making.
+    pub(super) is_baseline: bool,
+    /// The request's position among all that got a connection, from 1.
+    position: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Response {
+        is_new_connection: bool,
+    },
+    Timeout,
+    /// The connection attempt got no reply, because a packet was lost or the listen queue was full.
+    Dropped,
+    /// Any other end, which says nothing about the target's load.
+    Unknown,
+}
+
+/// A round lasts until as much load has finished as was in flight at its peak.
+#[derive(Debug, Default)]
+struct Round {
+    began: Duration,
+    peak: u64,
+    answered: u64,
+    timed_out: u64,
+    /// The shortest response time near the peak. A queue delays every request, whereas an uneven handler delays only some.
+    quickest: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Limiter {
+    ramp: u64,
+    in_flight: u64,
+    capacity: u64,
+    load: u64,
+    round: Round,
+    /// The response time without a queue.
+    baseline: u64,
+    /// Requests have waited in the target's queue since the last pause. The capacity then follows the target's throughput.
+    has_queued: bool,
+    /// The peak and the quickest response of the round before.
+    last_round: (u64, u64),
+    /// How many requests have ever got a connection, and how many of those have finished.
+    connected: u64,
+    finished: u64,
+    admitted_since_pause: u64,
+    /// The shortest exchange on a new connection since the last pause.
+    quickest_new: Duration,
+    next_probe: Duration,
+}
+
+impl Limiter {
+    pub(super) fn new() -> Self {
+        Self {
+            ramp: RAMP_MIN,
+            capacity: CAPACITY_FIRST,
+            ..Self::default()
+        }
+    }
+
+    /// How many such requests may be in flight now, and how many once the ramp has risen.
+    pub(super) fn limits(&self, demand: Demand) -> [usize; 2] {
+        let most = self.capacity.div_ceil(demand.load);
+        [most.min(self.ramp), most].map(|limit| usize::try_from(limit).unwrap_or(usize::MAX))
+    }
+
+    pub(super) fn has_room(&self, demand: Demand) -> bool {
+        demand.precedence == Precedence::Exempt || self.in_flight < self.ramp && self.has_capacity(demand)
+    }
+
+    fn has_capacity(&self, demand: Demand) -> bool {
+        self.load < self.capacity + RESERVE * demand.load * u64::from(demand.precedence == Precedence::Priority)
+    }
+
+    /// The caller has checked [`Self::has_room`], and must pass the ticket to [`Self::finish`].
+    pub(super) fn admit(&mut self, demand: Demand, now: Duration) -> Ticket {
+        if self.in_flight == 0 {
+            if std::mem::take(&mut self.has_queued) {
+                // The node that finished last had the target to itself, and must share it again in the next burst.
+                (self.capacity, self.ramp) = (self.capacity.min(CAPACITY_FIRST), RAMP_MIN);
+            }
+            (self.admitted_since_pause, self.quickest_new) = (0, Duration::MAX);
+            self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
+            self.begin_round(now);
+        }
+        if demand.precedence != Precedence::Exempt {
+            self.in_flight += 1;
+            self.admitted_since_pause += 1;
+            self.load += demand.load;
+            self.round.peak = self.round.peak.max(self.load);
+        }
+        Ticket {
+            demand,
+            admitted_at: now,
+            load: self.load,
+            finished: self.finished,
+            is_baseline: self.admitted_since_pause <= 2,
+            position: None,
+        }
+    }
+
+    /// A TLS handshake proves that the server has taken the connection. A TCP handshake does not, because the kernel completes it.
+    pub(super) fn connect(&mut self, ticket: &mut Ticket, has_tls: bool) {
+        self.connected += 1;
+        ticket.position = Some(self.connected);
+        if has_tls {
+            self.takes_at_once(self.awaiting_response());
+        }
+    }
+
+    pub(super) fn awaiting_response(&self) -> u64 {
+        self.connected - self.finished
+    }
+
+    pub(super) fn takes_at_once(&mut self, requests: u64) {
+        self.ramp = self.ramp.max(2 * requests);
+    }
+
+    /// Starts a probe if only the ramp holds a request back, and returns the probe's position. A probe is an empty connection, which a
+    /// server closes as soon as it takes it. Without TLS, nothing else tells one busy worker from many before the first response.
+    pub(super) fn begin_probe(&mut self, demand: Demand, now: Duration) -> Option<u64> {
+        (now >= self.next_probe && self.has_capacity(demand)).then(|| {
+            self.next_probe = Duration::MAX;
+            self.connected + 1
+        })
+    }
+
+    /// `position` is `None` if the server did not close the probe.
+    pub(super) fn finish_probe(&mut self, position: Option<u64>, now: Duration) {
+        self.takes_at_once(position.unwrap_or(0).saturating_sub(self.finished));
+        self.next_probe = now + PROBE_INTERVAL;
+    }
+
+    pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
+        let (demand, took) = (ticket.demand, now.saturating_sub(ticket.admitted_at));
+        self.finished += u64::from(ticket.position.is_some());
+        if demand.precedence == Precedence::Exempt {
+            return;
+        }
+        self.in_flight -= 1;
+        self.load -= demand.load;
+        let time = demand.share_of_timeout(took);
+        match outcome {
+            Outcome::Response { is_new_connection } => {
+                self.round.answered += demand.load;
+                if ticket.is_baseline {
+                    self.baseline = time;
+                }
+                if is_new_connection {
+                    self.adjust_ramp(ticket, took);
+                }
+            }
+            Outcome::Timeout => self.round.timed_out += demand.load,
+            Outcome::Dropped => return self.lower_ramp(),
+            Outcome::Unknown => return,
+        }
+        if self.has_queued && time > TIMEOUT / 2 && Some(self.finished) <= ticket.position {
+            // No later request has overtaken this one, so the queue is too long. The end of the round would be too late to react.
+            self.capacity = self.capacity.min(ticket.load / 2).max(demand.load);
+        }
+        if 4 * ticket.load > 3 * self.round.peak {
+            self.round.quickest = Some(self.round.quickest.map_or(time, |quickest| quickest.min(time)));
+        }
+        if self.round.answered + self.round.timed_out >= self.round.peak {
+            self.adjust_capacity(demand, now);
+            self.begin_round(now);
+        }
+    }
+
+    fn adjust_ramp(&mut self, ticket: Ticket, took: Duration) {
+        self.quickest_new = self.quickest_new.min(took);
+        if took > 4 * self.quickest_new + PROBE_INTERVAL {
+            self.lower_ramp();
+        }
+        // A prompt request has waited for none of those before it. Any other has still run beside those that it has overtaken.
+        let is_prompt = took <= PROMPT_MAX.min(self.quickest_new * 3 / 2);
+        let gone = if is_prompt { ticket.finished } else { self.finished };
+        self.takes_at_once(ticket.position.unwrap_or(0).saturating_sub(gone));
+    }
+
+    /// One step at a time, so that a lost packet costs almost nothing, while an overflow removes the whole excess.
+    fn lower_ramp(&mut self) {
+        self.ramp = (self.ramp - 1).max(RAMP_MIN);
+    }
+
+    fn adjust_capacity(&mut self, demand: Demand, now: Duration) {
+        let Round {
+            began,
+            peak,
+            answered,
+            timed_out,
+            quickest: Some(quickest),
+        } = self.round
+        else {
+            return;
+        };
+        let length = demand.share_of_timeout(now.saturating_sub(began)).max(1);
+        let finished_within = |time: u64| (answered * time / length).min(8 * peak);
+        let (last_peak, last_quickest) = std::mem::replace(&mut self.last_round, (peak, quickest));
+        let is_unrelieved = 3 * peak <= 2 * last_peak && quickest.abs_diff(last_quickest) <= quickest / 16;
+        if timed_out == 0 && length > TIMEOUT / 3 && (is_unrelieved || quickest <= length / 8) {
+            // Less load has not shortened the responses, or some were quick at full load. So the handler itself is slow.
+            (self.baseline, self.has_queued) = (length, false);
+        }
+        self.has_queued |= answered > 0 && quickest > (self.baseline * 9 / 8).max(length / 8).max(TIMEOUT / 16);
+        self.baseline = self.baseline.min(quickest.max(length));
+        let next = if self.has_queued && quickest > TIMEOUT / 3 {
+            self.capacity.min(peak / 2).min(finished_within(TIMEOUT / 2))
+        } else if 8 * timed_out > peak {
+            // These requests may hang for reasons of their own. The flow's circuit breaker deals with a target that is down.
+            self.capacity.min(CAPACITY_FIRST.max(answered / 2))
+        } else if 2 * peak < self.capacity {
+            self.capacity
+        } else if self.has_queued {
+            finished_within(TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16)
+        } else if peak >= 8 * demand.load && length <= (quickest * 5 / 4).min(TIMEOUT / 8) {
+            // The whole round was served at once, and quickly. The next fits the timeout even if the target has no further worker.
+            finished_within(TIMEOUT * 4 / 5)
+        } else {
+            finished_within(TIMEOUT / 3).max(peak * 3 / 2)
+        };
+        self.capacity = next.max(demand.load);
+    }
+
+    fn begin_round(&mut self, now: Duration) {
+        self.round = Round {
+            began: now,
+            peak: self.load,
+            ..Round::default()
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests;

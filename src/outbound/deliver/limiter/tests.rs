@@ -1,0 +1,323 @@
+//! Seeded bursts from one or several nodes to modelled receivers, in virtual time.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::*;
+
+/// The default of `fire.in_flight_per_target_max`.
+const IN_FLIGHT_MAX: u64 = 256;
+const SEEDS: std::ops::Range<u64> = 0..3;
+
+/// A handler's time in milliseconds, from a random number and the number of the request.
+type Handler = fn(u64, u64) -> u64;
+
+#[derive(Clone, Copy, Debug)]
+struct Scenario {
+    nodes: usize,
+    /// Each node starts so much later than the one before.
+    stagger_ms: u64,
+    runs: u64,
+    timeout_ms: u64,
+    workers: usize,
+    handler: Handler,
+    /// A proxy takes every connection at once. Without one, probes wait for a worker too.
+    has_proxy: bool,
+    lost_percent: u64,
+}
+
+const NGINX: Scenario = Scenario {
+    nodes: 1,
+    stagger_ms: 0,
+    runs: 2_000,
+    timeout_ms: 10_000,
+    workers: 4,
+    handler: |_, _| 250,
+    has_proxy: true,
+    lost_percent: 0,
+};
+const PARALLEL: Scenario = Scenario {
+    workers: usize::MAX,
+    ..NGINX
+};
+
+enum Event {
+    Wake(usize),
+    Finish(usize, Ticket, Outcome),
+    ProbeClosed(usize, u64),
+}
+
+#[derive(Default)]
+struct Model {
+    random: u64,
+    now_ms: u64,
+    events: BTreeMap<u64, VecDeque<Event>>,
+    /// When each busy worker will have finished its part of the queue, in ascending order.
+    busy_until: VecDeque<u64>,
+    sent: u64,
+    timeouts: u64,
+    longest_wait_ms: u64,
+}
+
+impl Model {
+    fn random(&mut self) -> u64 {
+        self.random = self
+            .random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        self.random >> 33
+    }
+
+    fn after(&mut self, ms: u64, event: Event) {
+        self.events.entry(self.now_ms + ms).or_default().push_back(event);
+    }
+
+    /// Queues work for the next free worker, and returns the time until it is done. A timeout does not remove work from the queue.
+    fn work(&mut self, workers: usize, ms: u64) -> u64 {
+        while self.busy_until.front().is_some_and(|until| *until <= self.now_ms) {
+            self.busy_until.pop_front();
+        }
+        let is_full = self.busy_until.len() == workers;
+        let start = is_full
+            .then(|| self.busy_until.pop_front())
+            .flatten()
+            .unwrap_or(self.now_ms);
+        self.busy_until.insert(
+            self.busy_until.partition_point(|until| *until <= start + ms),
+            start + ms,
+        );
+        self.longest_wait_ms = self.longest_wait_ms.max(start - self.now_ms);
+        start + ms - self.now_ms
+    }
+
+    fn send(&mut self, scenario: Scenario, node: usize, limiter: &mut Limiter, left: &mut u64) {
+        let demand = Demand::new(
+            Duration::from_millis(scenario.timeout_ms),
+            scenario.nodes,
+            Precedence::Normal,
+        );
+        let now = Duration::from_millis(self.now_ms);
+        while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX {
+            if !limiter.has_room(demand) {
+                if let Some(position) = limiter.begin_probe(demand, now) {
+                    let ms = if scenario.has_proxy {
+                        0
+                    } else {
+                        self.work(scenario.workers, 0)
+                    };
+                    self.after(ms, Event::ProbeClosed(node, position));
+                    self.after(ms + 20, Event::Wake(node));
+                }
+                return;
+            }
+            let mut ticket = limiter.admit(demand, now);
+            if self.random() % 100 < scenario.lost_percent {
+                self.after(250, Event::Finish(node, ticket, Outcome::Dropped));
+                continue;
+            }
+            limiter.connect(&mut ticket, false);
+            let handler_ms = (scenario.handler)(self.random(), self.sent);
+            let ms = self.work(scenario.workers, handler_ms);
+            (*left, self.sent) = (*left - 1, self.sent + 1);
+            if ms < scenario.timeout_ms {
+                self.after(
+                    ms,
+                    Event::Finish(
+                        node,
+                        ticket,
+                        Outcome::Response {
+                            is_new_connection: true,
+                        },
+                    ),
+                );
+            } else {
+                self.timeouts += 1;
+                self.after(scenario.timeout_ms, Event::Finish(node, ticket, Outcome::Timeout));
+            }
+        }
+    }
+}
+
+impl Scenario {
+    /// Sends so many bursts, each after the end of the one before.
+    fn play(self, bursts: usize, seed: u64) -> Model {
+        let mut model = Model {
+            random: seed,
+            ..Model::default()
+        };
+        let mut limiters: Vec<_> = (0..self.nodes).map(|_| Limiter::new()).collect();
+        for _ in 0..bursts {
+            let mut left = vec![self.runs / self.nodes as u64; self.nodes];
+            for node in 0..self.nodes {
+                let start_ms = node as u64 * self.stagger_ms + model.random() % 30;
+                model.after(start_ms, Event::Wake(node));
+                model.after(start_ms + 20, Event::Wake(node));
+            }
+            while let Some((now_ms, events)) = model.events.pop_first() {
+                model.now_ms = now_ms;
+                for event in events {
+                    let (Event::Wake(node) | Event::Finish(node, ..) | Event::ProbeClosed(node, _)) = event;
+                    let (limiter, now) = (&mut limiters[node], Duration::from_millis(now_ms));
+                    match event {
+                        Event::Wake(_) => {}
+                        Event::Finish(_, ticket, outcome) => limiter.finish(ticket, outcome, now),
+                        Event::ProbeClosed(_, position) => limiter.finish_probe(Some(position), now),
+                    }
+                    model.send(self, node, limiter, &mut left[node]);
+                }
+            }
+            assert!(left.iter().all(|left| *left == 0), "stuck: {self:?}");
+        }
+        model
+    }
+
+    /// The highest figure of any seed.
+    fn worst(self, bursts: usize, figure: fn(Model) -> u64) -> u64 {
+        SEEDS
+            .map(|seed| figure(self.play(bursts, seed)))
+            .max()
+            .expect("there are seeds")
+    }
+}
+
+#[test]
+fn few_workers_behind_a_proxy_get_every_run_once_from_any_number_of_nodes() {
+    let handlers: [Handler; 3] = [
+        NGINX.handler,
+        |random, _| 10 + random % 480,
+        |_, number| if number < 4 { 2_000 } else { 250 },
+    ];
+    for handler in handlers {
+        for (nodes, stagger_ms) in [(1, 0), (3, 0), (3, 5_000), (5, 0), (9, 0)] {
+            let scenario = Scenario {
+                nodes,
+                stagger_ms,
+                handler,
+                ..NGINX
+            };
+            assert_eq!(scenario.worst(2, |model| model.timeouts), 0, "{scenario:?}");
+        }
+    }
+}
+
+#[test]
+fn a_limited_receiver_is_kept_busy() {
+    assert!(NGINX.worst(1, |model| model.now_ms) <= NGINX.runs * 250 / 4 + 500);
+}
+
+#[test]
+fn a_receiver_that_seems_parallel_in_the_first_wave_gets_every_run_once() {
+    for workers in [16, 32, 64] {
+        let scenario = Scenario {
+            workers,
+            handler: |_, _| 1_000,
+            ..NGINX
+        };
+        assert_eq!(scenario.worst(2, |model| model.timeouts), 0, "{workers}");
+    }
+}
+
+#[test]
+fn the_queue_follows_a_short_timeout() {
+    let scenario = Scenario {
+        timeout_ms: 3_000,
+        ..NGINX
+    };
+    assert_eq!(scenario.worst(2, |model| model.timeouts), 0);
+}
+
+#[test]
+fn a_single_worker_without_a_proxy_gets_a_queue_of_four() {
+    let handlers: [Handler; 3] = [|_, _| 50, |_, _| 700, |_, _| 2_000];
+    for handler in handlers {
+        let scenario = Scenario {
+            workers: 1,
+            has_proxy: false,
+            handler,
+            ..NGINX
+        };
+        assert!(scenario.worst(2, |model| model.longest_wait_ms) <= 4 * handler(0, 0));
+    }
+}
+
+#[test]
+fn a_receiver_that_slows_down_times_out_about_what_was_in_flight() {
+    let scenario = Scenario {
+        handler: |_, number| if number < 500 { 20 } else { 250 },
+        ..NGINX
+    };
+    assert!(scenario.worst(1, |model| model.timeouts) <= IN_FLIGHT_MAX * 5 / 4);
+}
+
+#[test]
+fn a_slow_parallel_receiver_is_not_throttled() {
+    // Without a limit, the burst takes 20 times the handler's mean, and a little more if the handler is uneven.
+    let handlers: [(Handler, u64); 5] = [
+        (|_, _| 1_000, 21_200),
+        (|random, _| 50 + random % 1_900, 24_000),
+        (|_, _| 8_000, 25 * 8_000),
+        (
+            |random, number| if number == 0 || random % 100 == 0 { 1 } else { 6_000 },
+            25 * 6_000,
+        ),
+        (|_, number| if number < 500 { 20 } else { 6_000 }, 21 * 6_000),
+    ];
+    for (handler, most_ms) in handlers {
+        let took_ms = Scenario {
+            runs: 20 * IN_FLIGHT_MAX,
+            handler,
+            ..PARALLEL
+        }
+        .worst(1, |model| model.now_ms);
+        assert!(took_ms <= most_ms, "{took_ms} > {most_ms}");
+    }
+}
+
+#[test]
+fn a_known_parallel_receiver_gets_its_next_burst_at_once() {
+    let scenario = Scenario {
+        runs: 200,
+        handler: |_, _| 1_000,
+        ..PARALLEL
+    };
+    assert!(scenario.play(2, 0).now_ms - scenario.play(1, 0).now_ms <= 1_050);
+}
+
+#[test]
+fn delays_on_a_busy_node_do_not_lower_the_limit() {
+    // The node's own work makes responses a hundred times slower under load.
+    let handler: Handler = |random, number| if number < 8 { 1 } else { 50 + random % 100 };
+    let scenario = Scenario {
+        runs: 40 * IN_FLIGHT_MAX,
+        handler,
+        ..PARALLEL
+    };
+    assert!(scenario.worst(1, |model| model.now_ms) <= 44 * 100);
+}
+
+#[test]
+fn lost_packets_delay_only_their_own_runs() {
+    let [clean_ms, lossy_ms] = [0, 2].map(|lost_percent| {
+        Scenario {
+            lost_percent,
+            ..PARALLEL
+        }
+        .worst(1, |model| model.now_ms)
+    });
+    assert!(lossy_ms <= clean_ms + 500, "{lossy_ms} against {clean_ms}");
+}
+
+#[test]
+fn timeouts_take_back_what_was_learned() {
+    let (mut limiter, demand) = (
+        Limiter {
+            capacity: 256 * UNIT,
+            ..Limiter::new()
+        },
+        Demand::ORDINARY,
+    );
+    let tickets: Vec<_> = (0..256).map(|_| limiter.admit(demand, Duration::ZERO)).collect();
+    for ticket in tickets {
+        limiter.finish(ticket, Outcome::Timeout, demand.timeout);
+    }
+    assert_eq!(limiter.limits(demand)[1], 32);
+}
