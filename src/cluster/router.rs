@@ -191,6 +191,11 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// The state of a task, or its tombstone if it is deleted.
+    fn stored_state(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// The state of a deleted task that has left a ledger.
     fn deleted_with_ledger(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
         Box::pin(std::future::ready(Ok(None)))

@@ -36,6 +36,7 @@ mod schedule;
 pub mod testing;
 pub(crate) mod timers;
 pub(crate) mod tracking;
+mod undelete;
 pub(crate) mod write;
 
 pub use changes::{Changes, DueChange, FacetChange, IdChange, Tally};

@@ -9,11 +9,13 @@ mod alerting;
 mod groups;
 mod limits;
 mod plan;
+mod revivable;
 
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
+pub use revivable::RevivableTask;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

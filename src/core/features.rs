@@ -6,3 +6,4 @@ pub mod jobs;
 pub mod overdue;
 pub mod periods;
 pub mod runs;
+pub mod undelete;

@@ -19,6 +19,7 @@ use crate::form::feature::of_patch;
 use crate::release::Feature;
 use crate::stored::as_record;
 use crate::task::Definition;
+use crate::task::lifecycle::CheckedDelete;
 use xcron_types::failures::OpenRuns;
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::periods::RunPeriod;
@@ -90,6 +91,8 @@ pub enum Intent {
     ImportLedger(Box<PackedLedger>),
     /// Remove the retired ledger.
     PurgeLedger,
+    /// Undo a delete, with the definition from a backup.
+    Undelete(#[serde(with = "as_record")] Definition, CheckedDelete),
 }
 
 impl Intent {
@@ -104,7 +107,9 @@ impl Intent {
     /// The `period` of the whole definition that this intent sets.
     pub fn period(&self) -> Option<&PeriodRule> {
         match self.bare() {
-            Self::Create(new) | Self::Put(new, _) | Self::Arm(new, ..) => new.period.as_deref(),
+            Self::Create(new) | Self::Put(new, _) | Self::Arm(new, ..) | Self::Undelete(new, _) => {
+                new.period.as_deref()
+            }
             _ => None,
         }
     }
@@ -120,6 +125,7 @@ impl Intent {
             Self::Patch(patch, condition) => of_patch(patch).max(condition.feature()),
             Self::RunPeriod(_) | Self::ResolvePeriod(..) => Feature::Periods,
             Self::ImportLedger(_) | Self::PurgeLedger => Feature::Ledgers,
+            Self::Undelete(definition, _) => definition.feature().max(Feature::Undeletes),
             Self::Delete(condition) => condition.feature(),
             Self::Resolve(..) | Self::Position { .. } | Self::DeleteIfUnsent(_) => Feature::Tracking,
             Self::WithOpenRuns(intent, _) => intent.feature().max(Feature::Tracking),

@@ -24,7 +24,8 @@ pub mod tracking;
 pub use entry::{EncodedOps, decode, join};
 pub use feature::needs;
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
-pub use lifecycle::{LifecycleOp, Rearm, Start};
+pub(crate) use lifecycle::Continuation;
+pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
 
 use crate::directory::Edit;
 use crate::flow::FlowTurn;

@@ -91,6 +91,8 @@ features! {
     Ledgers since FOURTH,
     /// Placement that keeps every zone a minority, split gossip messages, and nodes that stand down.
     Zones since FOURTH,
+    /// Undoing a delete, and the state that a tombstone keeps for it.
+    Undeletes since FOURTH,
 }
 
 impl Feature {

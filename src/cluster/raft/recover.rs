@@ -17,7 +17,8 @@ use crate::raft::machine::Machine;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
 use xcron_core::apply::{Batch, Changes, GroupState};
 use xcron_core::directory::Edit;
-use xcron_core::op::{self, EncodedOps, Op};
+use xcron_core::op::{self, EncodedOps, Op, Reply};
+use xcron_core::task::TaskView;
 use xcron_storage::store::{GroupMeta, GroupStore, Kv, StoreError};
 use xcron_storage::wal::Wal;
 use xcron_types::id::{GroupCount, GroupId, NodeId};
@@ -119,6 +120,17 @@ pub fn replay_entries(
     first: u64,
     entries: &[Bytes],
 ) -> Result<(), StoreError> {
+    replay_entries_with(store, meta, first, entries, None)
+}
+
+/// Like [`replay_entries`], and passes each task that the entries delete to `on_delete`, as it was just before.
+pub fn replay_entries_with(
+    store: &GroupStore,
+    meta: &mut GroupMeta,
+    first: u64,
+    entries: &[Bytes],
+    mut on_delete: Option<&mut (dyn FnMut(TaskView) + '_)>,
+) -> Result<(), StoreError> {
     let unreadable = |error| StoreError::Record {
         group: store.group(),
         error,
@@ -127,10 +139,16 @@ pub fn replay_entries(
     for (index, entry) in (first..).zip(entries) {
         batch.log_index = index;
         if let Content::Operations(ops) = EntryRecord::decode(entry).map_err(unreadable)?.content {
-            op::decode(ops)
-                .map_err(unreadable)?
-                .iter()
-                .try_for_each(|op| batch.apply(op).map(drop))?;
+            for op in &op::decode(ops).map_err(unreadable)? {
+                let task = if on_delete.is_some() {
+                    batch.task_to_delete(op)?
+                } else {
+                    None
+                };
+                if let (Reply::Done, Some(task), Some(on_delete)) = (batch.apply(op)?, task, &mut on_delete) {
+                    on_delete(task);
+                }
+            }
         }
     }
     let (state, mut changes) = batch.finish();

@@ -42,11 +42,11 @@ requests! { |replicas, group|
         to: (Route::Linearizable, question.parent),
         serve: answer_as_parent(group.store(), question)?,
     }
-    /// The encoded state of a deleted task that has left a ledger.
-    ReadDeleted(id: TaskId) -> Option<Vec<u8>> {
+    /// The encoded state of a task, even if the task is deleted.
+    ReadState(id: TaskId) -> Option<Vec<u8>> {
         wire: ([30, 2], [22, 2], Feature::Ledgers),
         to: (Route::Linearizable, id.key()),
-        serve: group.store().state(id.key())?.filter(has_left_ledger).as_ref().map(encode_state),
+        serve: group.store().state(id.key())?.as_ref().map(encode_state),
     }
     /// The ledgers with this label of the index as JSON, and the row at which the group has more.
     ListRetired(id: GroupId, label: u64, from: Vec<u8>, limit: usize) -> (String, Option<Vec<u8>>) {
@@ -124,7 +124,11 @@ impl Router {
         if !self.supports(Feature::Ledgers) {
             return Ok(None);
         }
-        let bytes = self.call(ReadDeleted(id)).await?;
+        Ok(self.stored_state(id).await?.filter(has_left_ledger))
+    }
+
+    pub(super) async fn stored_state(&self, id: TaskId) -> CallResult<Option<TaskState>> {
+        let bytes = self.call(ReadState(id)).await?;
         bytes
             .as_deref()
             .map(decode_state)

@@ -159,6 +159,10 @@ impl Tasks for Router {
         Box::pin(self.call(ReadDeletion(id)))
     }
 
+    fn stored_state(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
+        Box::pin(self.stored_state(id))
+    }
+
     fn deleted_with_ledger(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
         Box::pin(self.deleted_with_ledger(id))
     }

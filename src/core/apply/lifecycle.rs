@@ -57,6 +57,7 @@ impl<V: View> Batch<'_, V> {
                 stamp,
             } => self.postpone(key, (revision, dues_past), series, stamp),
             LifecycleOp::Rearm(ref rearm) => self.rearm(rearm),
+            LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
         }
     }
 
@@ -95,6 +96,7 @@ impl<V: View> Batch<'_, V> {
                 (state.ledger, state.manual_fires) = (old.ledger, old.manual_fires);
             }
             (state.answered, state.lifecycle, state.jobs) = (old.answered, old.lifecycle, old.jobs);
+            state.lifecycle.set_cleared(None);
             answered(state, start.create.stamp.unwrap_or_default());
         }
         state.lifecycle.set_series(start.series);

@@ -9,12 +9,12 @@ use crate::auxiliary::Freeze;
 use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
 use crate::op::job::JobOp;
 use crate::op::tracking::TrackingOp;
-use crate::op::{AttemptResult, Op, Reply};
+use crate::op::{AttemptResult, LifecycleOp, Op, Reply};
 use crate::reason::Reason;
 use crate::secondary_index;
-use crate::task::lifecycle::Restarts;
+use crate::task::lifecycle::{ClearedState, Restarts};
 use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
-use crate::task::{FireKey, Life, LongJob, Outcome, TaskState};
+use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
@@ -32,6 +32,9 @@ pub(crate) struct Before {
     has_retired_ledger: bool,
     failed: Vec<Outcome>,
     jobs: Vec<Execution>,
+    life: Life,
+    pause: Option<PauseState>,
+    series: Option<Restarts>,
 }
 
 impl<V: View> Batch<'_, V> {
@@ -131,6 +134,8 @@ impl<V: View> Batch<'_, V> {
         let key = match (op, op.bare()) {
             (Op::Pause(pause), _) => Some(pause.key),
             (_, Op::Touch(touch)) => Some(touch.key),
+            // An undelete restores the tracking from the tombstone.
+            (_, Op::Lifecycle(LifecycleOp::Undelete(_))) => None,
             _ => op.ends_fires_of(),
         };
         let Some(key) = key else { return Ok(None) };
@@ -146,6 +151,9 @@ impl<V: View> Batch<'_, V> {
             outcomes: state.outcomes.len(),
             has_retired_ledger: state.retired_ledger.is_some(),
             failed: state.failed.clone(),
+            life: state.life,
+            pause: state.pause.clone(),
+            series: state.lifecycle.series(),
             jobs: state
                 .jobs
                 .running()
@@ -153,6 +161,35 @@ impl<V: View> Batch<'_, V> {
                 .map(|job| execution_of(state, job))
                 .collect(),
         }))
+    }
+
+    /// Empties the tracking of a deleted task. After the delete itself, the tombstone keeps what an undelete needs.
+    fn clear_tracking(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
+        let is_needed = before.life != Life::Deleted
+            && self
+                .state_mut(before.key)
+                .is_some_and(|state| !was_plain_timer(state, before));
+        // A group keeps ledgers once every replica has the release that also reads this state.
+        let is_kept = is_needed && self.keeps_ledgers()?;
+        let Some(state) = self.state_mut(before.key) else {
+            return Ok(());
+        };
+        if is_kept {
+            track_jobs(state, op, before);
+            let failed = before
+                .failed
+                .iter()
+                .filter(|failed| failed.fire.trigger.period().is_none());
+            state.lifecycle.set_cleared(Some(Box::new(ClearedState {
+                runs: state.outcomes[before.outcomes..].to_vec(),
+                failed: failed.copied().collect(),
+                pause: before.pause.clone(),
+                tracking: state.tracking.clone(),
+                series: before.series,
+            })));
+        }
+        state.tracking = Tracking::default();
+        Ok(())
     }
 
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
@@ -164,7 +201,7 @@ impl<V: View> Batch<'_, V> {
         };
         let has_ledger = state.ledger.is_some();
         if state.life == Life::Deleted {
-            state.tracking = Tracking::default();
+            self.clear_tracking(op, before)?;
             return if has_ledger {
                 self.advance_ledger(before.key, op, before.outcomes)
             } else {
@@ -197,6 +234,18 @@ impl<V: View> Batch<'_, V> {
         }
         Ok(())
     }
+}
+
+/// Whether the tombstone's last outcome is enough to undo the delete. This holds for nearly all deletes, which thus store nothing more.
+fn was_plain_timer(tombstone: &TaskState, before: &Before) -> bool {
+    !tombstone.is_recurring()
+        && tombstone.answered.len() <= 1
+        && tombstone.outcomes.len() <= before.outcomes + 1
+        && tombstone.tracking == Tracking::default()
+        && before.failed.is_empty()
+        && before.jobs.is_empty()
+        && before.pause.is_none()
+        && before.series.is_none()
 }
 
 /// The execution of a running job, before any claim.
@@ -318,7 +367,9 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &Before) {
         };
         let status = match ended.reason {
             Reason::HeartbeatLost => ExecutionStatus::Silent,
-            Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone => job.stopping(at_ms),
+            Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone | Reason::Deleted => {
+                job.stopping(at_ms)
+            }
             _ => ExecutionStatus::Ended,
         };
         state.tracking.edit(|tracked| {

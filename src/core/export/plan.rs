@@ -176,7 +176,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
 }
 
 /// The definition, with the exact text of its body.
-fn definition(line: &ReadLine<'_>) -> String {
+pub(super) fn definition(line: &ReadLine<'_>) -> String {
     let task = line.task.get();
     if let Some(body) = &line.body {
         let exact = format!("\"body\":{body}");

@@ -29,6 +29,7 @@ mod ledger;
 mod period;
 mod schedule;
 mod terms;
+mod undelete;
 mod update;
 mod with_task;
 
@@ -93,6 +94,9 @@ pub fn decide_with<V: View>(
     let state = view.state(decider.key).map_err(Undecided::View)?;
     if let Some(written) = state.as_ref().and_then(|state| decider.earlier_answer(state)) {
         return Ok(Decision::Already(written));
+    }
+    if let Intent::Undelete(definition, checked) = request.intent.bare() {
+        return decider.undelete(definition, *checked, state.as_ref());
     }
     if let Some(decision) = decider.on_whole_ledger(state.as_ref())? {
         return Ok(decision);

@@ -62,6 +62,7 @@ impl Op<'_> {
                 | LifecycleOp::Postpone { .. }
                 | LifecycleOp::Rearm { .. },
             ) => Feature::Lifecycle,
+            Self::Lifecycle(LifecycleOp::Undelete(_)) => Feature::Undeletes,
             Self::Calendar(op) => op.feature(),
             Self::With(_, op) => op.feature().max(Feature::Calendars),
             Self::Period(op) => match op.change {

@@ -5,7 +5,10 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::op::{Create, Delete, Replace, Stamp};
-use crate::task::lifecycle::{Deletion, Restarts};
+use crate::stored::raw_cow;
+use crate::target::Target;
+use crate::task::lifecycle::{CheckedDelete, Deletion, Restarts};
+use crate::task::{Outcome, PauseState};
 use xcron_types::id::TaskKey;
 use xcron_types::tasks::Fired;
 
@@ -39,6 +42,38 @@ pub enum LifecycleOp<'a> {
     },
     #[serde(borrow)]
     Rearm(Rearm<'a>),
+    #[serde(borrow)]
+    Undelete(Box<Undelete<'a>>),
+}
+
+/// Undoes a delete. Unlike after a [`Start`], the task keeps its history and the ids of its runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undelete<'a> {
+    pub(crate) key: TaskKey,
+    /// The encoded task, with the revision after the deleted one.
+    #[serde(borrow, serialize_with = "raw_cow")]
+    pub(crate) task: Cow<'a, [u8]>,
+    pub(crate) target: Target,
+    pub(crate) delay_ms: u64,
+    pub(crate) checked: CheckedDelete,
+    pub(crate) continuation: Continuation,
+    pub(crate) stamp: Stamp,
+    /// When the task expires if it has no run left, in milliseconds since the Unix epoch.
+    pub(crate) expire_ms: u64,
+}
+
+/// The values of [`crate::task::TaskState`] with which an undeleted task continues.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Continuation {
+    pub(crate) next_due_ms: Option<u64>,
+    /// `None` means that no client has moved the next due time.
+    pub(crate) moved_from_ms: Option<u64>,
+    pub(crate) dues_past: u64,
+    pub(crate) begun: u64,
+    pub(crate) last_success_ms: Option<u64>,
+    pub(crate) pause: Option<PauseState>,
+    /// New outcomes: the runs in doubt, and the due times that were missed while the task was deleted.
+    pub(crate) outcomes: Vec<Outcome>,
 }
 
 /// Stores a new task, in the place of a deleted one if there is one.
@@ -72,6 +107,7 @@ impl<'a> LifecycleOp<'a> {
         match self {
             Self::Start(start) => Some(&start.create.task),
             Self::Rearm(rearm) => Some(&rearm.replace.task),
+            Self::Undelete(undelete) => Some(&undelete.task),
             Self::Delete { .. } | Self::DeleteAgain { .. } | Self::Confirm { .. } | Self::Postpone { .. } => None,
         }
     }
@@ -80,6 +116,7 @@ impl<'a> LifecycleOp<'a> {
         match self {
             Self::Start(start) => Some(&mut start.create.task),
             Self::Rearm(rearm) => Some(&mut rearm.replace.task),
+            Self::Undelete(undelete) => Some(&mut undelete.task),
             Self::Delete { .. } | Self::DeleteAgain { .. } | Self::Confirm { .. } | Self::Postpone { .. } => None,
         }
     }
@@ -88,6 +125,7 @@ impl<'a> LifecycleOp<'a> {
         match self {
             Self::Delete { delete, .. } => Some(delete.key),
             Self::Rearm(rearm) => Some(rearm.replace.key),
+            Self::Undelete(undelete) => Some(undelete.key),
             Self::DeleteAgain { .. } | Self::Confirm { .. } | Self::Start(_) | Self::Postpone { .. } => None,
         }
     }
@@ -99,8 +137,8 @@ mod tests {
     use crate::op::{EncodedOps, Op, decode, join, needs};
     use crate::release::SECOND;
     use crate::stored::{decode_state, encode_state};
-    use crate::target::Target;
     use crate::task::TaskState;
+    use crate::task::lifecycle::ClearedState;
 
     const KEY: TaskKey = TaskKey([0xab; 16]);
     const TARGET: Target = Target([0xcd; 16]);
@@ -193,6 +231,54 @@ mod tests {
             assert!(needs(&op) >= SECOND);
             assert_eq!(decode(&entry), Ok(vec![op]));
         }
+    }
+
+    #[test]
+    fn an_undelete_keeps_its_bytes() {
+        let op = Op::Lifecycle(LifecycleOp::Undelete(Box::new(Undelete {
+            key: KEY,
+            task: b"t".to_vec().into(),
+            target: TARGET,
+            delay_ms: 3,
+            checked: CheckedDelete {
+                revision: 2,
+                last_delete: Some(4),
+                exported_due_ms: None,
+            },
+            continuation: Continuation {
+                next_due_ms: Some(8),
+                moved_from_ms: Some(7),
+                dues_past: 2,
+                begun: 1,
+                last_success_ms: Some(3),
+                pause: None,
+                outcomes: Vec::new(),
+            },
+            stamp: STAMP,
+            expire_ms: 9,
+        })));
+        let entry = join([EncodedOps::one(&op)].iter());
+        assert_eq!(
+            entry,
+            bytes("0101 19 06 K 0174 T 03 02010400 0108 0107 02 01 0103 00 00 0506 09")
+        );
+        assert_eq!(decode(&entry), Ok(vec![op]));
+    }
+
+    #[test]
+    fn the_cleared_state_of_a_tombstone_keeps_its_bytes() {
+        let mut state = TaskState::new(8, TARGET);
+        state.lifecycle.add(DELETION);
+        state.lifecycle.set_cleared(Some(Box::new(ClearedState {
+            series: Some(SERIES),
+            ..ClearedState::default()
+        })));
+        let stored = encode_state(&state);
+        assert!(
+            stored.ends_with(&bytes("17 07 01 01 05020101 00 24 07 00 00 00 00 010708")),
+            "{stored:02x?}"
+        );
+        assert_eq!(decode_state(&stored), Ok(state));
     }
 
     #[test]

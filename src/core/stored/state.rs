@@ -7,6 +7,7 @@ use crate::features::periods::packed::PackedLedger;
 use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
 use crate::target::Target;
+use crate::task::lifecycle::Lifecycle;
 use crate::task::{
     AttemptRecord, Counts, Extract, HistoryLimit, HistoryPage, HistoryPages, Life, LiveFire, Outcome, TaskState,
 };
@@ -54,6 +55,7 @@ sections! {
     PACKED_LEDGER = 33 in Ledgers,
     RETIRED_LEDGER = 34 in Ledgers,
     OVERDUE = 35 in Overdue,
+    CLEARED = 36 in Undeletes,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -117,6 +119,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(PACKED_LEDGER, upgraded.map(PackedLedger::of));
     sections.put(RETIRED_LEDGER, state.retired_ledger.as_deref().map(PackedLedger::of));
     sections.put(OVERDUE, state.overdue.as_ref());
+    sections.put(CLEARED, state.lifecycle.cleared());
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -148,6 +151,8 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         Some(ledger) => ledger.failures(),
         None => sections.get(WHAT, FAILED)?.unwrap_or_default(),
     };
+    let mut lifecycle: Lifecycle = sections.get(WHAT, LIFECYCLE)?.unwrap_or_default();
+    lifecycle.set_cleared(sections.get(WHAT, CLEARED)?);
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
         ledger: upgraded.or(sections.get(WHAT, LEDGER)?),
@@ -192,7 +197,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         failure_streak: sections.get(WHAT, FAILURE_STREAK)?.unwrap_or_default(),
         is_retry_indexed: sections.get::<()>(WHAT, RETRY_INDEXED)?.is_some(),
         jobs: sections.get(WHAT, JOBS)?.unwrap_or_default(),
-        lifecycle: sections.get(WHAT, LIFECYCLE)?.unwrap_or_default(),
+        lifecycle,
         overdue: sections.get(WHAT, OVERDUE)?,
         alerted: sections.get(WHAT, ALERTED)?.unwrap_or_default(),
     })

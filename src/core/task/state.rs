@@ -14,6 +14,7 @@ use crate::task::job::TaskJobs;
 use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
 use crate::task::overdue::OverdueMarks;
+use crate::task::pause::PauseState;
 use crate::task::templated::Templated;
 use crate::task::tracking::Tracking;
 use xcron_types::task::Verdict;
@@ -61,17 +62,6 @@ impl Counts {
     pub fn total(&self) -> u64 {
         self.delivered + self.failed + self.skipped + self.cancelled
     }
-}
-
-/// A pause by a client. The schedule starts no fires, and retries are held.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PauseState {
-    /// Start of the pause, in milliseconds since the Unix epoch.
-    pub at_ms: u64,
-    /// When the pause ends by itself, in milliseconds since the Unix epoch.
-    pub until_ms: Option<u64>,
-    /// The client's note.
-    pub note: String,
 }
 
 /// A write that was done. A repetition of it gets the same answer and is not done again.

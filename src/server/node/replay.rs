@@ -9,6 +9,7 @@ use xcron_cluster::raft::recover;
 use xcron_core::apply::GroupState;
 use xcron_core::backup::log::LogRead;
 use xcron_core::backup::{BackupPart, BrokenBackup};
+use xcron_core::task::TaskView;
 use xcron_storage::store::fjall_kv::FjallKv;
 use xcron_storage::store::{GroupMeta, GroupStore, Kv, StoreError};
 
@@ -50,6 +51,15 @@ impl Replaying {
 
     /// Applies the entries that the base lacks, and compares the result with what the group's leader had.
     pub fn replay(&mut self, read: &LogRead) -> Result<(), RestoreError> {
+        self.replay_with(read, None)
+    }
+
+    /// Like [`Self::replay`], and passes each task that the entries delete to `on_delete`, as it was just before.
+    pub fn replay_with(
+        &mut self,
+        read: &LogRead,
+        mut on_delete: Option<&mut (dyn FnMut(TaskView) + '_)>,
+    ) -> Result<(), RestoreError> {
         if read.slices.len() != self.groups.len() {
             return Err(BrokenBackup::Gap.into());
         }
@@ -59,7 +69,7 @@ impl Replaying {
                 continue;
             };
             if !entries.is_empty() {
-                recover::replay_entries(store, meta, *last + 1, entries)?;
+                recover::replay_entries_with(store, meta, *last + 1, entries, on_delete.as_deref_mut())?;
             }
             *last = slice.last();
             if slice.digest.is_some_and(|digest| digest != meta.state.digest) {

@@ -25,6 +25,7 @@ use crate::v1::list::Matching;
 use crate::v1::writes::{location, words};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
+use xcron_core::features::undelete::bulk_delete_key;
 use xcron_core::intent::{self, Condition, Intent, Rejection};
 use xcron_core::task::TaskView;
 use xcron_types::id::Namespace;
@@ -308,10 +309,14 @@ impl Work {
     }
 
     fn request(&self, view: &TaskView, received_ms: u64) -> intent::Request {
-        let digest = Sha256::digest(format!("{} {}", self.token, view.task.id));
+        let key = key_of(&Sha256::digest(format!("{} {}", self.token, view.task.id)));
         intent::Request {
             id: view.task.id.clone(),
-            key: key_of(&digest),
+            key: if matches!(self.intent, Intent::Delete(_)) {
+                bulk_delete_key(key)
+            } else {
+                key
+            },
             received_ms,
             intent: self.intent.clone(),
         }

@@ -36,6 +36,7 @@ mod inspect;
 mod responses;
 mod running;
 mod sizes;
+mod undelete;
 pub(super) mod view;
 
 pub(super) fn routes() -> Routes {
@@ -47,6 +48,7 @@ pub(super) fn routes() -> Routes {
         .route(&DELETE, delete)
         .route(&inspect::REQUEST, inspect::request)
         .route(&inspect::DELETION, inspect::deletion)
+        .route(&undelete::UNDELETE, undelete::undelete)
 }
 
 /// The problems of a write with a precondition.

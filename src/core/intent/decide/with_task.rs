@@ -36,7 +36,9 @@ impl<V: View> Decider<'_, V> {
             {
                 self.on_ledger(state)
             }
-            Intent::ImportLedger(_) | Intent::PurgeLedger => unreachable!("`on_whole_ledger` decides these"),
+            Intent::ImportLedger(_) | Intent::PurgeLedger | Intent::Undelete(..) => {
+                unreachable!("`decide_with` handles these first")
+            }
             Intent::Run => self.run(state),
             Intent::Position {
                 due_ms,

@@ -1,0 +1,82 @@
+//! Reads the line of a task for `xcron import --revive`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use crate::export::ReadLine;
+use crate::export::plan::definition;
+use crate::form::merge::merge;
+use xcron_types::id::DEFAULT;
+use xcron_types::json::Timestamp;
+
+/// An exported task, in the form that `POST /v1/tasks/{id}/undelete` needs.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RevivableTask {
+    pub id: String,
+    pub namespace: String,
+    pub labels: BTreeMap<String, String>,
+    pub revision: u32,
+    pub next_due_at: Option<Timestamp>,
+    /// The request's body: the definition with its original schedule, its progress and its pause.
+    pub definition: String,
+    /// The task has open runs or failures, which only its tombstone can restore.
+    pub has_open_work: bool,
+}
+
+#[derive(Deserialize)]
+struct Outline {
+    task: TaskOutline,
+    state: StateOutline,
+}
+
+#[derive(Deserialize)]
+struct TaskOutline {
+    id: String,
+    namespace: Option<String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    callback: Option<IgnoredAny>,
+    period: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct StateOutline {
+    #[serde(default)]
+    revision: u32,
+    created_at: Option<Timestamp>,
+    next_due_at: Option<Timestamp>,
+}
+
+impl RevivableTask {
+    /// Returns `None` for a retired ledger, and for a task that had no work left.
+    pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
+        let (line, Outline { task, state }) = (ReadLine::from_json(text)?, serde_json::from_slice(text)?);
+        let has_open_work = line.state.open_runs > usize::from(line.state.retrying) || line.state.open_failures > 0;
+        if line.state.life == "finished" && (task.callback.is_none() || !(has_open_work || task.period.is_some())) {
+            return Ok(None);
+        }
+        let mut definition = match line.original {
+            Some(original) => merge(&merge(&definition(&line), r#"{"schedule":null}"#), original.get()),
+            None => merge(
+                &definition(&line),
+                &json!({"progress": {"created_at": state.created_at}}).to_string(),
+            ),
+        };
+        if let Some(pause) = line.state.paused {
+            definition = merge(&definition, &format!(r#"{{"paused":{pause}}}"#));
+        }
+        Ok(Some(Self {
+            id: task.id,
+            namespace: task.namespace.unwrap_or_else(|| DEFAULT.to_owned()),
+            labels: task.labels,
+            revision: state.revision,
+            next_due_at: state.next_due_at,
+            definition,
+            has_open_work: has_open_work && task.period.is_none(),
+        }))
+    }
+}

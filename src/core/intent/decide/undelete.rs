@@ -1,0 +1,260 @@
+//! Computes where a task continues when its delete is undone. `features/undelete.rs` has the overview.
+
+use crate::apply::View;
+use crate::apply::failures::failure;
+use crate::features::undelete::cleared_state;
+use crate::intent::decide::{Decided, Decider, Decision, without_hidden, written};
+use crate::intent::{Rejection, Written};
+use crate::op::{Continuation, LifecycleOp, Op, Undelete};
+use crate::reason::Reason;
+use crate::spent::unspent;
+use crate::stored;
+use crate::target::{Target, target_in};
+use crate::task::lifecycle::CheckedDelete;
+use crate::task::{
+    Definition, FireKey, MisfirePolicy, Outcome, Outset, PauseState, Schedule, Task, TaskState, Trigger, Verdict,
+};
+use xcron_schedule::Timetable;
+use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, FAILED_MS_MAX, MISFIRE_MS_MIN};
+use xcron_types::tasks::Fired;
+
+impl<V: View> Decider<'_, V> {
+    pub(super) fn undelete(
+        &self,
+        definition: &Definition,
+        checked: CheckedDelete,
+        tombstone: Option<&TaskState>,
+    ) -> Decided<V> {
+        if !checked.holds_for(tombstone) {
+            let revision = tombstone.map_or(0, |state| state.revision);
+            return Err(Rejection::Outdated { revision }.into());
+        }
+        let (exported, now_ms) = (
+            definition.outset.as_deref().cloned().unwrap_or_default(),
+            self.at.now_ms,
+        );
+        let mut task = Task {
+            id: self.request.id.clone(),
+            definition: without_hidden(definition, None)?.into_owned(),
+            created_ms: exported.created_ms.unwrap_or(now_ms).min(now_ms),
+            revision: checked.revision.saturating_add(1),
+        };
+        let has_ledger = tombstone.is_some_and(|state| state.any_ledger().is_some());
+        if let Some(rule) = task.definition.period.as_mut().filter(|_| has_ledger) {
+            // The tombstone's ledger is newer than the exported one.
+            rule.initial.0 = None;
+        }
+        let timetable = self
+            .with_calendar(&task.definition)?
+            .timetable(self.seed(), task.created_ms);
+        let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
+        let mut state = tombstone
+            .cloned()
+            .unwrap_or_else(|| assumed_tombstone(&task, timetable.as_ref(), &exported, checked, now_ms));
+        state.delay_ms = self.delay_ms(&task.definition);
+        let delay_ms = state.delay_ms;
+        let planner = Planner {
+            state,
+            timetable: timetable.as_ref(),
+            outcomes: Vec::new(),
+            now_ms,
+        };
+        let mut op = Op::Lifecycle(LifecycleOp::Undelete(Box::new(Undelete {
+            key: self.key,
+            task: stored::encode_task(&task).into(),
+            target: target_in(task.id.other_namespace(), &task.definition.callback.url),
+            delay_ms,
+            checked,
+            continuation: planner.plan(&task.definition, exported),
+            stamp: self.stamp(),
+            expire_ms: now_ms.saturating_add(
+                task.definition
+                    .retention_ms
+                    .unwrap_or(self.at.retention_ms)
+                    .max(FAILED_MS_MAX),
+            ),
+        })));
+        if !has_ledger {
+            self.fit_ledger(&mut op, tombstone)?;
+        }
+        Ok(self.with_terms(Decision::Propose(
+            op,
+            Written {
+                is_new: true,
+                ..written(task.revision)
+            },
+        )))
+    }
+}
+
+/// Stands in for an expired tombstone. The task counts as deleted just now, so that every run since the export is in doubt.
+fn assumed_tombstone(
+    task: &Task,
+    timetable: Option<&Timetable>,
+    exported: &Outset,
+    checked: CheckedDelete,
+    now_ms: u64,
+) -> TaskState {
+    let due_ms = checked.exported_due_ms.or(match task.definition.schedule {
+        // The only run had begun before the export.
+        Schedule::Once { at_ms } => Some(at_ms.min(now_ms)),
+        Schedule::After { after_ms } => Some(task.created_ms.saturating_add(after_ms).min(now_ms)),
+        _ => None,
+    });
+    let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
+    (state.revision, state.begun, state.dues_past) = (checked.revision, exported.runs.into(), due_ms.is_some().into());
+    state.is_touched = timetable.is_some_and(|table| due_ms > Some(now_ms) && table.next_after(now_ms) != due_ms);
+    state.outcomes =
+        Vec::from_iter(due_ms.map(|due_ms| failure(&state, FireKey::scheduled(due_ms), 0, (now_ms, Reason::Deleted))));
+    state
+}
+
+/// Moves a copy of the tombstone from the delete to the present.
+struct Planner<'t> {
+    state: TaskState,
+    /// `None` for a one-shot.
+    timetable: Option<&'t Timetable>,
+    outcomes: Vec<Outcome>,
+    now_ms: u64,
+}
+
+impl Planner<'_> {
+    fn plan(mut self, definition: &Definition, exported: Outset) -> Continuation {
+        let mut cleared = cleared_state(&self.state);
+        (self.state.pause, self.state.tracking) = (cleared.pause, cleared.tracking);
+        let next = cleared
+            .runs
+            .iter()
+            .rposition(|run| run.fire.trigger == Trigger::Schedule);
+        let next = next.map(|place| cleared.runs.remove(place));
+        // With `period`, a due time sends nothing by itself, and the ledger knows which periods are done or in doubt.
+        let is_plain = definition.period.is_none();
+        for run in cleared.runs.into_iter().filter(|_| is_plain) {
+            self.put_in_doubt(run, 1);
+        }
+        if let Some(next) = next {
+            self.state.next_due_ms = Some(next.fire.due_ms);
+            self.state.dues_past = self.state.dues_past.saturating_sub(1);
+            if is_plain && self.may_have_run(&next) {
+                self.pass_in_doubt(next);
+            } else {
+                self.follow_calendar(next.at_ms);
+            }
+        }
+        if self.state.lifecycle.cleared().is_none() {
+            // Only the export knows of a pause. The pause must begin before the next due time, or that run would not be skipped.
+            let at_ms = self
+                .state
+                .next_due_ms
+                .map_or(self.now_ms, |due_ms| self.now_ms.min(due_ms.saturating_sub(1)));
+            self.state.pause = exported
+                .pause
+                .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
+        }
+        if is_plain && self.state.pause.is_none() {
+            self.pass_missed(definition.misfire.policy);
+        }
+        Continuation {
+            next_due_ms: self.state.next_due_ms,
+            moved_from_ms: self.state.is_touched.then_some(self.state.moved_from_ms),
+            dues_past: self.state.dues_past,
+            begun: self.state.begun,
+            last_success_ms: exported.last_success_ms,
+            pause: self.state.pause,
+            outcomes: self.outcomes,
+        }
+    }
+
+    /// Whether a request of this cancelled run may have left before the delete.
+    fn may_have_run(&self, run: &Outcome) -> bool {
+        let stopped_ms = self.state.pause.as_ref().map_or(run.at_ms, |pause| pause.at_ms);
+        let sendable_to_ms = match self.state.lifecycle.fired(self.state.revision) {
+            Some(Fired::No) => 0,
+            Some(Fired::Yes) => stopped_ms,
+            // The clock of an earlier leader may have been ahead.
+            Some(Fired::Maybe) | None => stopped_ms.saturating_add(CLOCK_OFFSET_MS_MAX),
+        };
+        run.attempts > 0 || self.state.start_ms(run.fire) <= sendable_to_ms
+    }
+
+    fn put_in_doubt(&mut self, run: Outcome, count: u64) {
+        // A failure without attempts only counts runs, and cannot be retried.
+        let attempts = if count == 1 { run.attempts.max(1) } else { 0 };
+        let failed = failure(&self.state, run.fire, attempts, (self.now_ms, Reason::Restored));
+        self.outcomes.push(Outcome {
+            count,
+            revision: run.revision,
+            ..failed
+        });
+    }
+
+    /// Puts the next run in doubt, together with any further due times up to the delete.
+    fn pass_in_doubt(&mut self, next: Outcome) {
+        // A run with attempts is the only one: the schedule is over, or the run was in flight.
+        let until_ms = if next.attempts == 0 { next.at_ms } else { 0 };
+        let (further, latest_ms) = self.dues_after(next.fire.due_ms, until_ms);
+        self.put_in_doubt(next, further + 1);
+        self.state.begun += further + 1;
+        self.advance(further + 1, self.following(latest_ms));
+    }
+
+    /// Applies the changes that the task's calendar has had since the delete.
+    fn follow_calendar(&mut self, deleted_ms: u64) {
+        let calendar_ms = self
+            .timetable
+            .and_then(|table| Some(table.business()?.calendar.since_ms));
+        if calendar_ms > Some(self.state.calendar_ms)
+            && !self.state.is_touched
+            && self.state.next_due_ms > Some(deleted_ms)
+        {
+            self.advance(0, self.following(deleted_ms));
+        }
+    }
+
+    /// Applies `misfire` to the due times that passed while the task was deleted. The dispatcher would take them for overlaps.
+    fn pass_missed(&mut self, policy: MisfirePolicy) {
+        let Some(due_ms) = self.state.next_due_ms.filter(|_| self.timetable.is_some()) else {
+            return;
+        };
+        let (further, latest_ms) = self.dues_after(due_ms, self.now_ms);
+        let skips_latest =
+            policy == MisfirePolicy::Skip && latest_ms + self.state.delay_ms + MISFIRE_MS_MIN < self.now_ms;
+        let count = further + u64::from(skips_latest);
+        if count == 0 {
+            return;
+        }
+        let (verdict, reason) = match policy {
+            MisfirePolicy::All => (Verdict::Failed, Reason::Missed),
+            _ => (Verdict::Skipped, Reason::Misfire),
+        };
+        let missed = failure(&self.state, FireKey::scheduled(due_ms), 0, (self.now_ms, reason));
+        self.outcomes.push(Outcome {
+            count,
+            verdict,
+            is_sent: false,
+            ..missed
+        });
+        self.advance(count, self.following(latest_ms - u64::from(!skips_latest)));
+    }
+
+    /// The number of due times after the next one whose run could start by `until_ms`, and the latest due time of all these.
+    fn dues_after(&self, next_ms: u64, until_ms: u64) -> (u64, u64) {
+        // A run that was brought forward stands for the due time that it replaces.
+        let from_ms = next_ms.max(self.state.moved_from_ms);
+        self.timetable.map_or((0, from_ms), |table| {
+            let missed = table.missed(from_ms, until_ms.saturating_sub(self.state.delay_ms).max(from_ms));
+            (missed.skipped, missed.latest_ms)
+        })
+    }
+
+    fn following(&self, after_ms: u64) -> Option<u64> {
+        let table = self.timetable?;
+        unspent(table, &self.state, table.following(after_ms, self.state.begun))
+    }
+
+    fn advance(&mut self, passed: u64, next_due_ms: Option<u64>) {
+        self.state.dues_past += passed;
+        self.state.next_due_ms = next_due_ms;
+        self.state.forget_move();
+    }
+}

@@ -1,0 +1,14 @@
+//! The pause of a task. Stored: frozen.
+
+use serde::{Deserialize, Serialize};
+
+/// A pause by a client. The schedule starts no fires, and retries are held.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseState {
+    /// Start of the pause, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// When the pause ends by itself, in milliseconds since the Unix epoch.
+    pub until_ms: Option<u64>,
+    /// The client's note.
+    pub note: String,
+}

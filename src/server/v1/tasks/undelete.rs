@@ -1,0 +1,123 @@
+//! `POST /v1/tasks/{id}/undelete`: undoes a delete, given the definition from a backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+
+use crate::http::call::{random_key, within, write};
+use crate::http::error::read_error;
+use crate::http::search::{bounded, searched};
+use crate::http::{ApiError, Context, DEFINITIONS, Json, JsonBytes, Operation, Query, TaskInPath, WRITES};
+use crate::v1::directory::fresh;
+use crate::v1::tasks::sizes::SizeLimits;
+use crate::v1::writes::words;
+use crate::{ApiState, Shared};
+use xcron_cluster::router::Failed;
+use xcron_core::features::undelete::{check, was_deleted_in_bulk};
+use xcron_core::form::read;
+use xcron_core::intent::{self, Intent, rehearse_over};
+use xcron_core::task::{Life, TaskState, TaskView};
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
+use xcron_types::json::{Timestamp, must_be};
+use xcron_types::problem::Code;
+use xcron_types::task::NewTask;
+use xcron_types::tasks::WriteQuery;
+
+pub(super) static UNDELETE: Operation = Operation {
+    id: "undeleteTask",
+    summary: "Undo the delete of a task",
+    description: "For `xcron import --revive`. The body is the exported definition, and the task continues from its state at the \
+                  delete. Runs that may have been sent are in doubt, and are not sent again. An existing task is never changed, so \
+                  the request is safe to repeat. Repeat it after `outdated`, which means that another write came in between.",
+    problems: &[WRITES, DEFINITIONS, &[Code::Outdated]],
+    examples: &[r#"{"schedule":{"at":"2100-01-01T08:00:00Z"},"callback":{"url":"http://127.0.0.1:9000/release"}}"#],
+    ..Operation::post("/v1/tasks/{id}/undelete")
+};
+
+pub(super) async fn undelete(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    TaskInPath(id): TaskInPath,
+    Query(query): Query<UndeleteQuery>,
+    Query(mode): Query<WriteQuery>,
+    sizes: SizeLimits,
+    body: JsonBytes<NewTask>,
+) -> Result<Json<Undeleted>, ApiError> {
+    let (namespace, now_ms) = (
+        Namespace::parse(id.namespace()).unwrap_or_default(),
+        api.clock.wall_ms(),
+    );
+    let (named, definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
+    drop(body);
+    if named.is_some_and(|named| named != id) {
+        return Err(must_be("id", "the id in the path").into());
+    }
+    // The upper bound leaves room for the task's later edits.
+    if !(1..=u32::MAX / 2).contains(&query.revision) {
+        return Err(must_be("revision", "the revision of the exported task").into());
+    }
+    let (state, deleted_ms) = read_tombstone(&api, limit, &id).await?;
+    let checked = check(&query, &definition, state.as_ref(), deleted_ms);
+    let mut response = Undeleted::new(checked.err().unwrap_or(UndeleteResult::Revived));
+    response.deleted_at = deleted_ms.map(Timestamp::from_millis);
+    response.bulk = state.as_ref().is_some_and(was_deleted_in_bulk);
+    let Ok(checked) = checked else {
+        return Ok(Json(response));
+    };
+    api.jobs.check(&definition)?;
+    sizes.check(&api, limit, None, &definition.callback).await?;
+    let directory = match definition.bounds.calendar {
+        Some(_) => fresh(&api, limit).await?,
+        None => Arc::default(),
+    };
+    let intent = Intent::Undelete(definition, checked);
+    let request = intent::Request {
+        id: id.clone(),
+        key: random_key(api.entropy.as_ref()),
+        received_ms: now_ms,
+        intent: intent.clone(),
+    };
+    let rehearsal = move || {
+        bounded("use fewer exclusions", || {
+            rehearse_over(&request, (None, state.clone()), &directory, now_ms)
+        })
+    };
+    let (revived, words) = (searched(&api, id.namespace(), rehearsal).await?, words("revived"));
+    if let Some(TaskView { state, .. }) = revived.map_err(|why| words.error(Failed::Rejected(why)))? {
+        response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
+        response.paused = state.pause.is_some();
+        response.in_doubt = state
+            .failed
+            .iter()
+            .filter(|failed| failed.is_in_doubt())
+            .map(|failed| failed.count)
+            .sum();
+    }
+    if mode.dry_run != Some(true) {
+        Box::pin(write(&api, limit, None, id, intent, &words)).await?;
+    }
+    Ok(Json(response))
+}
+
+/// The stored state of the id, and the time of the delete if that state is a tombstone.
+async fn read_tombstone(
+    api: &ApiState,
+    limit: Option<Duration>,
+    id: &TaskId,
+) -> Result<(Option<TaskState>, Option<u64>), ApiError> {
+    let read = async {
+        let state = api.tasks.stored_state(id.clone()).await?;
+        if state.as_ref().is_none_or(|state| state.life != Life::Deleted) {
+            return Ok((state, None));
+        }
+        // Without a deletion, the tombstone has expired or was revived between the two reads.
+        let (at_ms, _) = api.tasks.deletion(id.clone()).await?.ok_or(Failed::Unknown)?;
+        Ok((state, Some(at_ms)))
+    };
+    within(limit, Box::pin(read))
+        .await
+        .unwrap_or(Err(Failed::Unknown))
+        .map_err(|failed| read_error(failed, "id"))
+}
