@@ -1,5 +1,5 @@
 //! `xcron export`: writes tasks as lines of JSON, for `xcron import` and for people. It reads a running cluster through `GET
-//! /v1/export`, or the data directory of a stopped node under its lock.
+//! /v1/export`, or the data directory of a stopped node under its lock. `export/deleted.rs` reads a continuous backup.
 //!
 //! `core/export.rs` owns the form of a line.
 
@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use futures_util::TryStreamExt;
 
+use crate::backup::Point;
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
 use crate::online::{Api, Online};
@@ -17,25 +18,35 @@ use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, ledge
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
+use xcron_types::json::Timestamp;
+
+mod deleted;
 
 const EXAMPLES: &str = "\
 Examples:
   xcron export --all > tasks.ndjson
   xcron export --as yaml > xcron.yaml
+  xcron export --backup s3://bucket/xcron --key-file backup.key --deleted-since 30m > deleted.ndjson
   xcron export --data /var/lib/xcron > tasks.ndjson
   xcron export --data /var/lib/xcron | xcron import --api http://127.0.0.1:8000";
 
 /// Arguments of `xcron export`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, group = clap::ArgGroup::new("offline").args(["data", "backup"]))]
+#[command(mut_arg("until", deleted_since), mut_arg("history", |flag| flag.requires("backup")), mut_arg("key_file", |flag| flag.requires("backup")))]
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
     /// Read a stopped node's data directory instead of a cluster; it has only the groups that the node holds
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
-    /// Key file with which that node encrypted the tasks' headers and the channels' secrets
-    #[arg(long, value_name = "FILE", requires = "data")]
+    /// Read deleted tasks from a continuous backup instead, for 'xcron import --revive'
+    #[arg(long, value_name = "LOCATION", requires = "until", conflicts_with_all = ["api", "profile", "curl", "finished", "all", "form", "only_groups"])]
+    backup: Option<String>,
+    #[command(flatten)]
+    point: Point,
+    /// Key file with which the node encrypted the tasks' headers and the channels' secrets
+    #[arg(long, value_name = "FILE", requires = "offline")]
     header_key_file: Option<PathBuf>,
     /// Include finished tasks that are still retained
     #[arg(long)]
@@ -54,16 +65,35 @@ pub(super) struct Args {
     only_groups: Option<GroupSet>,
 }
 
+/// Renames the flag of a backup's point in time, because an export begins at the point where a restore ends.
+fn deleted_since(until: clap::Arg) -> clap::Arg {
+    until
+        .long("deleted-since")
+        .help("With --backup: a time before the delete, or a duration such as 30m")
+        .value_parser(|text: &str| crate::values::since(text).map(Timestamp::as_millis))
+        .requires("backup")
+}
+
 /// Runs the command.
 pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut out = BufWriter::new(super::terminal::exact());
-    let exported = match args.data.take() {
-        Some(data) => runtime.block_on(of_directory(data, &args, &mut out)),
-        None if args.form.is_some() => runtime.block_on(async {
+    let exported = match (args.data.take(), &args.backup) {
+        (_, Some(location)) => {
+            let (api, keys) = (args.online.api()?, args.header_key_file.as_deref());
+            runtime.block_on(deleted::write(
+                location,
+                &args.point,
+                keys,
+                api.told_namespace(),
+                &mut out,
+            ))
+        }
+        (Some(data), _) => runtime.block_on(of_directory(data, &args, &mut out)),
+        _ if args.form.is_some() => runtime.block_on(async {
             super::apply::export::write(&args.online.api()?, args.owner.as_deref(), &mut out).await
         }),
-        None => runtime.block_on(of_cluster(&args, &mut out)),
+        _ => runtime.block_on(of_cluster(&args, &mut out)),
     };
     let flushed = out.flush();
     // The reader may stop early, as `head` does.

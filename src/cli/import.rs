@@ -1,5 +1,5 @@
 //! `xcron import`: creates the tasks, flows, quotas, calendars, channels and alert rules of an export through the public API. It changes no existing definition.
-//! `import/foreign.rs` does the same for the jobs of another scheduler.
+//! `import/foreign.rs` does the same for the jobs of another scheduler, and `import/revive.rs` undoes deletes.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
 //! because another task has its id, is reported on standard error, and the exit code is 1. Counts and outcomes are not imported.
@@ -33,12 +33,14 @@ mod foreign;
 mod found;
 mod ledgers;
 mod limits;
+mod lines;
 mod named;
 mod parts;
 mod plan;
 mod position;
 mod reimport;
 mod requests;
+mod revive;
 mod worker;
 
 /// Parts of the input that are sent at the same time.
@@ -48,6 +50,7 @@ const EXAMPLES: &str = "\
 Examples:
   xcron import tasks.ndjson
   xcron export --all --data old/xcron-data | xcron import --overdue run
+  xcron import --revive deleted.ndjson --prefix order- --only-bulk --dry-run
   xcron import --from crontab crontab.txt --worker jobs.toml
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
@@ -62,6 +65,8 @@ pub(super) struct Args {
     online: Online,
     #[command(flatten)]
     foreign: Foreign,
+    #[command(flatten)]
+    revive: revive::Revive,
     /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
     #[arg(long, value_name = "WHAT", value_parser = ["skip".into(), clap::builder::PossibleValue::new("run").alias("fire")], conflicts_with = "from")]
     overdue: Option<String>,
@@ -96,11 +101,17 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         return runtime.block_on(args.foreign.run(&api, scheduler, file, clock));
     }
     api.refuse_curl()?;
-    api.refuse_namespace()?;
+    if !args.revive.is_requested {
+        api.refuse_namespace()?;
+    }
     let input: Box<dyn Read> = match &args.file {
         Some(path) => Box::new(File::open(path).with_context(|| format!("cannot open {}", path.display()))?),
         None => Box::new(io::stdin()),
     };
+    let input = BufReader::new(Utf8Stream::new(BufReader::new(input)));
+    if args.revive.is_requested {
+        return runtime.block_on(args.revive.run(&api, lines::Lines::new(input)));
+    }
     let progress = progress();
     // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.
     let reading = runtime
@@ -113,11 +124,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         Some("run" | "fire") => Overdue::Fire,
         _ => Overdue::Skip,
     };
-    let tally = runtime.block_on(import(
-        api.lookup(),
-        Parts::new(BufReader::new(Utf8Stream::new(BufReader::new(input))), overdue, clock),
-        &progress,
-    ));
+    let tally = runtime.block_on(import(api.lookup(), Parts::new(input, overdue, clock), &progress));
     progress.finish_and_clear();
     let tally = tally?;
     for (loss, (count, first)) in &tally.losses {
@@ -125,6 +132,9 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
             "warning: {} (tasks: {count}, such as {first})",
             in_words(*loss)
         ));
+    }
+    if tally.taken > 0 {
+        complain("next: if those ids belong to tasks that were deleted by mistake, import again with --revive");
     }
     if tally.past > 0 {
         complain(match overdue {

@@ -14,7 +14,7 @@ use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewRequest, R
 use xcron_types::failures::{RequestQuery, ResolveRequest, ResolveResponse, TrackedOutcome};
 use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, RedriveResponse};
 use xcron_types::forecast::Forecast;
-use xcron_types::imports::{RaisedGenerations, TaskPosition};
+use xcron_types::imports::{RaisedGenerations, TaskPosition, UndeleteQuery, Undeleted};
 use xcron_types::json::Duration;
 use xcron_types::ledgers::{LedgerContent, LedgerPage, LedgerPreview, PurgeLedger};
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
@@ -98,6 +98,14 @@ impl Client {
     pub fn position_task(&self, id: &str, position: &TaskPosition) -> Request<TaskRevision> {
         self.task(Method::POST, id, "/position")
             .body(position)
+            .repeat(Repeat::Always)
+    }
+
+    /// Undoes the delete of a task, given its exported definition. An existing task is never changed.
+    pub fn undelete_task(&self, id: &str, task: &NewTask, query: &UndeleteQuery) -> Request<Undeleted> {
+        self.task(Method::POST, id, "/undelete")
+            .query(query)
+            .body(task)
             .repeat(Repeat::Always)
     }
 

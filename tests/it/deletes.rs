@@ -13,6 +13,8 @@ use crate::harness::eventually;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 
+mod undo;
+
 struct Fixture {
     node: Node,
     sdk: Client,

@@ -1,32 +1,26 @@
 //! Divides the lines of an export into parts that are sent with one request each.
 
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
 use crate::import::ledgers::Ledger;
+use crate::import::lines::{Line, Lines, invalid};
 use crate::import::named::Named;
 use xcron_core::directory::resource::RESOURCES;
-use xcron_core::export::{
-    FlowLine, LINE_V1, LimitLine, Loss, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan,
-};
+use xcron_core::export::{FlowLine, Loss, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
 use xcron_runtime::clock::Clock;
 use xcron_types::json::{JsonMembers, RawJson};
-use xcron_types::text_file::BYTE_ORDER_MARK;
 
-/// Longest line in bytes: a task whose body has the largest size and is all escapes.
-const LINE_BYTES_MAX: usize = 1 << 20;
 /// Most lines and bytes of one part.
 const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 
 /// The parts of the input. After an invalid line nothing follows.
 pub(super) struct Parts<'a, R> {
-    input: R,
+    lines: Lines<R>,
     overdue: Overdue,
     clock: &'a dyn Clock,
-    /// Number of the last line that was read.
-    line: u64,
     /// The error behind the part that was returned last.
     error: Option<anyhow::Error>,
     is_over: bool,
@@ -50,54 +44,22 @@ pub(super) struct Part {
 impl<'a, R: BufRead> Parts<'a, R> {
     pub(super) fn new(input: R, overdue: Overdue, clock: &'a dyn Clock) -> Self {
         Self {
-            input,
+            lines: Lines::new(input),
             overdue,
             clock,
-            line: 0,
             error: None,
             is_over: false,
         }
     }
 
-    /// Adds the next line to `text`. `false` at the end of the input.
-    fn read_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
-        self.line += 1;
-        let mut input = self.input.by_ref().take((LINE_BYTES_MAX + 1 - text.len()) as u64);
-        let read = input.read_until(b'\n', text)?;
-        if text.len() > LINE_BYTES_MAX {
-            bail!(
-                "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
-                self.line
-            );
-        }
-        if text.starts_with(BYTE_ORDER_MARK) {
-            text.drain(..BYTE_ORDER_MARK.len());
-        }
-        Ok(read > 0)
-    }
-
     /// Adds the next line to the part. `false` at the end of the input.
     fn add_line(&mut self, part: &mut Part) -> anyhow::Result<bool> {
-        let mut text = Vec::new();
-        while text.trim_ascii().is_empty() {
-            text.clear();
-            if !self.read_line(&mut text)? {
-                return Ok(false);
-            }
-        }
-        let number = self.line;
-        let advice = if number == 1 {
-            "for a crontab or dkron's jobs, pass --from"
-        } else {
-            "the lines before it were imported"
+        let Some(line) = self.lines.read()? else {
+            return Ok(false);
         };
-        let is_line = || format!("line {number} is not valid xcron export output; {advice}");
-        let head = self.complete(&mut text)?.with_context(is_line)?;
-        if head.v != LINE_V1 {
-            bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
-        }
-        let is_limit = head.flow.is_some() || head.quota.is_some();
-        if !is_limit && head.channel.is_none() && head.alert.is_none() && head.calendar.is_none() {
+        let (is_task, Line { number, text, head }) = (line.is_task(), line);
+        let is_line = || invalid(number);
+        if is_task {
             let line = ReadLine::from_json(&text).with_context(is_line)?;
             if !["pending", "finished"].contains(&line.state.life.as_str()) {
                 return Err(anyhow::anyhow!("`state.life` must be pending or finished").context(is_line()));
@@ -130,23 +92,6 @@ impl<'a, R: BufRead> Parts<'a, R> {
         }
         (part.lines, part.bytes) = (part.lines + 1, part.bytes + text.len());
         Ok(true)
-    }
-
-    /// Reads on until `text` is a whole object: release 0.1.0 has written the line breaks of a body as they are.
-    fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
-        loop {
-            match LimitLine::from_json(text) {
-                Err(error) if error.is_eof() => loop {
-                    if !self.read_line(text)? {
-                        return Ok(Err(error));
-                    }
-                    if text.trim_ascii_end().ends_with(b"}}") {
-                        break;
-                    }
-                },
-                read => return Ok(read),
-            }
-        }
     }
 }
 

@@ -42,7 +42,7 @@ async fn call_all(client: &Client) {
         backfill("X", &BackfillRequest { from, to }) explain_task("X", &any()) list_fires("X") preview_schedule(&any())
         list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
-        resolve_fires(&any()) get_request("X", None) get_deletion("X")
+        resolve_fires(&any()) get_request("X", None) get_deletion("X") undelete_task("X", &any(), &any())
         list_periods("X", &any()) resolve_period("X", "X", "") position_task("X", &any()) raise_generations()
         list_ledgers() purge_ledger("X", "")
         import_ledger("X", &xcron_types::ledgers::LedgerContent::new(xcron_types::periods::PeriodUnit::Day, any()))

@@ -1,0 +1,101 @@
+//! Reads the lines of an export, and checks their length and version.
+
+use std::io::{BufRead, Read};
+
+use anyhow::{Context, bail};
+
+use xcron_core::export::{LINE_V1, LimitLine};
+use xcron_types::text_file::BYTE_ORDER_MARK;
+
+/// Longest line in bytes: a task whose body has the largest size and is all escapes.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct Lines<R> {
+    input: R,
+    /// Number of the last line that was read.
+    line: u64,
+}
+
+pub(super) struct Line {
+    pub(super) number: u64,
+    pub(super) text: Vec<u8>,
+    pub(super) head: Box<LimitLine>,
+}
+
+impl Line {
+    pub(super) fn is_task(&self) -> bool {
+        let head = &self.head;
+        head.flow.is_none()
+            && head.quota.is_none()
+            && head.channel.is_none()
+            && head.alert.is_none()
+            && head.calendar.is_none()
+    }
+}
+
+/// The context for an error in the line with this number.
+pub(super) fn invalid(number: u64) -> String {
+    let advice = if number == 1 {
+        "for a crontab or dkron's jobs, pass --from"
+    } else {
+        "the lines before it were imported"
+    };
+    format!("line {number} is not valid xcron export output; {advice}")
+}
+
+impl<R: BufRead> Lines<R> {
+    pub(super) fn new(input: R) -> Self {
+        Self { input, line: 0 }
+    }
+
+    /// The next line that is not blank, or `None` at the end of the input.
+    pub(super) fn read(&mut self) -> anyhow::Result<Option<Line>> {
+        let mut text = Vec::new();
+        while text.trim_ascii().is_empty() {
+            text.clear();
+            if !self.read_line(&mut text)? {
+                return Ok(None);
+            }
+        }
+        let number = self.line;
+        let head = self.complete(&mut text)?.with_context(|| invalid(number))?;
+        if head.v != LINE_V1 {
+            bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
+        }
+        Ok(Some(Line { number, text, head }))
+    }
+
+    /// Adds the next line to `text`. `false` at the end of the input.
+    fn read_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
+        self.line += 1;
+        let mut input = self.input.by_ref().take((LINE_BYTES_MAX + 1 - text.len()) as u64);
+        let read = input.read_until(b'\n', text)?;
+        if text.len() > LINE_BYTES_MAX {
+            bail!(
+                "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
+                self.line
+            );
+        }
+        if text.starts_with(BYTE_ORDER_MARK) {
+            text.drain(..BYTE_ORDER_MARK.len());
+        }
+        Ok(read > 0)
+    }
+
+    /// Reads on until `text` is a whole object: release 0.1.0 has written the line breaks of a body as they are.
+    fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
+        loop {
+            match LimitLine::from_json(text) {
+                Err(error) if error.is_eof() => loop {
+                    if !self.read_line(text)? {
+                        return Ok(Err(error));
+                    }
+                    if text.trim_ascii_end().ends_with(b"}}") {
+                        break;
+                    }
+                },
+                read => return Ok(read),
+            }
+        }
+    }
+}

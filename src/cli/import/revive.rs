@@ -1,0 +1,276 @@
+//! `xcron import --revive`: undoes the deletes of the exported tasks (doc/undo-delete.md).
+//!
+//! Each task is one atomic request, so an interrupted command leaves no task half revived, and can be repeated.
+
+use std::collections::BTreeMap;
+use std::io::BufRead;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use futures_util::{StreamExt, stream};
+
+use crate::exit::{CliError, Exit, usage};
+use crate::import::lines::{Lines, invalid};
+use crate::import::requests::send;
+use crate::online::Api;
+use crate::values::since;
+use crate::{complain, print};
+use xcron_client::Client;
+use xcron_core::export::RevivableTask;
+use xcron_types::common::Label;
+use xcron_types::id::DEFAULT;
+use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
+use xcron_types::json::Timestamp;
+use xcron_types::problem::{Code, Problem, Retry};
+use xcron_types::task::NewTask;
+
+const TASKS_AT_ONCE: usize = 32;
+
+/// The flags of `--revive`.
+#[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(super) struct Revive {
+    /// Undo the deletes of the exported tasks, and change nothing else. --namespace selects one namespace
+    #[arg(id = "revive", long, conflicts_with_all = ["from", "overdue"])]
+    pub(super) is_requested: bool,
+    /// With --revive: only tasks whose id starts with this
+    #[arg(long, value_name = "TEXT", requires = "revive")]
+    prefix: Option<String>,
+    /// With --revive: only tasks with this label, such as team=billing; can be repeated
+    #[arg(long = "label", value_name = "NAME=VALUE", requires = "revive")]
+    labels: Vec<Label>,
+    /// With --revive: only tasks deleted at or after this time, or within a duration such as 30m
+    #[arg(long, value_name = "TIME", value_parser = since, requires = "revive")]
+    deleted_since: Option<Timestamp>,
+    /// With --revive: only tasks deleted at or before this time
+    #[arg(long, value_name = "TIME", value_parser = since, requires = "revive")]
+    deleted_until: Option<Timestamp>,
+    /// With --revive: only tasks deleted by a filter, not those deleted by their id
+    #[arg(long, requires = "revive")]
+    only_bulk: bool,
+    /// With --revive: also tasks that a second request has deleted too
+    #[arg(long, requires = "revive")]
+    include_deleted_again: bool,
+    /// With --revive: also tasks whose retention has passed, however and whenever they were deleted
+    #[arg(long, requires = "revive")]
+    include_forgotten: bool,
+    /// With --revive: show when each task was deleted and what would become of it, and write nothing
+    #[arg(long, requires = "revive")]
+    dry_run: bool,
+}
+
+impl Revive {
+    pub(super) async fn run(&self, api: &Api, mut lines: Lines<impl BufRead>) -> anyhow::Result<ExitCode> {
+        if self
+            .deleted_since
+            .zip(self.deleted_until)
+            .is_some_and(|(since, until)| since.as_millis() > until.as_millis())
+        {
+            return Err(usage("--deleted-since is later than --deleted-until"));
+        }
+        // A backup has the tasks of every team, but a team's token revives only its own.
+        let own = api.lookup().whoami().await?.namespace;
+        let namespace = api.told_namespace().or(own.as_deref());
+        if let Some(namespace) = namespace {
+            complain(&format!("note: only the namespace {namespace} is selected"));
+        }
+        let tasks = std::iter::from_fn(|| self.next_selected(&mut lines, namespace).transpose());
+        // Nothing is sent after an invalid line.
+        let tasks = tasks.scan(false, |has_failed, task| {
+            (!std::mem::replace(has_failed, task.is_err())).then_some(task)
+        });
+        let results = stream::iter(tasks).map(|task| async {
+            let task = task?;
+            let result = self.undelete(api.lookup(), &task).await?;
+            anyhow::Ok((task, result))
+        });
+        let mut results = std::pin::pin!(results.buffered(TASKS_AT_ONCE));
+        let mut report = Report {
+            is_dry_run: self.dry_run,
+            ..Report::default()
+        };
+        while let Some(result) = results.next().await {
+            let (task, result) = result?;
+            report.add(&task, result)?;
+        }
+        report.finish()
+    }
+
+    fn next_selected(
+        &self,
+        lines: &mut Lines<impl BufRead>,
+        namespace: Option<&str>,
+    ) -> anyhow::Result<Option<RevivableTask>> {
+        let is_selected = |task: &RevivableTask| {
+            namespace.is_none_or(|namespace| namespace == task.namespace)
+                && task.id.starts_with(self.prefix.as_deref().unwrap_or_default())
+                && self
+                    .labels
+                    .iter()
+                    .all(|label| task.labels.get(&label.name) == Some(&label.value))
+        };
+        while let Some(line) = lines.read()? {
+            if line.is_task()
+                && let Some(task) = RevivableTask::from_line(&line.text)
+                    .with_context(|| invalid(line.number))?
+                    .filter(is_selected)
+            {
+                return Ok(Some(task));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The inner error is about this task alone. The outer one would affect the remaining tasks too.
+    async fn undelete(&self, client: &Client, task: &RevivableTask) -> anyhow::Result<Result<Undeleted, Problem>> {
+        let mut query = UndeleteQuery::default();
+        (query.revision, query.next_due_at) = (task.revision, task.next_due_at);
+        (query.deleted_since, query.deleted_until) = (self.deleted_since, self.deleted_until);
+        query.only_bulk = Some(self.only_bulk);
+        query.include_deleted_again = Some(self.include_deleted_again);
+        query.include_forgotten = Some(self.include_forgotten);
+        let request = client
+            .undelete_task(&task.id, &NewTask::default(), &query)
+            .json(task.definition.clone());
+        let request = request
+            .param("namespace", &task.namespace)
+            .param("dry_run", self.dry_run);
+        let mut result = send(request.clone()).await?;
+        if result.as_ref().is_err_and(|refused| refused.code == Code::Outdated) {
+            result = send(request).await?;
+        }
+        match result {
+            Err(refused) if refused.status == 404 => bail!("--revive needs a cluster of release 0.4.0 or later"),
+            Err(refused) if refused.retry != Retry::Never || matches!(refused.status, 401 | 403) => {
+                let exit = refused.status.try_into().map_or(Exit::Failed, Exit::of);
+                let stopped = CliError::new(exit, format!("stopped at task {}: {}", task.id, refused.detail));
+                Err(stopped.next("remove the cause, and run the command again").into())
+            }
+            result => Ok(result),
+        }
+    }
+}
+
+/// Prints a row for each deleted task, and the totals.
+#[derive(Default)]
+struct Report {
+    is_dry_run: bool,
+    has_header: bool,
+    /// The number of tasks for each word in the column RESULT.
+    counts: BTreeMap<&'static str, u64>,
+    revived_after_single_delete: u64,
+    runs_in_doubt: u64,
+}
+
+impl Report {
+    fn word(&self, result: UndeleteResult) -> &'static str {
+        match result {
+            UndeleteResult::Revived if self.is_dry_run => "to revive",
+            UndeleteResult::Exists => "not deleted",
+            UndeleteResult::NotSelected => "not selected",
+            UndeleteResult::DeletedAgain => "deleted again",
+            other => other.name(),
+        }
+    }
+
+    fn add(&mut self, task: &RevivableTask, result: Result<Undeleted, Problem>) -> anyhow::Result<()> {
+        let name = if task.namespace == DEFAULT {
+            task.id.clone()
+        } else {
+            format!("{}/{}", task.namespace, task.id)
+        };
+        let word = result.as_ref().map_or("rejected", |found| self.word(found.result));
+        *self.counts.entry(word).or_default() += 1;
+        let found = match result {
+            Ok(found) if found.result == UndeleteResult::Exists => return Ok(()),
+            Ok(found) => found,
+            Err(refused) => {
+                complain(&format!("not revived: {name}: {}", refused.detail));
+                return Ok(());
+            }
+        };
+        let is_revived = found.result == UndeleteResult::Revived;
+        if is_revived && found.deleted_at.is_none() && task.has_open_work {
+            complain(&format!(
+                "warning: {name} had open runs or failures in the export, which are not restored"
+            ));
+        }
+        self.revived_after_single_delete += u64::from(is_revived && found.deleted_at.is_some() && !found.bulk);
+        self.runs_in_doubt += found.in_doubt;
+        if !std::mem::replace(&mut self.has_header, true) {
+            print_row(["DELETED AT", "BY", "RESULT", "NEXT RUN", "IN DOUBT", "TASK"])?;
+        }
+        let time = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.to_string());
+        let by = found.deleted_at.map_or("-", |_| if found.bulk { "bulk" } else { "id" });
+        let next = if found.paused {
+            "paused".to_owned()
+        } else {
+            time(found.next_due_at)
+        };
+        print_row([
+            &time(found.deleted_at),
+            by,
+            word,
+            &next,
+            &found.in_doubt.to_string(),
+            &name,
+        ])
+    }
+
+    fn finish(self) -> anyhow::Result<ExitCode> {
+        if self.counts.is_empty() {
+            let nothing = CliError::new(Exit::NotFound, "no task in the input matches the selection");
+            return Err(nothing
+                .next("check the selection, and that the export is from before the delete")
+                .into());
+        }
+        let totals: Vec<_> = self
+            .counts
+            .iter()
+            .map(|(word, count)| format!("{count} {word}"))
+            .collect();
+        print(&format!("tasks: {}\n", totals.join(", ")))?;
+        let count = |word: &str| self.counts.get(word).copied().unwrap_or(0);
+        let advice = [
+            (
+                self.revived_after_single_delete,
+                "selected tasks that were deleted by their id, as a payment does",
+                "--only-bulk or a time window leaves them deleted",
+            ),
+            (
+                self.runs_in_doubt,
+                "runs in doubt",
+                "they are not sent again; 'xcron runs --failed' lists them to retry or resolve",
+            ),
+            (
+                count("changed"),
+                "tasks that were changed after the export",
+                "'xcron export --backup' has their last definition",
+            ),
+            (
+                count("forgotten"),
+                "tasks that finished or were deleted too long ago to tell",
+                "--include-forgotten revives them",
+            ),
+        ];
+        for (count, what, next) in advice.into_iter().filter(|(count, ..)| *count > 0) {
+            complain(&format!("warning: {what}: {count}; {next}"));
+        }
+        let unresolved: u64 = ["changed", "forgotten", "rejected", "unknown"]
+            .into_iter()
+            .map(count)
+            .sum();
+        Ok(if unresolved == 0 {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        })
+    }
+}
+
+/// The columns have fixed widths, so that millions of rows need no memory.
+fn print_row([deleted_at, by, result, next, in_doubt, task]: [&str; 6]) -> anyhow::Result<()> {
+    Ok(print(&format!(
+        "{deleted_at:24}  {by:4}  {result:13}  {next:24}  {in_doubt:8}  {task}\n"
+    ))?)
+}
