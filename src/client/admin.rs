@@ -11,8 +11,8 @@ use xcron_types::backup::{
     BackupCompleted, BackupLogRequest, FreezeStatus, OverduePage, OverdueQuery, RestoreProgress, RestoreRequest,
 };
 use xcron_types::cluster::{
-    Activity, ClockAccepted, ClusterFounded, ClusterStatus, FiringResumed, NodeDraining, NodeHealth, NodeRemoved,
-    Replicas, RequestLimits, SetReplicas, Verification,
+    Activity, ClockAccepted, ClusterFounded, ClusterSettings, ClusterStatus, FiringResumed, NodeDraining, NodeHealth,
+    NodeRemoved, Replicas, RequestLimits, SetReplicas, Verification,
 };
 use xcron_types::flows::{Flow, FlowLimits, FlowList, PauseFlow};
 use xcron_types::health::{ExpiredResolved, HealthReport, ResolveExpired};
@@ -130,6 +130,11 @@ impl Client {
     /// Like [`Self::cluster`], with the names of the nodes.
     pub fn cluster_with_names(&self) -> Request<xcron_types::cluster::NamedStatus> {
         self.cluster().decode_as()
+    }
+
+    /// Reads each node's values of the settings that must match.
+    pub fn cluster_settings(&self) -> Request<ClusterSettings> {
+        self.request(Method::GET, "/v1/cluster/settings")
     }
 
     /// Reads the recent load of the cluster.
