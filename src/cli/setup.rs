@@ -154,7 +154,7 @@ async fn prepare_backup(location: &str, node: &NewNode, cluster: &mut JoinFile) 
         LOCATION.to_owned(),
         directory.map_or_else(|| location.to_owned(), |path| path.display().to_string()),
     );
-    Ok(())
+    backup::probe_as_service(&cluster.backup, node.files.owner, node.uses_systemd)
 }
 
 pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {

@@ -70,6 +70,33 @@ async fn an_existing_cluster_reports_its_public_key_until_the_key_is_removed() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_accepts_a_pem_file_only_if_the_old_cluster_had_it() {
+    let place = Place::new();
+    let launch = place.node().set("groups", 1);
+    for name in ["sound", "public"] {
+        let node = launch.start().await;
+        ends(
+            &format!("backup create {} --api {}", place.path(name).display(), node.address()),
+            0,
+            "",
+        );
+        node.terminate().await;
+        fs::write(place.data().join("secret"), PEM).expect("writable");
+    }
+    let mut cluster = Cluster::waiting(0).await;
+    fs::write(cluster.secret_file(), PEM).expect("writable");
+    let node = cluster.enlist();
+    cluster.spawn(node);
+    let restore = format!("cluster init --no-wait --api {} --from-backup", cluster.apis()[node]);
+    ends(
+        &format!("{restore} {} --new-secret", place.path("sound").display()),
+        5,
+        ADVICE,
+    );
+    ends(&format!("{restore} {}", place.path("public").display()), 0, "restored");
+}
+
 #[test]
 fn a_pem_file_is_not_sent_as_a_token() {
     let place = Place::new();

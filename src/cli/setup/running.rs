@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 
 use anyhow::Context;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use http::Method;
 
 use crate::complain;
 use crate::exit::{CliError, Exit};
@@ -13,7 +12,7 @@ use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::join_file::{ALLOW_TARGETS, JoinFile, default_settings};
 use xcron_runtime::secret::key_fingerprints;
-use xcron_types::cluster::{ClusterSettings, NamedStatus, NodeSettings, NodeStatus};
+use xcron_types::cluster::{NamedStatus, NodeSettings, NodeStatus};
 
 pub(super) const GET_CURRENT_FILE: &str = "run 'xcron setup --print-join-file' on any node for a current file";
 
@@ -30,10 +29,7 @@ impl RunningCluster {
     pub(super) async fn at(file: &JoinFile, host: &str) -> anyhow::Result<Self> {
         let api = file.connect_as_operator(host)?;
         let named = api.sdk().cluster_with_names().await?;
-        let settings = api
-            .sdk()
-            .request::<ClusterSettings>(Method::GET, "/v1/cluster/settings");
-        let nodes = match settings.await.map_err(anyhow::Error::from) {
+        let nodes = match api.sdk().cluster_settings().await.map_err(anyhow::Error::from) {
             Err(error) if Exit::of_error(&error) == Exit::NotFound => BTreeMap::new(),
             settings => {
                 settings

@@ -16,7 +16,7 @@ use crate::http::waiting::Restores;
 use crate::node::restore::{Restoring, UPLOAD_PREFIX};
 use xcron_cluster::admin::init::{Founded, Init, InitError};
 use xcron_core::backup::{FINGERPRINT_NAME, RestoreStep, fingerprints, is_other_secret};
-use xcron_runtime::secret::ClusterSecret;
+use xcron_runtime::secret::{ClusterSecret, PEM_REFUSAL};
 use xcron_storage::identity::{DataDirectory, Identity, IdentityError, Stage};
 use xcron_types::id::{GroupCount, NodeId};
 
@@ -109,13 +109,14 @@ impl Uploads {
         };
         let waiting = self.place.lock().clone().zip(self.node.get().copied());
         let ((config, _, secret), node) = waiting.ok_or_else(|| failed("this node is not waiting for a cluster"))?;
-        if !allows_other_secret
-            && is_other_secret(
-                &provenance.secrets,
-                &fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME)),
-            )
-        {
-            return Err(failed(OTHER_SECRET));
+        let own = fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME));
+        if is_other_secret(&provenance.secrets, &own) {
+            if !allows_other_secret {
+                return Err(failed(OTHER_SECRET));
+            }
+            if secret.fingerprints().iter().any(|key| key.public) {
+                return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
+            }
         }
         let config = Config {
             data: config.data.join(format!("{UPLOAD_PREFIX}{id}")),
