@@ -30,6 +30,8 @@ const MARGIN: Duration = Duration::from_millis(25);
 const TLS_WAVE: usize = 32;
 
 const HANDSHAKE: Duration = Duration::from_millis(1);
+/// On a busy machine, handshakes may take so many times as long. Starting them again would only add to the work.
+const BUSY_FACTOR: u32 = 20;
 
 /// Whoever sets `fire.preconnect_ms` this high wants to hear early of a target that cannot be reached.
 const EARLY_WARNING: Duration = Duration::from_secs(2);
@@ -108,7 +110,7 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
     }
     .min(expected.connections);
     if (held == 0 || site.has_tls() && held < wave) && (connect_time > SLACK || is_untried) {
-        until(connect_time + SLACK).await;
+        until(connect_time + SLACK + ahead.handshake_work(wave)).await;
         let closing = async {
             sleep((due + ahead.grace).saturating_sub(clients.now())).await;
             endpoint.close_expired();
@@ -129,6 +131,16 @@ struct Ahead<'a> {
 }
 
 impl Ahead<'_> {
+    /// How much longer a wave of `count` connections takes than a single one.
+    fn handshake_work(&self, count: usize) -> Duration {
+        let further = if self.site.has_tls() {
+            count.clamp(1, TLS_WAVE) - 1
+        } else {
+            0
+        };
+        HANDSHAKE * u32::try_from(further).unwrap_or(0)
+    }
+
     /// Opens what the target lacks to have `count` connections. An error if none of them could be opened.
     async fn open(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
         let Some(left) = self.due.checked_sub(self.clients.now()) else {
@@ -143,24 +155,31 @@ impl Ahead<'_> {
             let began = self.clients.now();
             let connection = self.clients.open(self.site, self.endpoint, || ()).await?;
             drop(place);
-            self.offer(Some(coming), connection, self.clients.now().saturating_sub(began));
+            self.offer(
+                Some(coming),
+                connection,
+                self.clients.now().saturating_sub(began) + self.handshake_work(count),
+            );
             Ok(())
         });
         // Attempts wait for these, so they must not take much longer than new ones would.
         let opening = opening.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
-        let results = timeout(left + connect_time + self.grace, opening)
-            .await
-            .unwrap_or_default();
+        let results = timeout(
+            left + connect_time + self.grace + BUSY_FACTOR * self.handshake_work(count),
+            opening,
+        )
+        .await
+        .unwrap_or_default();
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    /// Keeps a connection for the attempts, unless it might block the target until then. Handshakes vary, so one that `took` long may
-    /// also end that much earlier than planned.
-    fn offer(&self, coming: Option<Coming>, connection: Connection, took: Duration) {
+    /// Keeps a connection for the attempts, unless it might block the target until then. Handshakes vary, so a timed one may
+    /// end earlier than planned by the `allowance`.
+    fn offer(&self, coming: Option<Coming>, connection: Connection, allowance: Duration) {
         let (now, may_hold) = (self.clients.now(), self.endpoint.may_hold() > 0);
         match coming
             .zip(self.clients.pool().place())
-            .filter(|_| may_hold || now + MARGIN + took >= self.due)
+            .filter(|_| may_hold || now + MARGIN + allowance >= self.due)
         {
             Some((coming, place)) => {
                 let until = now.max(self.due) + if may_hold { UNUSED } else { self.grace };

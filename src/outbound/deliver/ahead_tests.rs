@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt;
+use futures_util::future::{join_all, select_all};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::connection_tests::MovedClock;
+use super::endpoint::Endpoint;
 use super::hostile_target::HostileTarget;
+use super::limiter::Demand;
 use super::tests::{attempt, secret, sent, status};
 use super::*;
 use xcron_core::reason::NoAnswer;
@@ -123,4 +126,14 @@ async fn no_connection_is_opened_to_a_blocked_address() {
     let failed = timeless(&options).connect_ahead(expected(&target.url("/"), 1)).await;
     let kind = NoAnswer::NotAllowed;
     assert_eq!((failed, target.connections()), (Some(TargetAnswer::None { kind }), 0));
+}
+
+#[tokio::test]
+async fn later_attempts_leave_room_for_those_whose_connections_are_coming() {
+    let endpoint = Arc::new(Endpoint::new(true, 64, Arc::new(MovedClock::default())));
+    let coming = endpoint.lacking(32, Duration::ZERO);
+    let mut first = select_all((0..40).map(|_| Box::pin(endpoint.turn(Demand::ORDINARY, false))));
+    assert!((&mut first).now_or_never().is_none());
+    drop(coming);
+    assert!(first.now_or_never().is_some());
 }

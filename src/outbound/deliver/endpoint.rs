@@ -248,7 +248,7 @@ impl Endpoint {
     /// An open connection, if the request need not wait for the limit or for earlier attempts.
     pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<Turn> {
         let (now, mut state) = (self.clock.monotonic(), self.state.lock());
-        let link = (state.waiting.is_empty() && state.limiter.has_room(demand)).then(|| state.take(now))??;
+        let link = (state.waiting.is_empty() && state.limiter.has_room(demand, 0)).then(|| state.take(now))??;
         Some(self.admit(&mut state, demand, Some(link), now))
     }
 
@@ -300,7 +300,7 @@ impl Endpoint {
             let (demand, needs_new) = (waiter.demand, waiter.needs_new);
             let turn = if waiter.turn.is_closed() {
                 None
-            } else if !state.limiter.has_room(demand) {
+            } else if !state.limiter.has_room(demand, 0) {
                 let probe = (!self.has_tls).then(|| state.limiter.begin_probe(demand, now));
                 let Some(position) = probe.flatten() else { break };
                 Some(Turn::Probe(Probe {
@@ -310,8 +310,9 @@ impl Endpoint {
                 }))
             } else if !needs_new && let Some(link) = state.take(now) {
                 Some(self.admit(&mut state, demand, Some(link), now))
-            } else if !needs_new && coming > 0 {
-                (coming, index) = (coming - 1, index + 1);
+            } else if !needs_new && coming > 0 || !state.limiter.has_room(demand, (state.coming - coming) as u64) {
+                // Attempts that wait for a coming connection keep their room under the limit, or it would lie unused when it arrives.
+                (coming, index) = (coming.saturating_sub(usize::from(!needs_new)), index + 1);
                 continue;
             } else {
                 Some(self.admit(&mut state, demand, None, now))

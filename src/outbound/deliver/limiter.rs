@@ -140,12 +140,15 @@ impl Limiter {
         [most.min(self.ramp), most].map(|limit| usize::try_from(limit).unwrap_or(usize::MAX))
     }
 
-    pub(super) fn has_room(&self, demand: Demand) -> bool {
-        demand.precedence == Precedence::Exempt || self.in_flight < self.ramp && self.has_capacity(demand)
+    /// Whether the request may begin, if room must be left for so many `others`.
+    pub(super) fn has_room(&self, demand: Demand, others: u64) -> bool {
+        demand.precedence == Precedence::Exempt
+            || self.in_flight + others < self.ramp && self.has_capacity(demand, others)
     }
 
-    fn has_capacity(&self, demand: Demand) -> bool {
-        self.load < self.capacity + RESERVE * demand.load * u64::from(demand.precedence == Precedence::Priority)
+    fn has_capacity(&self, demand: Demand, others: u64) -> bool {
+        let reserve = RESERVE * u64::from(demand.precedence == Precedence::Priority);
+        self.load + others * demand.load < self.capacity + reserve * demand.load
     }
 
     /// The caller has checked [`Self::has_room`], and must pass the ticket to [`Self::finish`].
@@ -195,7 +198,7 @@ impl Limiter {
     /// Starts a probe if only the ramp holds a request back, and returns the probe's position. A probe is an empty connection, which a
     /// server closes as soon as it takes it. Without TLS, nothing else tells one busy worker from many before the first response.
     pub(super) fn begin_probe(&mut self, demand: Demand, now: Duration) -> Option<u64> {
-        (now >= self.next_probe && self.has_capacity(demand)).then(|| {
+        (now >= self.next_probe && self.has_capacity(demand, 0)).then(|| {
             self.next_probe = Duration::MAX;
             self.connected + 1
         })

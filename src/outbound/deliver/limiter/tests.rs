@@ -97,7 +97,7 @@ impl Model {
         );
         let now = Duration::from_millis(self.now_ms);
         while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX {
-            if !limiter.has_room(demand) {
+            if !limiter.has_room(demand, 0) {
                 if let Some(position) = limiter.begin_probe(demand, now) {
                     let ms = if scenario.has_proxy {
                         0
