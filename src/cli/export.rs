@@ -30,10 +30,25 @@ Examples:
   xcron export --data /var/lib/xcron > tasks.ndjson
   xcron export --data /var/lib/xcron | xcron import --api http://127.0.0.1:8000";
 
+const NOT_WITH_BACKUP: [&str; 8] = [
+    "api",
+    "profile",
+    "curl",
+    "data",
+    "finished",
+    "all",
+    "form",
+    "only_groups",
+];
+
 /// Arguments of `xcron export`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES, group = clap::ArgGroup::new("offline").args(["data", "backup"]))]
-#[command(mut_arg("until", deleted_since), mut_arg("history", |flag| flag.requires("backup")), mut_arg("key_file", |flag| flag.requires("backup")))]
+#[command(
+    mut_arg("until", deleted_since),
+    mut_arg("history", only_with_backup),
+    mut_arg("key_file", only_with_backup)
+)]
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
@@ -41,7 +56,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
     /// Read deleted tasks from a continuous backup instead, for 'xcron import --revive'
-    #[arg(long, value_name = "LOCATION", requires = "until", conflicts_with_all = ["api", "profile", "curl", "finished", "all", "form", "only_groups"])]
+    #[arg(long, value_name = "LOCATION", requires = "until", conflicts_with_all = NOT_WITH_BACKUP)]
     backup: Option<String>,
     #[command(flatten)]
     point: Point,
@@ -65,13 +80,17 @@ pub(super) struct Args {
     only_groups: Option<GroupSet>,
 }
 
+/// The conflicts are repeated, because clap waives `requires` when the required flag conflicts with a given one.
+fn only_with_backup(flag: clap::Arg) -> clap::Arg {
+    flag.requires("backup").conflicts_with_all(NOT_WITH_BACKUP)
+}
+
 /// Renames the flag of a backup's point in time, because an export begins at the point where a restore ends.
 fn deleted_since(until: clap::Arg) -> clap::Arg {
-    until
+    only_with_backup(until)
         .long("deleted-since")
         .help("With --backup: a time before the delete, or a duration such as 30m")
         .value_parser(|text: &str| crate::values::since(text).map(Timestamp::as_millis))
-        .requires("backup")
 }
 
 /// Runs the command.

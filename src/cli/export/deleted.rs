@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
 use crate::backup::{Point, store_config};
+use crate::exit::{CliError, Exit, explain};
 use crate::{complain, process};
 use xcron_core::export::text;
 use xcron_core::task::TaskView;
@@ -33,7 +34,10 @@ pub(super) async fn write(
         .context("--header-key-file")?
         .unwrap_or_default();
     let (scratch, config) = (TempDir::with_prefix(Restoring::SCRATCH_PREFIX)?, store_config()?);
-    let mut source = point.open(location, scratch.path(), &config).await?;
+    let mut source = point
+        .open(location, scratch.path(), &config)
+        .await
+        .map_err(|error| with_own_flag(&error))?;
     let mut replaying = Replaying::begin(scratch.path(), &config)?;
     source.read(async |part| Ok(replaying.add(part)?)).await?;
     let from_ms = source.at_ms()?;
@@ -58,6 +62,12 @@ pub(super) async fn write(
         "exported {count} tasks that were deleted between {from} and {to}, where the backup ends"
     ));
     Ok(())
+}
+
+/// The errors of a backup name `--until`, which this command calls `--deleted-since`.
+fn with_own_flag(error: &anyhow::Error) -> CliError {
+    let text = explain(error).0.replace("--until", "--deleted-since");
+    CliError::new(Exit::of_error(error), text.trim_start_matches("xcron: "))
 }
 
 fn write_task(TaskView { task, state }: TaskView, keys: &HeaderKeys, out: &mut impl Write) -> anyhow::Result<()> {

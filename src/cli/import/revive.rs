@@ -28,10 +28,12 @@ const TASKS_AT_ONCE: usize = 32;
 
 /// The flags of `--revive`.
 #[derive(Debug, clap::Args)]
+// Every flag needs these conflicts, because clap waives `requires` when the required flag conflicts with a given one.
+#[group(conflicts_with_all = ["Foreign", "overdue"])]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Revive {
     /// Undo the deletes of the exported tasks, and change nothing else. --namespace selects one namespace
-    #[arg(id = "revive", long, conflicts_with_all = ["from", "overdue"])]
+    #[arg(id = "revive", long)]
     pub(super) is_requested: bool,
     /// With --revive: only tasks whose id starts with this
     #[arg(long, value_name = "TEXT", requires = "revive")]
