@@ -166,6 +166,11 @@ async fn the_latest_series_does_not_depend_on_the_clock() {
     let first = site.save("first", &backup).await;
     order(site.node.client(), "second").await;
     clock.set(0);
+    let accept = format!("clock accept {}", site.api());
+    eventually("the node takes the right time", async || {
+        (xcron(&accept, &[]).0 == 0).then_some(())
+    })
+    .await;
     let second = site.follow(&format!("{backup} --new-base")).saves_base().await;
     assert!(second < first);
     has_tasks(&backup, 2);
