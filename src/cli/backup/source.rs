@@ -87,7 +87,7 @@ impl Point {
                     let chosen =
                         history::choose(&histories, self.history.as_ref(), self.until.unwrap_or(LATEST), &keys);
                     let history = &histories[&chosen.await.with_context(|| text.to_owned())?];
-                    let mut source = self.replay(text, history, &keys, scratch, config).await?;
+                    let mut source = Box::pin(self.replay(text, history, &keys, scratch, config)).await?;
                     source.seen = histories.values().flat_map(|history| history::tips(history)).collect();
                     source.seen.sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
                     return Ok(source);
@@ -113,7 +113,7 @@ impl Point {
         }
         if manifest.details.ended_ms.is_some() {
             let history = [Series::inspect(root, &keys.all).await?];
-            self.replay(text, &history, &keys, scratch, config).await
+            Box::pin(self.replay(text, &history, &keys, scratch, config)).await
         } else if self.is_latest() {
             Source::unlock(root, manifest, &keys)
         } else {

@@ -49,11 +49,11 @@ async fn a_running_follower_reports_a_bad_key_file_and_switches_to_a_good_one() 
     health_shows(&site.node, "previous key stays", false).await;
 }
 
-/// Release 0.3.0 wrote the fixture with [`PEM`] as its key file.
+/// Commit 63e48a6, whose follower is that of 0.3.0, wrote the fixture with [`PEM`] as its key file.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_with_a_pem_key_opens_continues_and_can_be_rotated() {
     let place = Place::new();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/359c0a0/follow-pem.tar.gz");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/backup/follow-pem.tar.gz");
     let mut tar = std::process::Command::new("tar");
     tar.args(["xzf", archive, "--no-same-owner", "-C"]).arg(place.path(""));
     assert!(tar.status().expect("tar runs").success());
