@@ -31,7 +31,7 @@ const ROUTE = "/v1/tasks:batch";
 /** In the automatic mode, this many concurrent creates get their own requests, which have the lowest latency. */
 const ALONE_MAX = 8;
 /** While this many batches are in flight, further calls gather until their batch is full or `GATHER_MS` have passed. */
-const IN_FLIGHT = 4;
+const IN_FLIGHT = 2;
 const GATHER_MS = 10;
 const ITEMS_MAX = 100;
 /** In UTF-16 units. A longer item travels alone, so a batch stays below the node's 4 MiB. */

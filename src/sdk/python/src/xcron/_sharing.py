@@ -22,7 +22,7 @@ from ._exchange import Call, Effect, Encoded, Exchange, FailedAttempt, Settings,
 # By default, this many concurrent creates get their own requests, which have the lowest latency.
 ALONE_MAX = 8
 # While this many batches are in flight, further calls gather until their batch is full or GATHER_SECONDS have passed.
-IN_FLIGHT = 4
+IN_FLIGHT = 2
 GATHER_SECONDS = 0.01
 ITEMS_MAX = 100
 # A larger item travels alone, so a batch stays below the node's 4 MiB.

@@ -24,7 +24,7 @@ final class Sharing {
     /** In the automatic mode, this many concurrent creates get their own requests, which have the lowest latency. */
     private static final int ALONE_MAX = 8;
     /** While this many batches are in flight, further calls gather until their batch is full or GATHER has passed. */
-    private static final int IN_FLIGHT = 4;
+    private static final int IN_FLIGHT = 2;
     private static final Duration GATHER = Duration.ofMillis(10);
     private static final int ITEMS_MAX = 100;
     /** A longer item travels alone, so a batch stays below the node's 4 MiB. */
