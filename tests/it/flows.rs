@@ -180,12 +180,16 @@ async fn an_explicit_concurrency_overrides_the_adaptive_limit() {
         json!({"concurrency": 200}),
     )
     .await;
-    // With this timeout, the first wave to a target has 96 requests.
-    let callback = json!({"url": sink.url("/hang"), "timeout": "30s"});
-    for (flow, total) in [("adaptive", 96), ("explicit", 96 + 200)] {
-        let task = json!({"flow": flow, "schedule": {"after": "0s"}, "callback": callback});
-        call(&mut client, Method::POST, "/v1/tasks:batch", json!(vec![task; 200])).await;
+    // The first responses raise the flow's share of the node above the adaptive limit, which is 96 with this timeout.
+    for (flow, path, runs, total) in [
+        ("adaptive", "/ok", 8, 8),
+        ("adaptive", "/hang", 110, 8 + 96),
+        ("explicit", "/hang", 10, 8 + 96 + 10),
+    ] {
+        let task =
+            json!({"flow": flow, "schedule": {"after": "0s"}, "callback": {"url": sink.url(path), "timeout": "30s"}});
+        call(&mut client, Method::POST, "/v1/tasks:batch", json!(vec![task; runs])).await;
         sink.wait_for_count(total).await;
     }
-    assert_eq!(sink.count(), 96 + 200);
+    assert_eq!(sink.count(), 8 + 96 + 10);
 }
