@@ -16,6 +16,7 @@ use crate::config::refuse;
 use crate::online::VARIABLES;
 use crate::{logging, print, process, signals, systemd};
 use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_runtime::secret::PEM_WARNING;
 use xcron_runtime::version;
 use xcron_server::config::{Config, Flags, Source};
 use xcron_server::node::{self, Basics};
@@ -95,6 +96,9 @@ fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> a
     process::fit(&mut config, process::raise_open_files())?;
     for warning in config.warnings() {
         warn!("{warning}");
+    }
+    for path in node::public_key_files(&config) {
+        warn!(path = %path.display(), "{PEM_WARNING}");
     }
     if config.allow_remote && !config.require_token && !config.listen.ip().to_canonical().is_loopback() {
         warn!(

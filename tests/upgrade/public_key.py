@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
-from scale import Trial, call, until
+from benchmarks.trial import Trial, call, until
 
 BEGIN = "-----BEGIN TEST KEY-----\n"
 FLAGS = "--groups 4 --header-key-file header-keys"

@@ -11,9 +11,7 @@ use crate::node::error::BootstrapError;
 use crate::node::world::{Basics, World};
 use xcron_cluster::gossip::Membership;
 use xcron_runtime::entropy::Entropy;
-use xcron_runtime::secret::{
-    BOM_WARNING, ClusterSecret, PEM_REFUSAL, PEM_WARNING, has_public_key, key_lines, read_key_file,
-};
+use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, PEM_REFUSAL, has_public_key, key_lines, read_key_file};
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 
@@ -105,7 +103,10 @@ pub fn check_files(config: &Config, now_ms: u64) -> Result<(), String> {
 
 /// The node's key files that contain a public key.
 pub fn public_key_files(config: &Config) -> Vec<PathBuf> {
-    let files = [path(config), config.header_key_file.clone()].into_iter();
+    // A pipe can be read only once, so it is left for the node to read. The health report still covers it.
+    let files = [path(config), config.header_key_file.clone()]
+        .into_iter()
+        .filter(|path| path.is_file());
     files
         .filter(|path| read_key_file(path).is_ok_and(|(text, _)| has_public_key(&text)))
         .collect()
@@ -177,7 +178,6 @@ fn read_keys(path: &Path) -> io::Result<String> {
     if has_public_key(&text) {
         // No cluster runs on an invalid file, and an error about its lines would suggest shortening it.
         key_lines(&text).map_err(|_| io::Error::other(PEM_REFUSAL))?;
-        tracing::warn!(path = %path.display(), "{PEM_WARNING}");
     }
     Ok(text)
 }
