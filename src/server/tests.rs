@@ -206,6 +206,10 @@ impl Tasks for FakeTasks {
         Box::pin(async move { found })
     }
 
+    fn stored_state(&self, _: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
+        Box::pin(async { Ok(self.view.as_ref().map(|view| view.state.clone())) })
+    }
+
     fn group_count(&self) -> u16 {
         self.pages.len().max(1).try_into().expect("a few")
     }
