@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# The checks that need more than Rust: lints, dependencies, SDKs, generated clients, the Go receiver, and the dashboard in a browser.
+# The checks that take long or need more than Rust: the judge, the simulation, lints, dependencies, SDKs, generated clients, the Go
+# receiver, and the dashboard in a browser.
 # doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
 set -euo pipefail
 # `scripts/test.sh full` sources this file, and has one closing line for all steps.
@@ -7,6 +8,7 @@ if [ "${BASH_SOURCE[0]}" = "$0" ]; then
     [ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }
     cd "$(dirname "$0")/.."
     source scripts/steps.sh
+    export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
 fi
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
@@ -20,10 +22,19 @@ dependencies() {
     cargo deny --locked check --disable-fetch advisories
 }
 
+# The simulation never waits for a clock, so it runs at a lower priority beside tests that do.
+simulation() {
+    local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
+    step 'simulation: more seeds, each twice' "${sim[@]}" --seeds 4..6 --twice
+    step 'simulation: seeds that once failed' "${sim[@]}" --regressions
+    step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
+    step 'simulation: swarm' "${sim[@]}" --seeds 7..30
+}
+
 # As in scripts/test.sh, so that it is built only once.
 it=(cargo test --locked --workspace --config scripts/fast-engine.toml --test it)
 required_step 'build' "${it[@]}" --no-run
-required_step 'build: conformance' cargo build --locked --workspace --config scripts/fast-engine.toml --example conformance
+required_step 'build: tools' cargo build --locked --workspace --config scripts/fast-engine.toml --example conformance --bin xcron-sim
 
 # An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
 install_tools() { INSTALL_ONLY=1 "scripts/$1.sh" "$CARGO_TARGET_DIR/debug/xcron" >/dev/null; }
@@ -32,11 +43,13 @@ for check in clients sdk-python sdk-typescript sdk-java dashboard; do
 done
 wait_for_all
 
+in_background simulation
+step 'long integration tests' "${it[@]}" -- "${long_tests[@]}" --test-threads=$(($(nproc) * 2))
+
 # These often wait for elections, so they run side by side, and the lints get the time that they leave.
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do
     in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
 done
-in_background step 'receivers, and pages while nodes die' "${it[@]}" -- receivers:: pages::in_browser::
 step 'format' cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
 step 'dependencies' dependencies

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The product's Rust tests and the simulation. With scripts/check.sh, it is the gate that a change must pass. It never changes the
+# The product's Rust tests and a sample of the simulation. With scripts/check.sh, it is the gate that a change must pass. It never changes the
 # working tree; scripts/fix.sh does. Runs from any directory.
 #   scripts/test.sh quick   format, lints, unit tests and a few seeds: for each commit
 #   scripts/test.sh full    the gate with more rounds, rustdoc, 1,000 seeds and all mutations: before a release
@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 mode=${1:-gate}
 case $#:$mode in
-[01]:gate) export XCRON_TEST_KILL_ROUNDS=${XCRON_TEST_KILL_ROUNDS:-8} XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12} ;;
+[01]:gate) export XCRON_TEST_KILL_ROUNDS=${XCRON_TEST_KILL_ROUNDS:-8} ;;
 1:quick | 1:full) ;;
 *) echo 'usage: scripts/test.sh [quick|full]' >&2 && exit 2 ;;
 esac
@@ -22,11 +22,8 @@ tests() { cargo test "${options[@]}" --no-fail-fast "$@"; }
 compute() {
     # Any lower, and a busy machine would starve them.
     renice -n 5 -p $BASHPID >/dev/null
-    # This check comes first: without reproducible runs, a seed is useless.
-    step 'simulation: the same seed twice' "$sim" --seeds 1..6 --twice
-    step 'simulation: seeds that once failed' "$sim" --regressions
-    step 'simulation: scenarios' "$sim" --seeds 1..1 --scenario all
-    step 'simulation: swarm' "$sim" --seeds 7..30
+    # Without reproducible runs, a seed is useless.
+    step 'simulation: a few seeds, each twice' "$sim" --seeds 1..3 --twice
     step 'unit tests: build' tests --lib --bin mutants --no-run
 }
 
@@ -44,8 +41,7 @@ required_step 'build' cargo build "${options[@]}" --bin xcron-sim --test '*'
 
 # Most tests of whole nodes wait more than they work: several run on each core, and `compute` gets the time that they leave.
 in_background compute
-# scripts/check.sh runs the two modules that are skipped here.
-step 'integration tests' tests --test '*' -- --skip pages::in_browser:: --skip receivers:: --test-threads=$(($(nproc) * 4))
+step 'integration tests' tests --test '*' -- "${long_tests[@]/#/--skip=}" --test-threads=$(($(nproc) * 4))
 echo 'Waiting for the simulation, and for the build of the unit tests.'
 wait_for_all
 step 'unit tests' tests --lib --bin mutants -- --test-threads=$(($(nproc) * 4))
