@@ -23,6 +23,8 @@ pub(super) type Tip = (String, u64, u64);
 struct Summary {
     cluster: String,
     lineage: Lineage,
+    /// Whether runs were on hold when the latest base was taken.
+    is_held: bool,
     tips: Vec<Tip>,
     /// The number of tasks in the latest base, if there is a base.
     tasks: Option<u64>,
@@ -67,7 +69,11 @@ impl Summary {
                 .part(manifest.parts.last().context("a base has no parts")?)
                 .await
             {
-                Ok(part) => summary.lineage = lineage_of(&directory_in(&part)?, cluster, start.began_ms, histories),
+                Ok(part) => {
+                    let directory = directory_in(&part)?;
+                    summary.lineage = lineage_of(&directory, cluster, start.began_ms, histories);
+                    summary.is_held = directory.firing_held_ms.is_some();
+                }
                 Err(error) if error.is::<CliError>() => return Err(error),
                 // A base that is damaged, or whose key is retired, replaces no history.
                 Err(_) => {}
@@ -84,6 +90,10 @@ impl Summary {
             since_ms,
             ..
         } = &self.lineage;
+        // A restore to an earlier time that nobody has resumed may be a mere inspection, which must not hide the later writes.
+        if self.lineage.is_rewound && self.is_held {
+            return false;
+        }
         if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
             return other.tips.iter().all(|tip| seen.contains(tip));
         }

@@ -95,14 +95,15 @@ impl Restore {
         mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<BackupCheck> {
         let (cluster, seen, mut check) = (source.cluster().to_owned(), source.seen.clone(), BackupCheck::default());
-        let mut digest_change = 0;
+        let (is_rewound, mut digest_change) = (!self.point.is_latest(), 0);
         let mark = async |mut part: BackupPart| {
             if part.head.group == GroupId::DIRECTORY {
                 if part.from.is_empty() {
                     let old = directory_in(&part)?;
-                    let lineage = old
+                    let mut lineage = old
                         .lineage()
                         .restored_from(&cluster, &seen, SystemClock::default().wall_ms());
+                    lineage.is_rewound = is_rewound;
                     digest_change = replace_directory(&mut part.rows, &self.marked(old, Edit::lineage(&lineage))?);
                 }
                 part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);

@@ -67,6 +67,10 @@ pub(super) async fn write(
 /// The errors of a backup name `--until`, which this command calls `--deleted-since`.
 fn with_own_flag(error: &anyhow::Error) -> CliError {
     let text = explain(error).0.replace("--until", "--deleted-since");
+    let text = text.replace(
+        "cannot be restored to that time: its earliest point is",
+        "does not go back that far. To read all its deletes, pass",
+    );
     CliError::new(Exit::of_error(error), text.trim_start_matches("xcron: "))
 }
 

@@ -89,6 +89,9 @@ pub struct Lineage {
     pub since_ms: u64,
     /// The open-ended series that the restore saw at the backup location: cluster id, start time and number of log objects.
     pub seen: Vec<(String, u64, u64)>,
+    /// Whether the restore chose an earlier time, and so left out writes that the backup has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rewound: bool,
 }
 
 impl Lineage {

@@ -74,13 +74,17 @@ async fn an_original_that_wrote_after_a_restore_forces_a_choice_until_the_next_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_to_an_earlier_time_replaces_a_stopped_original() {
+async fn a_restore_to_an_earlier_time_replaces_a_stopped_original_once_its_runs_are_resumed() {
     let (original, backup) = production().await;
     let said = xcron(&format!("backup verify {backup} --until 2100-01-01T00:00:00Z"), &[]).2;
     let earlier = format!("{backup} --until {}", said.rsplit(' ').next().expect("a time").trim());
     order(original.node.client(), "mistake").await;
     original.save("another-mistake", &backup).await;
-    Site::restore(&earlier).await.save("second", &backup).await;
+    let rewound = Site::restore(&earlier).await;
+    rewound.save("second", &backup).await;
+    ends(&format!("backup verify {backup}"), 4, "--history");
+    ends(&format!("cluster resume-runs --api {}", rewound.node.address()), 0, "");
+    rewound.save("second", &backup).await;
     has_tasks(&backup, 2);
     has_tasks(&earlier, 1);
 }

@@ -39,6 +39,10 @@ created nothing. Empty volumes are no such evidence, because a cluster that has 
   {{- toJson (dict "initJob" (ternary $first (print $first "-" .Release.Revision) .Release.IsInstall) "restored" "") }}
 {{- else }}
   {{- $restored := and .Release.IsUpgrade (or $before.restored (and $hasSucceeded (dig "metadata" "annotations" "xcron/restore" "" $job))) | default "" }}
+  {{- /* The chart of 0.3.0 kept no state, and allowed the values of its restore to stay. NOTES.txt says that they have no effect. */}}
+  {{- if and .Release.IsUpgrade (not (hasKey $before "restored")) }}
+    {{- $restored = $restore }}
+  {{- end }}
   {{- if and $restore (not (and $isReady (eq $restore $restored))) }}
     {{- fail "nothing would be restored. To restore, uninstall, delete the volume claims, and install with found=true. Otherwise remove the restore values (doc/kubernetes.md)" }}
   {{- end }}
