@@ -18,7 +18,7 @@ APPLICATION = """import time
 def application(environ, start_response):
     if environ["REQUEST_METHOD"] == "POST":
         with open("handled", "a") as log:
-            print(environ["HTTP_WEBHOOK_ID"], file=log)
+            print(environ["HTTP_XCRON_ATTEMPT"], file=log)
         time.sleep(0.25)
     start_response("204 No Content", [])
     return []
@@ -104,7 +104,9 @@ def proxied(trial: Trial, nodes: int = 1) -> Figures:
     until(lambda: not call(front, "/"))
     due = schedule(trial, f"http://{front}/", runs)
     until(lambda: json.loads(call(trial.apis[0], "/v1/stats"))["total"]["delivered"] >= runs, 0.5)
-    return {"requests per run": len((trial.folder / "handled").read_text().split()) / runs, "s": time.time() - due}
+    # A timeout raises the attempt's number, whereas a repeat after a change of leader does not.
+    attempts = (trial.folder / "handled").read_text().split()
+    return {"requests per run": len(attempts) / runs, "retries": len(attempts) - attempts.count("1"), "s": time.time() - due}
 
 
 def proxied_three(trial: Trial) -> Figures:
