@@ -187,7 +187,8 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-/// A rule may come before its tasks, but a typo would keep it silent for ever.
+/// Warns if an alert rule names tasks or labels that do not exist. Creating a rule before its tasks is allowed, but a
+/// typo would keep the rule silent forever.
 async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
     for id in matches.tasks.iter().flatten() {
         let found = api.lookup().get_task(id).await;

@@ -1,7 +1,7 @@
-//! `xcron plan` and `xcron apply`: make one namespace match files.
+//! `xcron plan` and `xcron apply`: bring one namespace in line with declarative YAML, TOML or JSON files.
 //!
-//! `document.rs` and `manifest.rs` read the files. `planner.rs` asks the node what would change, `report.rs` shows that, and
-//! `execute.rs` does it. Nothing is remembered between two runs, so the next one finishes what one has left.
+//! `document.rs` and `manifest.rs` read the files. `planner.rs` asks the node what would change, `report.rs` formats
+//! the plan, and `execute.rs` applies it. There is no state file, so repeating an interrupted apply completes it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -34,7 +34,7 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-/// The exit code of a plan that has changes, under `--exit-code`. The lower ones are errors.
+/// Exit code of `xcron plan --exit-code` when the plan has changes. Codes 1 to 7 are errors.
 const EXIT_CHANGES: u8 = 8;
 
 const EXAMPLES: &str = "\
@@ -159,7 +159,7 @@ impl Sources {
         let (items, pins) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
         let api = self.online.api()?;
         api.refuse_curl()?;
-        // Without a node, this fails at once instead of after all retries.
+        // Send the first request without retries, so that an unreachable node is reported at once.
         let now = api.lookup().clock().await?.now;
         let caller: IdentityInCluster = api.lookup().whoami().decode_as().await?;
         let namespace = target(&api, &caller, &pins)?;
@@ -171,7 +171,7 @@ impl Sources {
             takes_over: self.take_over,
             now,
         };
-        // Release 0.3.0 has added both `period` and the cluster's id.
+        // Release 0.3.0 added both `period` and the cluster id, so a node that reports the id supports periods.
         let knows_periods = caller.cluster.is_some();
         let mut plan = planner::plan(&client, &items, options, knows_periods).await?;
         prune::add_deletes(&client, &items, options, &mut plan).await?;
@@ -196,7 +196,8 @@ impl Sources {
     }
 }
 
-/// The namespace to work in. Refuses another namespace or cluster than the files name.
+/// Chooses the namespace to apply the files to. Fails if the files name a different namespace or cluster than the one
+/// that the flags or the token select.
 fn target(api: &Api, caller: &IdentityInCluster, pins: &Pins) -> anyhow::Result<Namespace> {
     let told = api.told_namespace().or(caller.identity.namespace.as_deref());
     let cluster = caller

@@ -107,7 +107,7 @@ pub(super) struct Change {
     dry_run: bool,
 }
 
-/// Reads one date, which may contain a comma as in `May 1, 2100`, or several that commas separate.
+/// Parses a comma-separated list of dates, or a single date that itself contains a comma, such as `May 1, 2100`.
 fn date_list(text: &str) -> Result<Box<[Date]>, &'static str> {
     text.parse()
         .map(|date| [date].into())
@@ -245,7 +245,7 @@ impl Change {
         )
     }
 
-    /// The stored calendar, and the one that the change starts from, which is empty with `--replace`.
+    /// Returns the stored calendar, and the calendar to apply the change to: a copy, or an empty one with `--replace`.
     async fn stored(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
         match api
             .lookup()

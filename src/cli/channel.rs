@@ -26,7 +26,7 @@ Examples:
 Other users of this machine can read a command's arguments, so pass secrets in a file or a variable.";
 const NAME: &str = "The channel's name";
 const URL: &str = "The webhook URL, or for email smtp://HOST:PORT or smtps://HOST:PORT [default: the stored URL]";
-/// Reading a secret's file stops here. It leaves room for the longest URL in UTF-16.
+/// Size limit for a file that holds a secret. The longest allowed URL fits even in UTF-16.
 const FILE_BYTES_MAX: u64 = 16 << 10;
 
 #[derive(Debug, Subcommand)]
@@ -123,7 +123,7 @@ impl Fields {
     }
 }
 
-/// A value from the one source that is given.
+/// Reads a secret from whichever is given: the flag's own value, a file or an environment variable. `None` if none is.
 fn secret(given: Option<String>, file: Option<PathBuf>, variable: Option<String>) -> anyhow::Result<Option<String>> {
     let (source, text) = match (file, variable) {
         (Some(path), _) => (path.display().to_string(), read(&path)),

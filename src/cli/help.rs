@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::{Arg, Command};
 
-/// Headings, each with the names of its commands.
+/// Help sections: each heading with the space-separated names of its commands.
 type Groups = [(&'static str, &'static str)];
 
 const COMMANDS: &Groups = &[
@@ -50,7 +50,7 @@ pub(super) fn arranged(xcron: Command) -> Command {
     })
 }
 
-/// clap has only one heading for subcommands, so the groups are written into the help's template.
+/// Lists the subcommands under several headings. clap supports only one, so the list is written into the help template.
 fn grouped(command: Command, groups: &Groups) -> Command {
     let (style, mut list) = (*command.get_styles().get_header(), String::new());
     for (heading, names) in groups {
@@ -70,7 +70,8 @@ fn grouped(command: Command, groups: &Groups) -> Command {
     ))
 }
 
-/// The command gets its own copies of the global options, so that only its short help hides them.
+/// Limits `task create -h` to the most common options. The command gets its own copies of the global options, so that
+/// hiding them does not affect other commands.
 fn shortened(create: Command, globals: Vec<Arg>) -> Command {
     let shorten = |option: Arg| match CREATE_OPTIONS.iter().find(|(name, _)| option.get_long() == Some(name)) {
         Some((_, summary)) => {

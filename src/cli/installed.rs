@@ -14,14 +14,15 @@ pub(super) const SETTINGS: &str = "node.toml";
 /// The characters that need a backslash between double quotes. The backslash comes first, so that it is escaped only once.
 const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
 
-/// The file that `xcron.service` reads.
+/// The path of the configuration file that `xcron.service` reads. `None` if none is installed.
 pub(super) fn settings_file(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     let named = read_variables(&directory.join("node.env"))?.remove("XCRON_CONFIG");
     let packaged = Some(directory.join("xcron.toml")).filter(|path| path.exists());
     Ok(named.map(PathBuf::from).or(packaged))
 }
 
-/// The secret file of the node whose settings lie beside `ca_file`, provided that `api` is this node.
+/// The path of the cluster secret of the node whose settings are in the same directory as `ca_file`. `None` unless
+/// `api` is that node's URL.
 pub(super) fn secret_file(api: &str, ca_file: &Path) -> Option<PathBuf> {
     let config = load_file(&ca_file.with_file_name(SETTINGS)).ok()?;
     (api == format!("https://{}", with_port(&config.host(), config.listen.port()))).then_some(config.secret_file)

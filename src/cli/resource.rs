@@ -1,4 +1,4 @@
-//! Reads and writes calendars, flows, channels and alert rules, whatever their kind.
+//! Generic requests that read and write calendars, flows, channels and alert rules.
 
 use http::Method;
 use serde::Deserialize;
@@ -10,10 +10,12 @@ use xcron_types::calendars::CalendarEffect;
 use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::problem::Problem;
 
-/// A flow is never missing, and is not deleted: it has this definition then.
+/// The definition of a flow without limits. The API returns it for an unknown flow, and writing it takes the place of a
+/// delete.
 pub(crate) const NO_LIMITS: &str = r#"{"rate":null,"concurrency":null}"#;
 
-/// What the responses of any kind may have.
+/// The metadata fields in API responses about calendars, flows, channels and alert rules. Each kind has only some of
+/// them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Stored {
@@ -28,7 +30,7 @@ pub(crate) struct Stored {
     pub(crate) changed: Option<bool>,
 }
 
-/// A response, and the definition in it.
+/// Splits an API response about a resource into its metadata and its definition.
 pub(crate) fn split(kind: &ResourceKind, json: &str) -> serde_json::Result<(Stored, RawJson)> {
     Ok((serde_json::from_str(json)?, (kind.extract)(json)?))
 }
@@ -49,7 +51,7 @@ pub(crate) fn put(client: &Client, word: &str, name: &str, definition: &str) -> 
     request.json(definition.to_owned())
 }
 
-/// A node of release 0.2.0 refuses the owner, and then gets the write without it.
+/// Sends `put` with the `owner` parameter. Retries without it if the node does not know it, as in release 0.2.0.
 pub(crate) async fn with_owner(put: Request<RawJson>, owner: Option<&str>) -> Result<RawJson, Error> {
     let Some(owner) = owner else { return put.await };
     let is_unknown = |problem: &Problem| problem.detail.starts_with("unknown parameter");
@@ -59,7 +61,7 @@ pub(crate) async fn with_owner(put: Request<RawJson>, owner: Option<&str>) -> Re
     }
 }
 
-/// `None` for what does not exist.
+/// Converts a 404 error into `Ok(None)`.
 pub(crate) fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => Ok(None),

@@ -30,7 +30,7 @@ Examples:
 
 Runs are kept for 7 days. One-shots that succeeded, or were deleted before any attempt, are only counted: see 'xcron stats'.";
 
-/// The most running runs, and the most retrying ones, that are shown before the finished ones.
+/// By default, at most this many running runs, and as many retrying runs, are listed before the finished ones.
 const IN_PROGRESS_SHOWN: u32 = 10;
 
 /// Arguments of `xcron runs`.
@@ -92,7 +92,6 @@ const RUNS: Table<Run> = Table {
     if_empty: "no runs; one-shots that succeeded are only counted: see 'xcron stats'",
 };
 
-/// Runs the command.
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(args.list(&args.online.api()?))?;
@@ -100,7 +99,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 }
 
 impl Args {
-    /// The lists to print, each with its limit.
+    /// The queries to send, in display order, each as a filter and a row limit.
     fn lists(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
         let status = self.status.as_deref().unwrap_or_default();
         let asked = RunFilter {
@@ -112,7 +111,7 @@ impl Args {
             since,
             until,
         };
-        // A run in progress ends after any `--since`.
+        // `--since` filters by end time, so every run that is still in progress qualifies.
         let in_progress = |status| RunFilter {
             status: Some(status),
             since: None,
@@ -201,13 +200,13 @@ fn reason(run: &Run) -> String {
     optional(run.reason.as_ref()) + &optional(cause)
 }
 
-/// On one line. The table escapes control characters.
+/// The excerpt of the receiver's response, collapsed to one line. The table escapes control characters later.
 fn response(run: &Run) -> String {
     let words = run.excerpt.iter().flat_map(|text| text.split_whitespace());
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Milliseconds matter only below ten seconds.
+/// A run's duration for display, rounded down to whole seconds from ten seconds on.
 fn took(ms: u64) -> Duration {
     Duration::from_millis(if ms < 10_000 { ms } else { ms - ms % 1_000 })
 }

@@ -138,7 +138,8 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Checks the backup's location, and records the follower's variables.
+/// Checks that the backup location is unused and writable, and stores the backup service's environment variables in the
+/// join file.
 async fn prepare_backup(location: &str, node: &NewNode, cluster: &mut JoinFile) -> anyhow::Result<()> {
     let is_new = !Path::new(location).exists();
     backup::check_unused(location).await?;

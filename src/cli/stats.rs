@@ -53,7 +53,6 @@ const BUCKETS: Table<StatsBucket> = Table {
     if_empty: "no runs",
 };
 
-/// Runs the command.
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(args.count(&args.online.api()?))?;

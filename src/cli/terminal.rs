@@ -1,7 +1,8 @@
-//! Standard output and standard error of every command. What is written here has no control character but the line feed, so no text
-//! of a user or of a node can command the terminal.
+//! Standard output and standard error for all commands. Every control character except the line feed is escaped, so
+//! text from a user or a node cannot inject terminal escape sequences.
 //!
-//! Only the caller knows whether a line feed is its own, so callers escape those in values.
+//! Callers must escape line feeds inside values themselves, because only they can tell those from their own line
+//! breaks.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -10,7 +11,8 @@ use xcron_types::text::escaped_except;
 /// The width of a terminal that does not report one.
 const DEFAULT_WIDTH: u16 = 80;
 
-/// Escapes what is written. Each write must end with a whole character, as those of `write!` do.
+/// A writer that escapes control characters. Each write must end on a UTF-8 character boundary, as those of `write!`
+/// do.
 struct Escaping<W>(W);
 
 impl<W: Write> Write for Escaping<W> {
@@ -33,7 +35,8 @@ pub(super) fn errors() -> impl Write {
     Escaping(io::stderr().lock())
 }
 
-/// Standard output for what a file must get byte for byte: scripts and exports. On a terminal it is escaped like everything else.
+/// Standard output without escaping, for scripts and exports that must reach a file byte for byte. If the output is a
+/// terminal, it is still escaped.
 pub(super) fn exact() -> Box<dyn Write> {
     if io::stdout().is_terminal() {
         Box::new(out())
@@ -42,7 +45,8 @@ pub(super) fn exact() -> Box<dyn Write> {
     }
 }
 
-/// The columns of standard output, or `None` if it is not a terminal. `COLUMNS` overrides what the terminal reports.
+/// The terminal's width in columns, or `None` if standard output is not a terminal. `COLUMNS` overrides the reported
+/// width.
 pub(super) fn width() -> Option<u16> {
     io::stdout().is_terminal().then(|| {
         let variable = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
@@ -54,7 +58,7 @@ pub(super) fn width() -> Option<u16> {
     })
 }
 
-/// Writes over the current line of standard error, if that is a terminal. It is for people, and may be lost.
+/// Shows progress by overwriting the current line of standard error, if that is a terminal. Write errors are ignored.
 pub(super) fn progress(text: &str) {
     if io::stderr().is_terminal() {
         drop(io::stderr().write_all(b"\r"));
@@ -85,7 +89,7 @@ mod tests {
             if let Ok(entries) = path.read_dir() {
                 paths.extend(entries.map(|entry| entry.expect("readable").path()));
             } else if !path.ends_with("terminal.rs") && !path.ends_with("worker/guard.rs") {
-                // A guard's standard streams are its worker's pipe and status file, never a terminal.
+                // `worker/guard.rs` is exempt, because its standard streams are a pipe and a file, never a terminal.
                 let code = std::fs::read_to_string(&path).expect("text");
                 let ways = ["io::stdout(", "stderr().lock(", "stderr().write", "!(io::stderr()"];
                 assert!(!ways.iter().any(|way| code.contains(way)), "{}", path.display());

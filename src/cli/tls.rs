@@ -1,4 +1,4 @@
-//! TLS for commands: which certificates they trust.
+//! The CLI's TLS client configuration, which decides the certificates to trust.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,11 +11,12 @@ use xcron_runtime::trust::{Trust, certificates_in};
 
 /// Selects the crypto provider for libraries that create their own TLS clients.
 pub(super) fn install_provider() {
-    // It fails only if it was done before.
+    // The only possible error is that a provider is already installed.
     drop(crypto::ring::default_provider().install_default());
 }
 
-/// Trusts the system's certificates and those in the file, by the same rules as callbacks: a self-signed one is accepted too.
+/// Builds a TLS configuration that trusts the system's certificates and those in `ca_file`. As for callbacks, the file
+/// may hold a server's self-signed certificate.
 pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
     let extra = match ca_file {
         None => Vec::new(),

@@ -28,12 +28,12 @@ fn time_or_duration(text: &str, shift: fn(u64, u64) -> u64) -> Result<ScheduleTi
     }
 }
 
-/// Like [`past_time`], where no task supplies a time zone.
+/// Like [`past_time`], but returns an absolute timestamp, for flags that have no task to supply a time zone.
 pub(super) fn since(text: &str) -> Result<Timestamp, String> {
     Ok(Timestamp::from_millis(past_time(text)?.0.absolute_ms()?))
 }
 
-/// Reads the label of a period in any spelling, and returns the spelling that nodes use.
+/// Parses a period label in any accepted spelling, and returns the canonical one, such as `2027-W09`.
 pub(super) fn period_label(text: &str) -> Result<String, &'static str> {
     let label = Unit::ALL
         .into_iter()

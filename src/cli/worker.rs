@@ -1,7 +1,12 @@
-//! `xcron worker`: a receiver that runs the commands in its own file as long jobs.
+//! `xcron worker`: a callback receiver that runs the commands listed in its configuration file as long jobs.
 //!
-//! `request.rs` checks a callback, `admission.rs` responds to it, `ledger.rs` remembers its run, `runs.rs` claims and reports it, and
-//! `command.rs` and `guard.rs` own its processes. This file has the start, the signals and the stop.
+//! This file handles startup, signals and shutdown. A callback passes through the other files in this order:
+//!
+//! 1. `request.rs` verifies the signature and parses the request.
+//! 2. `admission.rs` decides whether to start a run, and responds.
+//! 3. `run_store.rs` records the run on disk, so that a duplicate request does not start it again.
+//! 4. `runs.rs` claims the run from xcron, and sends its heartbeats and its result.
+//! 5. `command.rs` and `guard.rs` start and stop the command's processes.
 
 mod admission;
 mod command;
@@ -40,11 +45,11 @@ use xcron_server::config::Log;
 use xcron_types::limits::WORKER_CONNECTIONS_MAX;
 use xcron_types::text::counted;
 
-/// The time for one request and its response. A connection is not reused, so an idle client cannot keep one.
+/// Time limit for one request and its response. Connections are not reused, so an idle client cannot hold one open.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping worker tries to send its last reports. It sends the rest after its next start.
+/// How long a stopping worker tries to send its last reports. Unsent reports are sent after the next start.
 const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Supervisors and shells send some signals twice.
+/// A second stop signal within this time is ignored, because supervisors and shells send some signals twice.
 const REPEAT_IGNORED_FOR: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = r#"Examples:
@@ -76,7 +81,7 @@ pub(super) struct Args {
     check: bool,
 }
 
-/// Runs until a signal stops it.
+/// Runs the worker until SIGTERM or SIGINT. With `--check`, only validates the configuration file.
 pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
     let config = Config::load(&args.config)?;
     for note in unreplaced(&config) {
@@ -146,7 +151,7 @@ async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Re
 async fn serve_connection(stream: TcpStream, worker: Arc<Worker>) {
     let service = service_fn(|request| async { Ok::<_, Infallible>(worker.respond(request).await) });
     let connection = (http1::Builder::new().keep_alive(false)).serve_connection(TokioIo::new(stream), service);
-    // xcron retries a request that gets no response.
+    // Errors and timeouts can be ignored, because xcron retries a request that gets no response.
     drop(timeout(CONNECTION_TIMEOUT, connection).await);
 }
 

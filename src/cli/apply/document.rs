@@ -1,4 +1,5 @@
-//! Reads YAML, TOML or JSON into one tree that knows its lines. Numbers keep their digits. No I/O.
+//! Parses YAML, TOML or JSON into a common tree with line numbers. Numbers are kept as text, so no digit is lost. No
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,27 +10,28 @@ use toml::de::{DeTable, DeValue};
 use xcron_types::json::JsonMembers;
 
 const DEPTH_MAX: usize = 100;
-/// What anchors and aliases may copy, in bytes of memory, and what each key or value takes besides its text.
+/// Memory limit for the copies that YAML anchors and aliases cause. Each key or value counts as its text plus
+/// `NODE_BYTES`.
 const COPIED_BYTES_MAX: usize = 256 << 20;
 const NODE_BYTES: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
-    /// That of its key, if it has one.
+    /// The value's line in the source file. For a member of a map, this is the line of its key.
     pub(super) line: usize,
     pub(super) value: Value,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
-    /// A number, a boolean or null, as JSON.
+    /// A number, a boolean or null, as JSON text.
     Literal(String),
     Text(String),
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
 }
 
-/// A line, and what is wrong there.
+/// A parse error: the line number and the message.
 pub(super) type Mistake = (usize, String);
 
 impl Node {
@@ -41,7 +43,7 @@ impl Node {
         }
     }
 
-    /// The line of a field such as `schedule.any[1].cron`, or of as much of it as there is.
+    /// Returns the line of a field such as `schedule.any[1].cron`, or of its closest existing parent if it is missing.
     pub(super) fn line_of(&self, field: &str) -> usize {
         let mut names = field.split(['.', '/', '[', ']']).filter(|name| !name.is_empty());
         let path = std::iter::successors(Some(self), |node| node.get(names.next()?));
@@ -65,7 +67,7 @@ impl Node {
     }
 }
 
-/// Where the lines of a text begin.
+/// The byte offset at which each line after the first begins, for converting offsets to line numbers.
 struct Lines(Vec<usize>);
 
 impl Lines {
@@ -156,7 +158,7 @@ pub(super) fn of_toml(text: &str) -> Result<Node, Mistake> {
         Ok(Node { line, value })
     }
     let lines = Lines::of(text);
-    // The library's own text quotes the line, which may hold a secret.
+    // Use only the error's message: its full text quotes the line, which may hold a secret.
     let table = DeTable::parse(text).map_err(|error| {
         (
             lines.at(error.span().map_or(0, |span| span.start)),
@@ -166,14 +168,14 @@ pub(super) fn of_toml(text: &str) -> Result<Node, Mistake> {
     convert(&DeValue::Table(table.into_inner()), 1, &lines)
 }
 
-/// A number as JSON writes it.
+/// Returns `text` as a literal if it is a valid JSON number, and `None` otherwise.
 fn literal(text: &str) -> Option<Value> {
     let is_number =
         text.starts_with(|c: char| c == '-' || c.is_ascii_digit()) && serde_json::from_str::<&RawValue>(text).is_ok();
     is_number.then(|| Value::Literal(text.to_owned()))
 }
 
-/// Each of its documents.
+/// Parses a YAML stream into one tree per document.
 pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
     check_aliases(text)?;
     let events = Parser::new_from_str(text).map(|event| match event {
@@ -202,7 +204,8 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
     Ok(documents)
 }
 
-/// Adds up what the aliases stand for, before any is expanded. Mistakes in the syntax are left to the reader.
+/// Fails if expanding the YAML aliases would need too much memory, without expanding them. Syntax errors are ignored
+/// here, because `of_yaml` reports them.
 fn check_aliases(text: &str) -> Result<(), Mistake> {
     let (mut sizes, mut open, mut read, mut copied) = (BTreeMap::new(), Vec::new(), 0, 0);
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
@@ -235,7 +238,8 @@ fn check_aliases(text: &str) -> Result<(), Mistake> {
     Ok(())
 }
 
-/// The values without quotes that are numbers in YAML 1.2 (10.3.2) and strings here, with their lines.
+/// Finds the unquoted values, such as `007`, that YAML 1.2 (section 10.3.2) reads as numbers but this parser keeps as
+/// strings. Yields the line and the text of each.
 pub(super) fn numbers_kept_as_text(text: &str) -> impl Iterator<Item = (usize, String)> {
     let is_number = |text: &str| {
         let in_radix = |prefix, radix| {
@@ -261,12 +265,12 @@ pub(super) fn numbers_kept_as_text(text: &str) -> impl Iterator<Item = (usize, S
 struct Yaml<I> {
     events: I,
     anchors: BTreeMap<usize, Value>,
-    /// The latest event was a value without quotes.
+    /// Whether the latest parser event was an unquoted scalar. Only an unquoted `<<` is a merge key.
     is_plain: bool,
 }
 
 impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
-    /// `None` at the end of a list or a map.
+    /// Reads the next value with all its children. Returns `None` at the end of the enclosing list or map.
     fn node(&mut self, depth: usize) -> Result<Option<Node>, Mistake> {
         let Some((event, line)) = self.events.next().transpose()? else {
             return Ok(None);
@@ -307,7 +311,8 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
         Ok(Some(node))
     }
 
-    /// `<<` merges other maps into this one, whose own members win.
+    /// Reads the members of a map. The merge key `<<` adds the members of other maps, without overriding this map's
+    /// own.
     fn members(&mut self, depth: usize) -> Result<Value, Mistake> {
         let (mut members, mut merged) = (Vec::new(), Vec::new());
         while let Some(Node { line, value: key }) = self.node(depth)? {
@@ -343,7 +348,8 @@ fn height(value: &Value) -> usize {
     below.map_or(0, |below| below + 1)
 }
 
-/// As in YAML 1.2, `no` and `08:00` are strings. So is a number that JSON cannot write, such as `007`.
+/// Determines the type of a YAML scalar. As in YAML 1.2, `no` and `08:00` are strings. A number that is not valid JSON,
+/// such as `007`, stays a string too.
 fn scalar(text: &str, style: ScalarStyle) -> Value {
     match text {
         _ if style != ScalarStyle::Plain => Value::Text(text.to_owned()),

@@ -1,4 +1,4 @@
-//! Checks that a plan can do without the ended tasks that it skips.
+//! A plan skips tasks whose schedule has already ended. This file checks that no new task depends on such a task.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,8 @@ use crate::apply::planner::{Action, Plan};
 use crate::resource::found;
 use xcron_client::Client;
 
-/// Refuses a new task whose parent the plan skips and the cluster lacks. The node would refuse it halfway through the apply.
+/// Fails if a new task `needs` a parent task that the plan skips and the cluster does not have. Otherwise the node
+/// would refuse the new task halfway through the apply.
 pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyhow::Result<()> {
     let steps = plan.steps.iter().filter(|step| step.kind == Kind::TASK);
     let mut present: BTreeSet<_> = steps.clone().map(|step| step.name.clone()).collect();

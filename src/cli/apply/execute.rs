@@ -1,4 +1,4 @@
-//! Carries out a plan. Each write of a task is conditional on what the plan has seen.
+//! Applies a plan. Task writes are conditional, so they fail if the task has changed since the plan was made.
 
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -12,13 +12,14 @@ use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::problem::Code;
 
-/// Stops at the first failure. Deletes come last, so that a renamed task never has a gap. Removes the steps that it skips
-/// from the plan.
+/// Executes the plan's steps, and stops at the first failure. Deletes come last, so that a renamed task exists under
+/// its new id before the old one goes. New tasks that turn out to have no future run are skipped, and removed from
+/// `plan`.
 pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> {
     let mut skipped = Vec::new();
     let stage = |step: &Step| (step.kind, step.rank, step.action == Action::Delete);
     for steps in plan.steps.chunk_by(|one, next| stage(one) == stage(next)) {
-        // A namespace changes the directory one edit at a time.
+        // Write resources other than tasks one by one: the cluster's directory takes one edit at a time per namespace.
         let at_once = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
         let writes = stream::iter(steps).map(async |step| {
             let stopped = || {
@@ -29,7 +30,7 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
                 )
             };
             match write(client, step, plan.knows_periods).await {
-                // A plan cannot see that a new task has ended if the task's calendar is new too.
+                // If the task's calendar is new too, only this write can reveal that the task has no future run.
                 Err(error)
                     if step.action == Action::Create
                         && error

@@ -16,7 +16,7 @@ use xcron_core::task::{HIDDEN, secret};
 use xcron_types::task::TaskSpec;
 use xcron_types::tasks::{Filter, StatusFilter};
 
-/// A file is read as a whole, so it cannot hold more.
+/// Maximum number of tasks in a YAML export, because `xcron apply` reads the whole file into memory.
 const TASKS_MAX: usize = 100_000;
 
 pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
@@ -52,7 +52,7 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
     Ok(())
 }
 
-/// The pending tasks by id, and the number of those that are left out because they have `after`.
+/// Returns the pending tasks sorted by id, and the number left out because they use `schedule.after`.
 async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, TaskSpec)>, u64)> {
     let filter = Filter {
         status: Some(StatusFilter::Pending),
@@ -104,7 +104,7 @@ fn for_git(mut definition: TaskSpec) -> TaskSpec {
     definition
 }
 
-/// Each object with its name as the first member.
+/// Serialises each definition as a JSON object, with its name inserted as the first field under `key`.
 fn items<T: Serialize>(
     key: &str,
     named: impl IntoIterator<Item = (String, T)>,

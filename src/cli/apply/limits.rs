@@ -1,4 +1,4 @@
-//! Checks what no single dry run can: whether all items of a plan together fit the limits of their namespace.
+//! Checks that all items of a plan together fit the namespace's limits. The node's dry runs see only one item each.
 
 use crate::apply::manifest::{Body, Item, Kind, refusal};
 use crate::apply::planner::{Action, Step};
@@ -72,12 +72,13 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// The namespace's part of the directory, as far as the API shows it.
+/// Builds a local `Directory` with the namespace's calendars, flows, channels and alert rules, as far as the API
+/// reveals them, to try the plan's edits on.
 async fn stored(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     let mut directory = Directory::default();
     for kind in RESOURCES {
         for (stored, mut definition) in resource::list(client, kind).await? {
-            // A flow that is only paused takes room too.
+            // A paused flow without limits also occupies an entry, so give it a dummy limit.
             if definition.as_str() == NO_LIMITS {
                 definition = RawJson::from_slice(br#"{"concurrency":1}"#)?;
             }
@@ -88,7 +89,8 @@ async fn stored(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     Ok(directory)
 }
 
-/// An edit that takes as much room as this item, or less where its secrets are hidden.
+/// Builds a directory edit for estimating a resource's size. Masked secrets are replaced with a short URL, so the
+/// estimate may be too low. `None` if the definition cannot be converted.
 fn edit_for(kind: &ResourceKind, key: &str, definition: &RawJson) -> Option<Edit> {
     let put = |url| (kind.put)(key.to_owned(), &definition.as_str().replace(HIDDEN, url)).ok();
     put("https://a.example").or_else(|| put("smtp://a.example"))

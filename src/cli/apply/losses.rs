@@ -1,4 +1,5 @@
-//! Says what each task that a plan deletes takes with it. A renamed task is a deleted one and a new one.
+//! Adds notes to a plan about the state and references that are lost with each deleted task. A rename counts as a
+//! delete and a create.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::fires::FailedFilter;
 use xcron_types::tasks::{Filter, TaskInfo};
 
-/// Deleted tasks whose state is read.
+/// Maximum number of to-be-deleted tasks whose state is fetched to warn of losses.
 const TASKS_MAX: usize = 200;
 
 pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
@@ -67,7 +68,7 @@ async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String
             left.unwrap_or("keeps its ledger for 90 days, for this id only".to_owned()),
         ]);
     }
-    // Release 0.2.0 cannot list those of one task.
+    // Count an error as no open failures, because release 0.2.0 cannot filter them by task.
     let open = client
         .list_open_failures(&FailedFilter::default())
         .param("task", &task.id)
@@ -90,7 +91,7 @@ async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String
     Ok(losses.into_iter().flatten().collect())
 }
 
-/// The tasks that each alert rule and each task will name after the apply.
+/// Maps each alert rule and task, keyed by kind and name, to the task ids that it will refer to after the apply.
 async fn users(
     client: &Client,
     items: &[Item],

@@ -1,4 +1,5 @@
-//! The items of the files: their lists, names and variables, and all that can be checked without a node.
+//! Reads the tasks and other resources from the files of `xcron apply`, substitutes variables, and makes every check
+//! that needs no node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,14 +22,14 @@ use xcron_types::json::{Invalid, JsonMembers, RawJson};
 use xcron_types::task::{NewTask, TaskSpec};
 use xcron_types::text_file::{self, Comments};
 
-/// Errors that one message lists.
+/// Maximum number of errors listed in one message.
 const ERRORS_SHOWN: usize = 20;
 
-/// The `namespace` and the `cluster` that the files name, each with its place.
+/// The `namespace` and `cluster` to which the files are restricted. Maps each key to its value and its file and line.
 pub(super) type Pins = BTreeMap<String, (String, String)>;
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// A place in [`RESOURCES`], or the one after them for tasks: the order of their writes.
+/// The kind of an item: an index into [`RESOURCES`], or one past the end for a task. Items are written in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&str")]
 pub(super) struct Kind(usize);
@@ -50,7 +51,7 @@ impl Kind {
         RESOURCES.get(self.0)
     }
 
-    /// With an `s`, it is the name of its list.
+    /// The kind's singular name, such as `task`. Adding an `s` gives the name of its list in a file.
     pub(super) fn word(self) -> &'static str {
         self.resource().map_or("task", |kind| kind.word)
     }
@@ -72,7 +73,8 @@ pub(super) struct Item {
     pub(super) name: String,
     pub(super) body: Body,
     place: Place,
-    /// The fields whose values come from variables, each with its text as it was written.
+    /// The fields that use a `${VARIABLE}`, each mapped to its text before substitution. A plan shows that text,
+    /// because the value may be a secret.
     pub(super) hidden: BTreeMap<String, String>,
 }
 
@@ -80,15 +82,15 @@ pub(super) struct Item {
 struct Place {
     file: String,
     node: Node,
-    /// Such as `task clearing`.
+    /// How error messages name the item, such as `task clearing`.
     subject: String,
-    /// The name and the value of each variable that it uses.
+    /// The name and value of each variable that the item uses, for masking the values in error messages.
     variables: Vec<(String, String)>,
 }
 
 impl Place {
     fn error(&self, field: Option<&str>, message: impl Display) -> String {
-        // A shorter value is no secret, and may be part of any word.
+        // Leave short values unmasked: they are unlikely to be secrets, and could match part of any word.
         let secrets = self.variables.iter().filter(|(_, value)| value.len() >= 6);
         let message = secrets.fold(message.to_string(), |text, (name, value)| {
             text.replace(value, &format!("${{{name}}}"))
@@ -103,13 +105,13 @@ impl Place {
 }
 
 impl Item {
-    /// A message about this field, or about the whole item.
+    /// Prefixes `message` with the file, the line and the item's name. The line is that of `field`, if one is given.
     pub(super) fn error(&self, field: Option<&str>, message: impl Display) -> String {
         self.place.error(field, message)
     }
 }
 
-/// One error for all of these.
+/// Combines the messages into one usage error, which says that nothing was changed.
 pub(super) fn refusal(errors: &[String]) -> anyhow::Error {
     let mut lines: Vec<String> = errors.iter().take(ERRORS_SHOWN).cloned().collect();
     lines.extend((errors.len() > ERRORS_SHOWN).then(|| format!("and {} more", errors.len() - ERRORS_SHOWN)));
@@ -136,7 +138,7 @@ pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow:
         .filter(|(_, file)| !matches!(file.to_ascii_lowercase().rsplit('.').next(), Some("json" | "toml")))
     {
         for (line, value) in document::numbers_kept_as_text(text).take(ERRORS_SHOWN) {
-            // A longer one may be a PIN.
+            // Do not print longer numbers, which may be PINs.
             let value = if value.len() < 6 { &value } else { "a value" };
             crate::complain(&format!(
                 "note: {file}, line {line}: {value} is a number in YAML 1.2, but stays a string here: quote it, or write the number as JSON does"
@@ -146,7 +148,7 @@ pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow:
     Ok(items)
 }
 
-/// Reads texts, each with its file's name. The items are sorted by kind and name.
+/// Parses `files`, given as pairs of text and file name. Returns the items sorted by kind and name, or all errors.
 pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Result<(Vec<Item>, Pins), Vec<String>> {
     let mut pins = Pins::new();
     let (mut items, mut errors) = (BTreeMap::<_, Item>::new(), Vec::new());
@@ -202,7 +204,7 @@ fn entries(text: &str, file: &str, variables: Variables<'_>, pins: &mut Pins) ->
         let Value::Map(members) = value else {
             return Err((line, format!("the file must be a map with the lists {lists}")));
         };
-        // As in Compose files, `x-` holds anchors.
+        // Ignore `x-` keys, which serve to define YAML anchors, as in Compose files.
         for (name, mut list) in members
             .into_iter()
             .filter(|(name, _)| name != "$schema" && !name.starts_with("x-"))
@@ -231,7 +233,7 @@ fn entries(text: &str, file: &str, variables: Variables<'_>, pins: &mut Pins) ->
             has_list = true;
         }
     }
-    // A failed command before a pipe must not prune everything.
+    // Refuse empty input. It may come from a failed command in a pipeline, and `--prune` would delete everything.
     if has_list {
         Ok(entries)
     } else {
@@ -270,7 +272,7 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
         },
     );
     let body = body(kind, json.as_bytes()).map_err(|invalid| {
-        // YAML ends an unquoted value at a comma, and reads the rest as a key.
+        // A field name with a space suggests that YAML split an unquoted value at a comma, and read the rest as a key.
         let is_split = invalid.field().is_some_and(|field| field.contains(' '));
         place.error(
             invalid.field(),
@@ -314,7 +316,8 @@ fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
     })
 }
 
-/// Replaces `${NAME}` in every string, and `$${` with `${`. A value never changes the structure of the file.
+/// Replaces `${NAME}` in every string with the variable's value, and `$${` with `${`. This happens after parsing, so a
+/// value cannot change the file's structure. `hidden` collects the original text of the fields that use variables.
 fn substitute(
     node: &mut Node,
     field: &str,
@@ -357,7 +360,7 @@ fn substitute(
                     .split_once('}')
                     .filter(|(name, _)| is_name(name))
                     .ok_or_else(malformed)?;
-                // CI systems set a missing secret to the empty string.
+                // Treat an empty variable as unset, because CI systems set a missing secret to the empty string.
                 let value = variables(name).filter(|value| !value.is_empty());
                 let value = value.ok_or_else(|| {
                     (
@@ -375,7 +378,7 @@ fn substitute(
     }
 }
 
-/// The JSON Schema of a file.
+/// The JSON Schema of the files that `xcron apply` reads.
 pub(super) fn schema() -> serde_json::Value {
     #[derive(JsonSchema)]
     #[expect(dead_code, reason = "only its schema is used")]
@@ -436,7 +439,8 @@ pub(super) fn schema() -> serde_json::Value {
     })
 }
 
-/// Local times and variables would fail the API's formats and patterns.
+/// Removes all `format` and `pattern` constraints, which would reject the local times and `${VARIABLE}` references that
+/// files may use.
 fn loosen(schema: &mut serde_json::Value) {
     if let Some(object) = schema.as_object_mut() {
         object.retain(|key, value| !(["format", "pattern"].contains(&key.as_str()) && value.is_string()));

@@ -1,4 +1,5 @@
-//! The `needs` of the tasks in the files: refuses cycles and unknown parents, and puts parents before their children.
+//! Checks the dependencies (`needs`) between tasks for cycles and unknown parents, and orders parents before their
+//! children.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +10,15 @@ use xcron_core::features::periods::form;
 use xcron_core::features::periods::needs::Ancestors;
 use xcron_types::task::TaskSpec;
 
-/// `None` without `period`.
+/// The ids of the tasks that this task `needs`. `None` if the task has no `period`.
 pub(super) fn parents(task: &TaskSpec) -> Option<Vec<String>> {
     task.period
         .as_ref()
         .map(|_| task.needs.clone().unwrap_or_default().tasks)
 }
 
-/// The number of ancestors of each task that has some. A parent has fewer than its child.
+/// Counts the ancestors of each task that has any. A parent has fewer than its child, so writing tasks in order of this
+/// count creates parents first. Fails on a cycle or an unknown parent.
 pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
     let tasks = items.iter().filter_map(|item| {
         if let Body::Task(task) = &item.body {
@@ -30,7 +32,7 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
         .map(|(item, parents)| (item.name.clone(), parents))
         .collect();
     let mut ranks = BTreeMap::new();
-    // The node reports an invalid list.
+    // Skip tasks with an invalid `needs` list here; the node's dry run reports them.
     for (item, own) in tasks.filter_map(|(item, own)| Some((item, form::parents(own?).ok()?))) {
         let mut walk = Ancestors::new(&item.name, own.into_iter());
         while let Some(name) = walk.wanted().cloned() {

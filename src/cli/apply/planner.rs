@@ -1,4 +1,4 @@
-//! Finds out what would change. The node judges and compares each item in a dry run, so that no rule of the API exists twice.
+//! Computes the plan. The node validates and compares items in dry runs, so the CLI need not duplicate the API's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +19,12 @@ use xcron_types::problem::Code;
 use xcron_types::task::{Definition, TaskSpec};
 use xcron_types::tasks::{PauseRequest, TaskInfo, TaskRevision};
 
-/// Requests in flight.
+/// Maximum number of concurrent requests while planning or applying.
 pub(super) const AT_ONCE: usize = 32;
-/// A node makes one long search at a time, and refuses a preview that has waited too long for its turn.
+/// Maximum concurrent schedule previews. A node runs one long search at a time, and rejects previews that queue too
+/// long.
 const PREVIEWS_AT_ONCE: usize = 4;
-/// Tasks whose runs are listed.
+/// Maximum number of tasks for which a plan lists the affected runs.
 const RUNS_OF_MAX: usize = 200;
 pub(super) const SKIPPED: &str = "skipped: its time has passed, and its schedule has no future run";
 
@@ -38,17 +39,17 @@ pub(super) struct Options<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// In the order of their writes.
+    /// The changes to make, in the order in which they are applied.
     pub(super) steps: Vec<Step>,
     pub(super) unchanged: usize,
-    /// The items of the files, as the cluster spells them.
+    /// The kind and name of every item in the files, in the cluster's spelling. Pruning spares these.
     pub(super) names: BTreeSet<(Kind, String)>,
     pub(super) notes: Vec<String>,
-    /// The owner's tasks with `period` that the files no longer have, by id.
+    /// The owner's stored tasks that have a `period` and are no longer in the files, by id. Used to detect renames.
     pub(super) dropped: BTreeMap<String, TaskInfo>,
-    /// Why `apply` must not carry out this plan.
+    /// Reasons why `apply` refuses this plan unless `--force-rename` is given.
     pub(super) objections: Vec<String>,
-    /// False for a node of release 0.2.0, which refuses even `"period": null`.
+    /// Whether the node supports the field `period`. Release 0.2.0 refuses even `"period": null`.
     pub(super) knows_periods: bool,
 }
 
@@ -59,16 +60,16 @@ pub(super) struct Step {
     pub(super) name: String,
     pub(super) changes: Vec<FieldChange>,
     pub(super) runs: Runs,
-    /// `None` for a delete.
+    /// The definition to write. `None` for a delete.
     #[serde(skip)]
     pub(super) body: Option<Body>,
-    /// That of the stored task.
+    /// The stored task's revision, on which the write is conditional. `None` for a new task or another kind of item.
     #[serde(skip)]
     pub(super) revision: Option<u32>,
-    /// Tasks of a lower rank are written first.
+    /// The task's number of ancestors through `needs`. Lower ranks are written first, so parents precede children.
     #[serde(skip)]
     pub(super) rank: usize,
-    /// The new owner of a resource.
+    /// The owner to set on a resource other than a task. `None` leaves the owner unchanged.
     #[serde(skip)]
     pub(super) owner: Option<String>,
 }
@@ -82,7 +83,7 @@ pub(super) enum Action {
 }
 
 enum Failure {
-    /// The item is wrong: a field, and why.
+    /// The item in the file is invalid. Holds the offending field, if known, and the message.
     Wrong(Option<String>, String),
     Other(anyhow::Error),
 }
@@ -114,10 +115,10 @@ impl From<serde_json::Error> for Failure {
     }
 }
 
-/// How an item compares with the cluster.
+/// The result of comparing an item in the files with its stored version.
 #[derive(Default)]
 struct Comparison {
-    /// `None` if it does not exist.
+    /// The fields that differ; empty if the item is unchanged. `None` if the cluster does not have the item yet.
     changes: Option<Vec<FieldChange>>,
     stored_name: Option<String>,
     owner: Option<String>,
@@ -205,7 +206,8 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-/// A value from a variable may be a secret. So may any text in the stored request, because nothing says where that came from.
+/// Masks possible secrets in a change before it is shown: values that come from variables, and all strings of the
+/// stored callback request, which may have come from variables in an earlier apply.
 fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
     let field = change.field.to_lowercase();
     let is_request = ["url", "headers", "body", "on_result"]
@@ -230,7 +232,7 @@ fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
     change
 }
 
-/// The request that makes the task match its file. A `period` that the file lacks is removed.
+/// Builds the PUT request that makes the task match its file. A stored `period` that the file lacks is removed.
 pub(super) fn put(
     client: &Client,
     id: &str,
@@ -260,7 +262,7 @@ impl Planner<'_> {
         let mut body = item.body.clone();
         if let Body::Task(task) = &mut body {
             task.owner = self.options.owner.map(str::to_owned);
-            // The node would refuse a pause that has ended since the file was written.
+            // Drop a pause whose `until` has passed since the file was written, because the node would refuse it.
             let pause = task
                 .paused
                 .value()
@@ -280,7 +282,8 @@ impl Planner<'_> {
             Body::Task(task) => return self.compare_task(name, task).await,
             Body::Resource(kind, given) => (*kind, given.as_str()),
         };
-        // Only a node knows the runs of a calendar and the secrets of a channel. A dry run needs the right to write, so the others go without.
+        // Calendars and channels need a dry run, because only a node knows the affected runs and the stored secrets.
+        // Other kinds are compared locally, because a dry run requires write permission.
         let (preview, new) = if ["calendar", "channel"].contains(&kind.word) {
             let dry_run = resource::put(self.client, kind.word, name, given).param("dry_run", true);
             resource::split(kind, dry_run.await?.as_str())?
@@ -318,7 +321,8 @@ impl Planner<'_> {
         if listed.is_empty() && preview.changed == Some(true) {
             listed.push(change("url or secret", Some(HIDDEN), Some(HIDDEN)));
         }
-        // The files of several owners may have the same resource, and a missing owner alone is no drift.
+        // An owner that differs or is missing is not a change by itself: several owners' files may define this
+        // resource.
         let (Options { owner, takes_over, .. }, other) = (self.options, stored.owner.as_deref());
         if other != owner && (takes_over || (other.is_none() && (self.options.prunes_all || !listed.is_empty()))) {
             listed.push(change("owner", other, owner));
@@ -397,7 +401,8 @@ impl Planner<'_> {
         })
     }
 
-    /// An update keeps the bytes of a body whose value is the same, and the pause. Returns a note if the file has another pause.
+    /// Reuses the stored body's exact bytes in `task` if the body's JSON value is unchanged. Returns a note if `paused`
+    /// in the file differs from the stored state, because an update never pauses or resumes a task.
     async fn keep_stored(
         &self,
         id: &str,
@@ -424,7 +429,7 @@ impl Planner<'_> {
             .then(|| format!("it {state}, because `paused` applies only to a new task: run 'xcron task {verb} {id}'")))
     }
 
-    /// A task whose time has passed is left out, unless that would leave a stored one to run.
+    /// Skips a task whose schedule in the file has no future run. Fails instead if the stored version would still run.
     async fn skip_past(&self, id: &str) -> Result<Comparison, Failure> {
         let next = found(self.client.get_task(id).await)?.and_then(|task| task.next_due_at);
         if let Some(next) = next.filter(|next| *next > self.options.now) {
@@ -441,7 +446,8 @@ impl Planner<'_> {
         })
     }
 
-    /// The node does not know the parents that come with this apply. `needs.rs` has checked them.
+    /// Dry-runs the write of a task, and repeats it without `needs` if the node refuses that field. The parents may be
+    /// created by this same apply, and `needs.rs` has already checked them.
     async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
         let first = self.rehearse(id, task).await?;
         if !first.as_ref().is_err_and(|error| error.code() == Some(&Code::BadNeeds)) {
@@ -465,7 +471,7 @@ impl Planner<'_> {
         Ok(second)
     }
 
-    /// `paused` counts only if the task is new.
+    /// Dry-runs the write without `paused`, and again with it if the task is new: `paused` applies only on creation.
     async fn rehearse(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
         let first = put(self.client, id, task, false, self.knows_periods)?
             .revive()
@@ -480,13 +486,15 @@ impl Planner<'_> {
             .await)
     }
 
-    /// The node cannot compare a task whose calendar comes with this apply. Apart from that, it has found the task valid.
+    /// Compares a task whose calendar will only be created by this apply, so that the node's dry run has failed
+    /// although the task is otherwise valid. Returns `None` if the task is new.
     async fn diff_before_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, Failure> {
         let Some(old) = found(self.client.get_task(id).await)? else {
             return Ok(None);
         };
         let mut new = task.clone();
-        // Without it, `{{due-1bd}}` is refused, and then only the schedule and the owner can be compared.
+        // Substitute the stored calendar. With no calendar, the node refuses `{{due-1bd}}`, and then only the schedule
+        // and the owner can be compared.
         new.schedule.calendar.clone_from(&old.definition.schedule.calendar);
         let put = put(self.client, id, &new, false, self.knows_periods)?;
         let [stored, wanted] = [
@@ -510,7 +518,7 @@ impl Planner<'_> {
     }
 }
 
-/// The note for a new task whose past periods the node cannot list yet.
+/// A note that a new task will also run its past periods, which cannot be listed yet. `None` without `period.first`.
 fn unlisted_periods(task: &TaskSpec) -> Option<String> {
     let first = task.period.as_ref()?.first.as_ref()?;
     Some(format!(
@@ -527,7 +535,8 @@ pub(super) fn has_ended(error: &Error) -> bool {
     })
 }
 
-/// A schedule that has no run left before it has even begun is a mistake, and not the result of time passing.
+/// Whether the schedule's `start_at` is absent or has passed. A schedule that has no runs although it has not started
+/// is a mistake in the file, and must not be skipped as expired.
 fn has_begun(task: &TaskSpec, now: Timestamp) -> bool {
     let start = task.schedule.start_at.and_then(ScheduleTime::timestamp);
     start.is_none_or(|start| start <= now)
@@ -558,7 +567,7 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
         } else {
             runs::of_task(client, &step.name, old.as_ref(), new, now).await?
         };
-        // For an edit of a recurring task, the cluster names them in a note.
+        // Do not count cancelled runs for an edit of a recurring task: the node already lists them in a note.
         let old = old.filter(|old| new.is_none() || !old.definition.schedule.is_recurring());
         step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
         anyhow::Ok(())
@@ -572,7 +581,7 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
     Ok(())
 }
 
-/// The channels that a definition names.
+/// The channels that an alert rule's definition sends to. Empty for any other kind of definition.
 pub(super) fn channels_of(definition: &RawJson) -> Vec<String> {
     serde_json::from_str(definition.as_str()).map_or(Vec::new(), |rule: AlertRuleDefinition| rule.channels)
 }

@@ -1,4 +1,4 @@
-//! Adds to a plan what its owner has, and the files no longer have.
+//! Finds the stored items of `--owner` that are no longer in the files, and adds deletes or notes for them to the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ pub(super) async fn add_deletes(
             others.len()
         ));
     }
-    // Each goes before what it may name.
+    // Go in reverse order of creation, so that an alert rule is deleted before the channels that it refers to.
     for (kind, resource) in Kind::all().rev().filter_map(|kind| Some((kind, kind.resource()?))) {
         for (stored, definition) in resource::list(client, resource).await? {
             let (word, name) = (resource.word, stored.name);
@@ -86,7 +86,7 @@ pub(super) async fn add_deletes(
     Ok(())
 }
 
-/// Whether an item cannot do without this resource.
+/// Whether the item `body` depends on the calendar or channel `name`. `word` is the resource's kind.
 fn names(body: &Body, word: &str, name: &String) -> bool {
     match (body, word) {
         (Body::Task(task), "calendar") => task

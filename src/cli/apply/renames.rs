@@ -1,4 +1,5 @@
-//! Finds new tasks that look like renamed ones. A ledger belongs to its id, so a renamed task does not know which periods are done.
+//! Detects new tasks that look like renames of old ones. The ledger of finished periods is tied to the task id, so a
+//! renamed task could repeat or miss periods.
 
 use futures_util::TryStreamExt;
 
@@ -13,10 +14,11 @@ use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
 use xcron_types::task::{DefinitionPatch, TaskSpec};
 
-/// Periods that a message names.
+/// Maximum number of period labels listed in one message.
 const LABELS_SHOWN: usize = 10;
 
-/// Adds an objection for each apparent rename that is unsafe, and a note for the others.
+/// Checks each new task that looks like a rename. An unsafe rename adds an objection, which stops `apply`, and a safe
+/// one adds a note.
 pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &mut Plan) -> Result<(), Error> {
     let mut retired = None;
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
@@ -40,7 +42,8 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
         let newest = periods.last().map_or("none", |newest| &newest.period);
         let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
         let mut harm = harm(&periods, first.as_deref(), is_needed);
-        // Tasks that share a path but not a body, such as the jobs of one worker, need not continue each other.
+        // Check for a gap or overlap only if the bodies match too. Tasks that share just a URL path, such as the jobs
+        // of one worker, may be unrelated.
         if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
             harm = if prunes {
                 gap(client, old_id, first.as_deref()).await?
@@ -68,8 +71,9 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
     Ok(())
 }
 
-/// Objects to a rename whose old task an earlier apply has deleted. A retired ledger has no URL to compare, so only an equal `first`
-/// shows the likeness. `retired` caches the namespace's retired ledgers.
+/// Returns an objection if a new task would repeat periods of a task that was deleted earlier. A deleted task's
+/// (retired) ledger has no URL to compare, so an equal `period.first` is the only sign of a rename. `retired` caches
+/// the namespace's retired ledgers between calls.
 async fn repeats_retired(
     client: &Client,
     (id, new): (&str, &TaskSpec),
@@ -80,13 +84,13 @@ async fn repeats_retired(
     };
     if retired.is_none() {
         *retired = Some(match client.list_ledgers().items().try_collect().await {
-            // Release 0.3.0 cannot list them.
+            // Release 0.3.0 has no route for listing retired ledgers.
             Err(error) if error.status().is_some_and(|status| status == 404) => Vec::new(),
             ledgers => ledgers?,
         });
     }
     let ledgers = retired.iter().flatten();
-    // A task that continues its own ledger is no rename.
+    // A task that is re-created under its old id continues its own ledger, so it is not a rename.
     if ledgers.clone().any(|own| own.id == id) {
         return Ok(None);
     }
@@ -102,12 +106,14 @@ async fn repeats_retired(
     Ok(None)
 }
 
-/// The JSON body in a form that can be compared. A node stores `{}` for a task without one.
+/// The callback's JSON body in canonical form, for comparison. A missing body counts as `{}`, which is what a node
+/// stores.
 fn body_of(task: &TaskSpec) -> String {
     canonical(task.callback.body.as_ref().map_or("{}", RawJson::as_str))
 }
 
-/// Describes the periods that the old task has not opened, and that lie before the new task's `first`.
+/// Describes the periods that neither task would run: from the old task's next period until before the new task's
+/// `first`. `None` if no gap is found.
 async fn gap(client: &Client, old_id: &str, first: Option<&str>) -> Result<Option<String>, Error> {
     let unchanged = client.update_task(old_id, &DefinitionPatch::default()).dry_run();
     let next = unchanged
@@ -129,7 +135,10 @@ fn is_alike((old_id, old): (&str, &TaskSpec), (new_id, new): (&str, &TaskSpec)) 
     old_unit == new_unit && (old_path == new_path || old_path.replace(old_id, new_id) == new_path)
 }
 
-/// Describes the harm if a task that begins with `first` replaces one with these periods. Labels of one unit sort by date.
+/// Describes the periods that would be repeated, or no longer waited for, if a task starting at `first` replaced the
+/// task that has `periods`. `None` if there are none. `is_needed` means that other tasks depend on the new task.
+///
+/// Period labels are compared as strings, because labels of one unit sort by date.
 fn harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool) -> Option<String> {
     let Some(first) = first else {
         return (!periods.is_empty()).then(|| "its first period cannot be determined in advance".to_owned());
@@ -145,10 +154,11 @@ fn harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool) -> Optio
     Some(format!("the tasks that need it would no longer wait for {overlooked}"))
 }
 
-/// The oldest period that a new task would run. Without the task's calendar, or in release 0.3.0, the node cannot tell.
+/// Asks the node for the oldest period that a new task would run. Falls back to `period.first` if the node cannot tell,
+/// because the task's calendar does not exist yet or the node runs release 0.3.0.
 async fn first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
     let mut alone = task.clone();
-    // The parents may come with this apply.
+    // Leave out `needs`, because the parent tasks may only be created by this apply.
     alone.needs = None;
     let effect = match client
         .put_task(id, &alone)
@@ -176,7 +186,7 @@ pub(super) fn is_closed(period: &PeriodStatus) -> bool {
     matches!(period.state, PeriodState::Succeeded | PeriodState::Resolved)
 }
 
-/// Names the periods that pass the test. `None` if no period does.
+/// Lists the labels of the periods that match `test`, shortened for a message. `None` if no period matches.
 pub(super) fn labels(periods: &[PeriodStatus], test: impl Fn(&PeriodStatus) -> bool) -> Option<String> {
     let labels: Vec<_> = periods
         .iter()

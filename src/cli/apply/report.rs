@@ -1,4 +1,4 @@
-//! A plan as text. No I/O.
+//! Formats a plan as text. No I/O.
 
 use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::{RunChange, Runs};
@@ -7,7 +7,7 @@ use xcron_types::json::RawJson;
 use xcron_types::json::diff::FieldChange;
 use xcron_types::text::escaped;
 
-/// Runs that are shown of each kind, and characters of a value.
+/// Maximum number of example runs shown for each kind of change: moved, added and removed.
 const RUNS_SHOWN: usize = 3;
 const VALUE_CHARS_MAX: usize = 200;
 
@@ -60,7 +60,7 @@ pub(super) fn counts(steps: &[Step], words: [&str; 3]) -> String {
 
 fn change(FieldChange { field, from, to }: &FieldChange, zone: Option<&str>) -> String {
     let strings = |value: &Option<RawJson>| serde_json::from_str::<Vec<String>>(value.as_ref()?.as_str()).ok();
-    // Of a long list, such as one of holidays, only the difference is of interest.
+    // For a list of strings, such as holidays, show only the added and removed items.
     if let Some((old, new)) = strings(from).zip(strings(to)) {
         let only_in = |sign, list: &[String], other: &[String]| {
             list.iter()

@@ -1,4 +1,4 @@
-//! Which runs of the next 30 days a change moves, adds or removes.
+//! Works out which runs of the next 30 days a planned change would move, add or remove.
 
 use std::collections::BTreeMap;
 
@@ -16,28 +16,28 @@ use xcron_types::tasks::TaskInfo;
 
 const DAY_MS: u64 = 86_400_000;
 const HORIZON_MS: u64 = 30 * DAY_MS;
-/// Runs that are compared for one task.
+/// Maximum number of upcoming runs that are previewed and compared for one task.
 const COUNT: usize = 1_000;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Runs {
     pub(super) changes: Vec<RunChange>,
-    /// There are more than were compared.
+    /// True if there were too many runs to compare, so `changes` may be incomplete.
     pub(super) truncated: bool,
-    /// They depend on a calendar that the same plan changes.
+    /// True if the runs cannot be previewed, because they depend on a calendar that the same plan changes.
     pub(super) unknown: bool,
-    /// Jobs and retries that are open now, and that the change ends.
+    /// The number of running jobs and pending retries that the change would cancel.
     pub(super) cancelled: usize,
-    /// In which people read them.
+    /// The time zone in which the run times are displayed. `None` means UTC.
     #[serde(skip)]
     pub(super) zone: Option<String>,
-    /// The same for each task of a calendar.
+    /// For a calendar change: the display time zone of each affected task, by task id.
     #[serde(skip)]
     pub(super) zones: BTreeMap<String, Option<String>>,
 }
 
 impl Runs {
-    /// The runs of a task that cannot be read are shown in UTC.
+    /// Fetches the time zone of each affected task. If a task cannot be read, its runs are shown in UTC.
     pub(super) async fn add_zones(&mut self, client: &Client) {
         for id in self.changes.iter().filter_map(|run| run.task.as_ref()) {
             if !self.zones.contains_key(id) {
@@ -51,17 +51,17 @@ impl Runs {
     }
 }
 
-/// Without `from` it appears, and without `to` it vanishes.
+/// A run whose due time moves from `from` to `to`. An added run has no `from`, and a removed run has no `to`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct RunChange {
-    /// Only for a calendar.
+    /// The id of the run's task. Set only for a calendar change, which can affect many tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<String>,
     pub(super) from: Option<Timestamp>,
     pub(super) to: Option<Timestamp>,
 }
 
-/// All that the calendar's dry run lists, also beyond 30 days.
+/// Collects the changed runs from a calendar's dry run, including those more than 30 days ahead.
 pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
     let changed = effect
         .changes
@@ -91,7 +91,7 @@ pub(super) async fn of_task(
         let Some(mut schedule) = schedule.cloned() else {
             return Ok(Some(Vec::new()));
         };
-        // An interval counts from the task's creation, also after an update.
+        // Without an anchor, `every` counts from the task's creation, even after an update.
         if let (Some(_), Some(old)) = (schedule.every, old) {
             schedule.anchor.get_or_insert(old.created_at.into());
         }
@@ -122,7 +122,7 @@ pub(super) async fn of_task(
         keep_openings(&mut old_runs, task, client.explain_task(id, &ExplainQuery::default())).await?;
     }
     if let Some(mut task) = new.cloned() {
-        // Neither changes a due time, and the node could refuse both in this dry run.
+        // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.
         (task.needs, task.paused) = Default::default();
         keep_openings(&mut new_runs, &task, client.put_task(id, &task).revive().dry_run()).await?;
     }
@@ -130,7 +130,8 @@ pub(super) async fn of_task(
     Ok(compare(&old_runs, &new_runs, known_until, zone, now.as_millis()))
 }
 
-/// For a task with `period`, keeps only the due times that open a period. The explanation names the first of them.
+/// For a task with `period`, keeps only the due times that start a new period. The response to `explanation` gives the
+/// first such time.
 async fn keep_openings(
     dues: &mut Vec<Timestamp>,
     task: &TaskSpec,
@@ -141,7 +142,7 @@ async fn keep_openings(
     };
     let next = explanation.await?.next;
     dues.retain(|due| next.first().is_some_and(|first| first.at <= *due));
-    // A run that a holiday has moved into another week or month still opens its own period.
+    // Deduplicate by day if holidays can move runs: a run moved into another week or month still has its own period.
     let may_move = task
         .schedule
         .calendar
@@ -156,8 +157,8 @@ async fn keep_openings(
     Ok(())
 }
 
-/// A run that vanishes and one that appears on the same local date are one that moves. So are the only runs of two one-shots.
-/// `known_until` is set if a list was cut off at that time.
+/// Compares the due times before and after a change. A removed and an added run count as one moved run if they share a
+/// local date, or if both schedules have only one run. `known_until` is the time at which either list was truncated.
 pub(super) fn compare(
     old: &[Timestamp],
     new: &[Timestamp],
@@ -186,7 +187,7 @@ pub(super) fn compare(
         );
         Some(RunChange { task: None, from, to })
     });
-    // Last, because a run may move across the end.
+    // Apply the time limit only after pairing, because a run may move across that limit.
     let changes = changes.filter(|run| {
         [run.from, run.to]
             .into_iter()

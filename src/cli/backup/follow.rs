@@ -1,7 +1,14 @@
-//! `xcron backup follow`: writes a base, and then the entries of all groups as they are applied.
+//! `xcron backup follow`: writes a full snapshot (a *base*), and then saves the log entries of all Raft groups as they
+//! are applied.
 //!
-//! A base and its log are a series. The log begins before the base, and the old series goes on until the new base is verified, so that
-//! no instant is lost between them. See doc/decisions/065-continuous-backup.md.
+//! A base and its log form a *series*, which goes through three states:
+//!
+//! 1. Forming: the log is already being saved while the base is written and verified. A failure discards the series.
+//! 2. Restorable: the base is verified, and the log keeps growing.
+//! 3. Closed: a newer series has become restorable, or this one has a gap or is damaged. It is pruned eventually.
+//!
+//! For example, while Tuesday's base is being written, new entries go to both Monday's and Tuesday's series, so every
+//! point in time stays restorable. See doc/decisions/065-continuous-backup.md.
 
 use std::num::NonZeroUsize;
 use std::rc::Rc;
@@ -33,7 +40,7 @@ use xcron_types::json::Timestamp;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const BASE_INTERVAL_MS: u64 = 24 * 3_600_000;
-/// The wait after a base has failed.
+/// Delay before a failed base snapshot is tried again.
 const BASE_PAUSE: Duration = Duration::from_mins(1);
 /// How often the follower checks that all its files are still there.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -44,16 +51,16 @@ struct Follower {
     client: Client,
     root: Location,
     keep: NonZeroUsize,
-    /// The first key encrypts new series.
+    /// The backup encryption keys. New series are encrypted with the first one.
     keys: Vec<BackupKey>,
     new_base: bool,
     problems: Problems,
     progress: Progress,
-    /// Ends the wait between two reads, so that a failed base is reported at once.
+    /// Wakes the polling loop early, so that a failed base snapshot is reported at once.
     wake: Rc<Notify>,
 }
 
-/// A series that the follower is extending.
+/// A series (a base snapshot and its log) to which the follower is still appending.
 struct OpenSeries {
     location: Location,
     start: SeriesStart,
@@ -64,15 +71,15 @@ struct OpenSeries {
 
 #[derive(Default)]
 struct Progress {
-    /// The cluster that was admitted to the location; empty before that.
+    /// The id of the cluster being backed up. Empty until `admit` has checked that it may write to the location.
     cluster: String,
     /// The epoch and the position that the cluster's logs have reached, as in [`SeriesStart`].
     reach: (u64, u64),
-    /// The last read that every open series has.
+    /// The latest batch of log entries that was saved to all open series. The next read continues from it.
     last: Option<LogRead>,
     saved_ms: Option<u64>,
     restorable: Option<OpenSeries>,
-    /// The series whose base is being written.
+    /// The new series whose base snapshot is not finished yet, and the background task that writes it.
     forming: Option<(OpenSeries, Background)>,
     pruning: Option<Background>,
     base_failed: Option<Instant>,
@@ -92,7 +99,8 @@ pub(crate) async fn expect(client: &Client, is_expected: bool) -> anyhow::Result
     read(client, &request).await.map(drop)
 }
 
-/// Follows the cluster until an error that waiting cannot cure. The process can be killed at any time.
+/// Backs up the cluster continuously, and returns only on an error that retrying cannot fix. Killing the process at any
+/// time is safe.
 pub(super) async fn run(
     client: Client,
     location: &str,
@@ -150,7 +158,8 @@ async fn result_of(task: Background) -> anyhow::Result<()> {
 }
 
 impl Follower {
-    /// Takes the keys that the file has now. An unusable file must not stop the backup, so the previous keys then stay.
+    /// Switches to the keys just read from the key file. If the file is unusable, reports a problem and keeps the
+    /// previous keys, so that the backup continues.
     fn adopt_keys(&mut self, read: anyhow::Result<Vec<BackupKey>>) {
         let checked = read.and_then(|keys| match keys.first() {
             Some(key) if key.is_public && key_id(self.keys.first()) != Some(&key.id) => Err(pem_refusal()),
@@ -167,7 +176,8 @@ impl Follower {
         }
     }
 
-    /// Saves a read, or admits its cluster first. Returns whether the next read should follow at once.
+    /// Saves a batch of log entries. If the batch is from a new cluster, checks instead that this cluster may write to
+    /// the location. Returns whether the next read should follow without a delay.
     async fn step(&mut self, read: LogRead) -> anyhow::Result<bool> {
         let (cluster, mut has_more) = (read.cluster.clone(), false);
         if cluster == self.progress.cluster {
@@ -241,7 +251,7 @@ impl Follower {
             ..
         }: &Series,
     ) -> anyhow::Result<()> {
-        // A follower that has a key writes nothing in plain text.
+        // Continue the series only if its encryption matches: a follower with a key must never write plain text.
         if !self.new_base
             && location.key.is_none() == self.keys.is_empty()
             && let Some(first) = location.intact_log_object(1).await?
@@ -303,7 +313,7 @@ impl Follower {
                 && read.release <= series.release
                 && key_id(series.location.key.as_ref()) == key_id(self.keys.first())
         };
-        // Pruning would count a base that is finished meanwhile as a surplus one.
+        // Wait for pruning to end, because it could delete a base that is finished meanwhile as surplus.
         self.progress.forming.is_none()
             && self.progress.pruning.is_none()
             && !self.progress.restorable.as_ref().is_some_and(is_current)
@@ -340,7 +350,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Switches to a series whose base is finished, and then removes old series.
+    /// Handles finished background tasks. When a new base snapshot is complete, switches to its series and starts
+    /// pruning old ones.
     async fn collect_background_work(&mut self) {
         if let Some(pruning) = self.progress.pruning.take_if(|task| task.is_finished()) {
             match result_of(pruning).await {
@@ -372,7 +383,8 @@ impl Follower {
         forming.discard();
     }
 
-    /// Reads back the last object of each open series, and now and then lists all files.
+    /// Stops appending to any series whose files are missing or damaged, so that a new base snapshot is taken. Reads
+    /// back the last log object on every call, and lists all files once per `CHECK_INTERVAL`.
     async fn end_damaged_series(&mut self) -> anyhow::Result<()> {
         if let Some((series, _)) = &self.progress.forming
             && !series.has_last_object().await?
@@ -406,7 +418,7 @@ impl Follower {
     }
 }
 
-/// Writes a base, and reads all of it back.
+/// Writes a base snapshot, and verifies it by reading all of it back.
 async fn save_base(client: Client, location: Location, start: SeriesStart) -> anyhow::Result<()> {
     const UNREADABLE: &str = "it cannot be read back";
     let mut manifest = create::save_parts(&client, &location).await?;
@@ -430,7 +442,7 @@ async fn save_base(client: Client, location: Location, start: SeriesStart) -> an
 }
 
 impl Progress {
-    /// Stops extending the open series, and removes one whose base is unfinished.
+    /// Stops appending to all open series, and deletes the new one if its base snapshot is unfinished.
     async fn end_series(&mut self) {
         self.restorable = None;
         if let Some((series, base)) = self.forming.take() {
@@ -452,7 +464,8 @@ impl Progress {
 }
 
 impl OpenSeries {
-    /// Waits for as long as the store is down. Meanwhile the nodes hold their logs, and nothing piles up here.
+    /// Appends a batch of log entries, retrying for as long as the backup store is down. The nodes retain their logs
+    /// meanwhile, so the follower buffers nothing. Fails if another follower writes to this series.
     async fn append(&mut self, read: &LogRead, client: &Client, problems: &mut Problems) -> anyhow::Result<()> {
         let (link, file) = LogObject::encode(&self.link, read);
         let (name, file) = (log_name(self.length + 1), Bytes::from(self.location.encrypt(file)?));
@@ -472,7 +485,8 @@ impl OpenSeries {
         Ok(())
     }
 
-    /// Whether the last object can be read back. Without conditional writes, a second follower may have replaced it.
+    /// Whether the last log object can be read back intact. Fails if a second follower has overwritten it, which is
+    /// possible on stores without conditional writes.
     async fn has_last_object(&self) -> anyhow::Result<bool> {
         match self.location.intact_log_object(self.length).await? {
             Some(last) if last.checksum != self.link => Err(self.conflict()),

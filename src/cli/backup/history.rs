@@ -1,7 +1,9 @@
-//! Decides which cluster may write to a location, and which history a restore reads.
+//! Decides which cluster may write to a backup location, and whose backups a restore reads.
 //!
-//! A history is all series of one cluster. A restore records in the new cluster where each history ended. The new history *replaces*
-//! those that have not grown since. Unless exactly one history remains, a person must choose.
+//! A *history* is all the series (base snapshots with their logs) that one cluster has written. A restore creates a new
+//! cluster, and records in it where each existing history ended. The new cluster's history *replaces* those that have
+//! not grown since. If exactly one history is not replaced, a restore reads that one; otherwise the operator must
+//! choose.
 
 use anyhow::Context;
 
@@ -15,10 +17,10 @@ use xcron_core::directory::{Directory, Lineage};
 use xcron_core::stored::decode_directory;
 use xcron_types::instant::rfc3339_ms;
 
-/// The end of a series: cluster id, start time and number of log objects, as in [`Lineage::seen`].
+/// How far a backup series had got: its cluster id, start time and number of log objects, as in [`Lineage::seen`].
 pub(super) type Tip = (String, u64, u64);
 
-/// The facts about one history that decide whether another one replaces it.
+/// The facts about one cluster's backups that decide whether another cluster's backups supersede them.
 #[derive(Clone, Default)]
 struct Summary {
     cluster: String,
@@ -30,7 +32,8 @@ struct Summary {
     tasks: Option<u64>,
     /// The time of the last write, by the cluster's clock if that can be read.
     ended_ms: u64,
-    /// When the store received the oldest base and the last write.
+    /// When the backup store received the oldest base snapshot, by the store's clock. `last_stored_ms` uses the same
+    /// clock.
     first_stored_ms: u64,
     last_stored_ms: u64,
 }
@@ -64,7 +67,7 @@ impl Summary {
         }) = base
         {
             summary.tasks = Some(manifest.tasks);
-            // The directory is the last group of a base.
+            // The cluster's directory, which records its lineage, is in the last part of a base snapshot.
             match location
                 .part(manifest.parts.last().context("a base has no parts")?)
                 .await
@@ -75,14 +78,16 @@ impl Summary {
                     summary.is_held = directory.firing_held_ms.is_some();
                 }
                 Err(error) if error.is::<CliError>() => return Err(error),
-                // A base that is damaged, or whose key is retired, replaces no history.
+                // If the base is damaged or its key is retired, the lineage stays empty, so this history replaces no
+                // other.
                 Err(_) => {}
             }
         }
         Ok(summary)
     }
 
-    /// Whether this cluster was restored after `other` had stopped writing.
+    /// Whether this cluster's backups supersede those of `other`, because it was restored after `other` stopped
+    /// writing.
     fn replaces(&self, other: &Self) -> bool {
         let Lineage {
             seen,
@@ -90,14 +95,16 @@ impl Summary {
             since_ms,
             ..
         } = &self.lineage;
-        // A restore to an earlier time that nobody has resumed may be a mere inspection, which must not hide the later writes.
+        // A restore to an earlier time whose runs are still on hold may be only for inspection. It must not hide the
+        // original cluster's later writes.
         if self.lineage.is_rewound && self.is_held {
             return false;
         }
         if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
             return other.tips.iter().all(|tip| seen.contains(tip));
         }
-        // The cluster came from a recovery, a single backup or release 0.3.0, so two separate clocks must agree.
+        // No end of `other` is recorded after a recovery, or a restore from a single backup or by release 0.3.0.
+        // Compare times instead, and require the clusters' clocks and the store's clock to agree on the order.
         ancestors.contains(&other.cluster)
             && other.ended_ms <= *since_ms
             && other.last_stored_ms <= self.first_stored_ms
@@ -122,14 +129,16 @@ impl Summary {
     }
 }
 
-/// The ends of the series that a follower may still be extending: the latest finished one, and unfinished ones after it.
+/// The current end of each series to which a follower may still append: the latest with a finished base snapshot, and
+/// all newer ones.
 pub(super) fn tips(history: &[Series]) -> impl Iterator<Item = Tip> {
     let unfinished = history.iter().take_while(|series| series.finished_ms.is_none()).count();
     let open = history.iter().take(unfinished + 1);
     open.map(|series| (series.start.cluster.clone(), series.start.began_ms, series.length))
 }
 
-/// The directory in a part of the directory group. A cluster that has never edited it stores no row.
+/// Decodes the cluster's `Directory` from a backup part of the directory group. Returns the default if there is no row,
+/// as in a cluster that has never edited its directory.
 pub(super) fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
     match part.rows.first() {
         Some(BackupRow::Directory(bytes)) => Ok(decode_directory(bytes)?),
@@ -137,10 +146,10 @@ pub(super) fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
     }
 }
 
-/// The lineage of the cluster that has this directory at `at_ms`.
+/// Determines which clusters `cluster` was restored or recovered from, given its directory as of `at_ms`.
 pub(super) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
     let mut lineage = directory.lineage().held_by(cluster, at_ms);
-    // A restore by release 0.3.0 recorded only the fingerprints of the old cluster's secret.
+    // A restore by release 0.3.0 recorded only fingerprints of the old cluster's secret, so find ancestors by those.
     if let Some(restored) = directory.restored().filter(|_| lineage.ancestors.is_empty()) {
         lineage.since_ms = restored.at_ms;
         for (other, history) in histories.iter().filter(|(other, _)| *other != cluster) {
@@ -163,7 +172,8 @@ fn remaining(all: &[Summary]) -> Vec<&Summary> {
         .collect()
 }
 
-/// Returns the id of the history to restore to `until_ms`, or an error that lists the choices.
+/// Chooses the cluster whose backups a restore to `until_ms` reads, and returns its id. `wanted` is the value of
+/// `--history`. If the choice is ambiguous, the error lists the candidates.
 pub(super) async fn choose(
     histories: &Histories,
     wanted: Option<&String>,
@@ -206,7 +216,7 @@ pub(super) async fn choose(
     };
     while let [latest] = remaining(&all)[..] {
         let cluster = latest.cluster.clone();
-        // A time before the restore belongs to the history that the restore replaced.
+        // If the target time is before this cluster was restored, fall back to the history that it replaced.
         let has_time =
             latest.lineage.since_ms <= until_ms || bases(latest).any(|base| base.details.ended_ms <= Some(until_ms));
         if has_time || all.len() == 1 {
@@ -214,7 +224,7 @@ pub(super) async fn choose(
         }
         all.retain(|summary| summary.cluster != cluster);
     }
-    // If no history opens, the missing key is the cause.
+    // If no history can be decrypted, report the missing key, which is the real cause of the ambiguity.
     let opened = all
         .iter()
         .filter_map(|summary| bases(summary).next())

@@ -19,9 +19,9 @@ pub(crate) struct KeyFile {
 
 #[derive(Clone)]
 pub(super) struct BackupKey {
-    /// Names the key in a manifest.
+    /// A fingerprint that identifies the key in a backup's manifest.
     pub id: String,
-    /// The key is a line that PEM files have in common, so anybody can decrypt with it.
+    /// True if the key is a boilerplate line of a PEM file, such as its BEGIN line, so anybody can decrypt the backup.
     pub is_public: bool,
     cipher: LessSafeKey,
 }
@@ -29,15 +29,15 @@ pub(super) struct BackupKey {
 pub(super) const PUBLIC_KEY_WARNING: &str = "the backup key is the first line of a PEM or SSH key file, which is public. \
     Rotate it: put the output of 'xcron key generate' on the first line of the key file";
 
-/// The keys that can open backups.
+/// The keys available for decrypting backups.
 pub(super) struct Keys {
     pub all: Vec<BackupKey>,
-    /// The error for a backup whose key is not among them.
+    /// The error to return when a backup needs a key that is not in `all`.
     missing: CliError,
 }
 
 impl Keys {
-    /// The key that a manifest names; `None` for a backup that is not encrypted.
+    /// Looks up the key that a manifest names, and fails if it is missing. Returns `None` for an unencrypted backup.
     pub(super) fn find(&self, id: Option<&String>) -> anyhow::Result<Option<BackupKey>> {
         let find = |id: &String| {
             self.all
@@ -51,17 +51,17 @@ impl Keys {
 }
 
 impl KeyFile {
-    /// Reads the file. The first key encrypts.
+    /// Reads all keys, of which the first encrypts new backups. Returns no keys without `--key-file`.
     pub(super) fn read(&self) -> anyhow::Result<Vec<BackupKey>> {
         self.key_file.as_deref().map_or(Ok(Vec::new()), read)
     }
 
-    /// Whether the file can be read more than once, which a pipe cannot.
+    /// Whether the key file is a regular file. A pipe cannot be read a second time.
     pub(super) fn is_reloadable(&self) -> bool {
         self.key_file.as_deref().is_some_and(Path::is_file)
     }
 
-    /// Reads the file to open a backup. An unreadable file is an error only once a key is needed.
+    /// Reads the keys for decrypting a backup. An unreadable key file is reported only when a key is actually needed.
     pub(super) fn for_reading(&self) -> Keys {
         let read = self.read();
         let missing = match (&read, &self.key_file) {
@@ -94,7 +94,8 @@ fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
         };
         usage(format!("{}: {why}", path.display()))
     })?;
-    // Some tools print a description above the BEGIN line, which is public too. A generated key has no space.
+    // Some tools print a description above the BEGIN line, which is just as guessable. Recognise it by its spaces,
+    // which generated keys never have.
     Ok(lines
         .into_iter()
         .map(|line| BackupKey::of(line, has_public_key(line) || is_pem && line.contains(' ')))

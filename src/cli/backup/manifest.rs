@@ -12,13 +12,15 @@ pub(super) const FORMAT: u32 = 1;
 pub(super) const MANIFEST: &str = "manifest.json";
 pub(super) const SERIES: &str = "series.json";
 
-/// The first file of a series of a continuous backup. It names the owner, and orders the owner's series without a clock.
+/// The content of `series.json`, the first file of each series in a continuous backup. It names the cluster that wrote
+/// the series, and lets that cluster's series be ordered without relying on clocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SeriesStart {
     pub cluster: String,
-    /// How often the cluster's logs have gone backwards, as they do when its disks are reset to a snapshot.
+    /// The number of times that the cluster's log positions have gone backwards, as when its disks are reset to a
+    /// snapshot.
     pub epoch: u64,
-    /// The sum of the log positions of all groups.
+    /// The sum of the log positions of all Raft groups when the series began.
     pub position: u64,
     pub began_ms: u64,
 }
@@ -28,7 +30,7 @@ impl SeriesStart {
         Ok(serde_json::to_vec_pretty(&Checked::new(self)?)?)
     }
 
-    /// Returns `None` for a damaged file.
+    /// Parses `series.json`. Returns `None` if the file is malformed or its checksum is wrong.
     pub(super) fn decode(file: &[u8]) -> Option<Self> {
         serde_json::from_slice::<Checked<Self>>(file).ok()?.verified().ok()
     }
@@ -49,16 +51,18 @@ pub(super) struct Manifest {
     pub details: Details,
 }
 
-/// What releases before 0.3.0 ignore. It has a checksum of its own, because they compute theirs over the fields that they know.
+/// Manifest fields that releases before 0.3.0 ignore. These fields have a separate checksum, because older releases
+/// compute the main checksum over only the fields that they know.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Details {
-    /// The digest that is printed: [`BackupCheck::content_digest`].
+    /// The digest shown to users, from [`BackupCheck::content_digest`].
     pub content: Option<String>,
     /// The fingerprints of the cluster secret.
     pub secrets: Vec<String>,
-    /// The id of the key that encrypts all other files.
+    /// The id of the key that encrypts the backup's data files. `None` for an unencrypted backup.
     pub key: Option<String>,
-    /// Only in the base of a continuous backup: it has no write that began after, by the cluster's clock.
+    /// When the snapshot ended, by the cluster's clock; it contains no write that began later. Set only for the base
+    /// snapshot of a continuous backup.
     pub ended_ms: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Checks for `xcron setup` that the follower will be able to use a location.
+//! Lets `xcron setup` check that `xcron backup follow` (the follower) will be able to use a backup location.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
@@ -26,7 +26,7 @@ const PROTECTED: [&str; 8] = [
     "/var/lib/xcron",
 ];
 
-/// Fails if the location already has a backup.
+/// Fails if the location already holds a continuous backup.
 pub(crate) async fn check_unused(location: &str) -> anyhow::Result<()> {
     ensure!(
         series::names(&Location::create(location).await?).await?.is_empty(),
@@ -35,7 +35,8 @@ pub(crate) async fn check_unused(location: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs [`probe`] in a process that has the follower's user, group and variables, because those of `setup` may allow more.
+/// Runs [`probe`] in a child process with the backup service's user, group and environment, because `xcron setup`
+/// itself may have more permissions.
 pub(crate) fn probe_as_service(
     variables: &BTreeMap<String, String>,
     (user, group): (u32, u32),
@@ -69,7 +70,8 @@ pub(crate) fn probe_as_service(
     Ok(())
 }
 
-/// Does each operation of the follower once: both kinds of write, a read, the listings and a removal.
+/// Tests a backup location by trying each operation that the follower needs: both kinds of write, a read, the listings
+/// and a delete.
 pub(super) async fn probe(text: &str) -> anyhow::Result<()> {
     let root = Location::create(text).await?;
     warn_of_temporary_credentials(text);

@@ -1,4 +1,4 @@
-//! The follower's current problems, which go to its log and to the cluster's health report.
+//! Tracks the current problems of `xcron backup follow`, and sends them to its log and to the cluster's health report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use xcron_types::backup::BackupLogRequest;
 /// An unchanged report is repeated this often, in case the cluster could not record it.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
-/// A part of the follower's work. Its problem stays until that part succeeds.
+/// An activity of the backup follower that can fail. Each has at most one current problem, which its next success
+/// clears.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
     Write,
@@ -25,7 +26,7 @@ pub(super) enum Work {
 #[derive(Default)]
 pub(super) struct Problems {
     current: BTreeMap<Work, String>,
-    /// When the current problems were last sent to the cluster.
+    /// When the problems were last sent to the cluster. `None` if they have changed since, or were never sent.
     sent: Option<Instant>,
 }
 
@@ -44,7 +45,8 @@ impl Problems {
         }
     }
 
-    /// Sends the problems in a request of their own, because nodes of release 0.3.0 refuse the field.
+    /// Sends the problems to the cluster if they have changed or a repeat is due. This is a separate request, because
+    /// nodes of release 0.3.0 refuse any request with the `problem` field.
     pub(super) async fn publish(&mut self, client: &Client, cluster: &str) {
         if self.sent.is_none_or(|sent| sent.elapsed() >= REPEAT_INTERVAL) {
             let mut request = BackupLogRequest::default();

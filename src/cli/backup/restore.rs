@@ -1,4 +1,4 @@
-//! Makes a new cluster of a backup: in a data directory, or on a node that is waiting.
+//! Restores a backup as a new cluster, either into a local data directory or by uploading it to an uninitialised node.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -36,7 +36,7 @@ const EXACT: &str = "        The old cluster was frozen, so nothing is lost or r
 const STOP_OLD: &str = "  next: stop the old cluster, or both will run the tasks.\n";
 const REHEARSAL: &str =
     "This is a rehearsal: the new cluster sends no callbacks or alerts, and cannot write to a backup.\n";
-/// A step is repeated so often while the node does not respond.
+/// Maximum number of retries of one upload step while the node is unavailable.
 const TRIES_MAX: u32 = 240;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -56,11 +56,11 @@ pub(crate) struct Restore {
     rehearsal: bool,
 }
 
-/// The settings of a store on this machine.
+/// The configuration for opening a task store in this process, sized to the machine's memory and open-file limit.
 pub(crate) fn store_config() -> anyhow::Result<Config> {
     let mut config = Config::default();
     process::fit(&mut config, process::raise_open_files())?;
-    // A replay has two stores.
+    // Use half the memory, because restoring a continuous backup keeps two stores open.
     config.memory_bytes = xcron_server::config::memory_budget() / 2;
     config.divide_memory(|_| true);
     Ok(config)
@@ -86,9 +86,10 @@ impl Restore {
         ))
     }
 
-    /// Passes the parts of `source` to `take`, with the new cluster's lineage and rehearsal mark added to the directory.
+    /// Passes each backup part to `take`, after recording in the cluster directory where the new cluster was restored
+    /// from, or that it is a rehearsal.
     ///
-    /// The marks travel as data, so no node ever runs without them.
+    /// These marks are part of the restored data, so a node can never start without them.
     async fn read_marked(
         &self,
         source: &mut Source,
@@ -134,7 +135,7 @@ impl Restore {
         Ok(directory)
     }
 
-    /// The text that a finished restore prints. `next` does not apply to a rehearsal.
+    /// The message that a finished restore prints. `next` is the advice on next steps, which a rehearsal omits.
     fn report(&self, groups: GroupCount, source: &Source, next: &[&str]) -> String {
         let next = if self.rehearsal {
             REHEARSAL.to_owned()
@@ -224,7 +225,8 @@ impl Restore {
     }
 }
 
-/// Replaces the directory's row, which is the first of its group. Returns the change of the group's digest.
+/// Replaces or inserts the row that stores the directory, which is the first of its group. Returns the amount to add,
+/// wrapping, to the group's digest.
 fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
     let (key, new) = (TaskKey([0; 16]), encode_directory(directory));
     let mut change = digest_of_row(key, &new);

@@ -1,7 +1,7 @@
-//! `xcron backup create --keep N`: names backups by their time, and removes old ones.
+//! `xcron backup create --keep N`: names backups by their start time, and removes old ones.
 //!
-//! Only what has such a name is ever removed. Backups of another cluster stay: after a disaster, the timer of a new and empty cluster
-//! must not rotate out the backups that are needed.
+//! Only directories with such a name are ever removed. Backups of another cluster always stay: after a disaster, the
+//! scheduled backups of a new, empty cluster must not rotate out those needed for the restore.
 
 use std::fmt::Write;
 use std::num::NonZeroUsize;
@@ -11,10 +11,10 @@ use crate::complain;
 use crate::exit::Exit;
 use xcron_types::instant::{instant_ms, rfc3339_ms};
 
-/// An unfinished backup of this age was abandoned, in milliseconds. A younger one may still be running.
+/// Age after which an unfinished backup counts as abandoned and may be deleted. A younger one may still be running.
 pub(super) const ABANDONED_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The suffix of the directories of a continuous backup. Each kind is rotated by itself.
+/// The suffix of the directories of a continuous backup. Continuous and single backups are rotated separately.
 pub(super) const CONTINUOUS: &str = "-continuous";
 
 /// The name of a backup that begins at this instant. It has no colons, which some file systems refuse.
@@ -39,7 +39,8 @@ pub(super) async fn list(location: &str) -> anyhow::Result<Vec<(u64, String)>> {
     Ok(found)
 }
 
-/// Keeps the backup that began at `own_ms` and the newest others of `cluster`, `keep` in all. Returns a line for each removed one.
+/// Deletes old backups of `cluster` until `keep` remain, always including the one that began at `own_ms`. Returns a
+/// line of output for each deleted backup.
 pub(super) async fn prune(location: &str, own_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
     let (mut kept, mut removed) = (1, String::new());
     for (at_ms, path) in list(location).await?.into_iter().filter(|(at_ms, _)| *at_ms != own_ms) {

@@ -1,6 +1,7 @@
-//! The way to a bucket of S3: the variables, the keys of a path, and what an error of the store means.
+//! Access to S3 buckets: reads the `AWS_` environment variables, maps paths to key prefixes, and explains S3 errors.
 //!
-//! `object_store` panics at the first request if a value makes no valid URL or header, so every value is checked here.
+//! `object_store` panics at the first request if a value does not form a valid URL or header, so every value is checked
+//! here.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -11,12 +12,14 @@ use object_store::{ClientConfigKey, RetryConfig};
 
 use crate::exit::{CliError, Exit};
 
-/// Less than a node keeps the view of a group.
+/// How long a failed S3 request is retried. Must be shorter than the time for which a node keeps a group's snapshot
+/// open for the backup.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest key that S3 takes. No bucket, region or endpoint is that long either.
+/// S3's limit on the length of an object key. Also used as a generous limit for buckets, regions and endpoints.
 const KEY_BYTES_MAX: usize = 1_024;
 
-/// The variables that the library knows, in the order of the environment. An error never shows a value: it may be a secret.
+/// The `AWS_` environment variables that `object_store` recognises, in the order of the environment. Errors never show
+/// their values, which may be secrets.
 pub(super) struct Variables(Vec<Variable>);
 
 struct Variable {
@@ -25,7 +28,7 @@ struct Variable {
     value: String,
 }
 
-/// Where the library takes its credentials from: the first of these whose variables are set.
+/// The sources of AWS credentials, in order of precedence. `object_store` uses the first whose variables are set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Credentials {
     Keys,
@@ -46,7 +49,8 @@ impl Variables {
                 continue;
             };
             let value = value.into_string().map_err(|_| wrong(name, "it is not UTF-8"))?;
-            // An empty variable counts as not set, unless that would send the backup to AWS instead of another server.
+            // An empty variable counts as unset. An empty endpoint is an error, though: ignoring it would send the
+            // backup to AWS instead of the intended server.
             if !value.is_empty() || matches!(key, Key::Endpoint | Key::S3Endpoint) {
                 check(key, &value).map_err(|why| wrong(name, why))?;
                 let name = name.to_owned();
@@ -75,7 +79,8 @@ impl Variables {
         }
     }
 
-    /// Whether the credentials expire without being renewed. The library renews those of a role by itself.
+    /// Whether the credentials include a fixed session token, which will expire. Role credentials do not count, because
+    /// `object_store` renews them.
     pub(super) fn are_temporary(&self) -> bool {
         self.credentials() == Credentials::Keys && self.get(Key::Token).is_some()
     }
@@ -90,10 +95,10 @@ impl Variables {
         self
     }
 
-    /// Sends no request yet.
+    /// Validates the settings and builds a client for `bucket`, without sending a request.
     pub(super) fn open(&self, bucket: &str) -> Result<AmazonS3, CliError> {
         let has_endpoint = self.get(Key::Endpoint).or(self.get(Key::S3Endpoint)).is_some();
-        // Ceph has buckets such as `tenant:name`.
+        // Allow colons with a custom endpoint, because Ceph has bucket names such as `tenant:name`.
         let is_plain = |text: &str| is_host_part(text) || has_endpoint && text.split(':').all(is_host_part);
         if !is_plain(bucket) {
             let text = format!("{bucket:?} is not a valid bucket name");
@@ -116,7 +121,7 @@ impl Variables {
             ));
         }
         build(bucket, self.0.iter()).map_err(|error| {
-            // The library does not say which value it cannot parse.
+            // The error does not name the invalid variable, so find it by leaving out one variable at a time.
             let is_cause =
                 |suspect: &&Variable| build(bucket, self.0.iter().filter(|other| other.name != suspect.name)).is_ok();
             match self.0.iter().find(is_cause) {
@@ -147,7 +152,7 @@ fn check(key: Key, value: &str) -> Result<(), &'static str> {
         return Err("it has a line break or another control character");
     }
     match key {
-        // Paths are appended to these.
+        // Paths are appended to these endpoints, so they cannot have a query or a fragment.
         Key::Endpoint | Key::S3Endpoint | Key::MetadataEndpoint if !is_url(value) || value.contains(['?', '#']) => {
             Err(URL)
         }
@@ -159,13 +164,13 @@ fn check(key: Key, value: &str) -> Result<(), &'static str> {
     }
 }
 
-/// The library parses each URL with both crates.
+/// Whether both the `http` and the `url` crate accept `text` as an HTTP(S) URL. `object_store` parses URLs with both.
 fn is_url(text: &str) -> bool {
     let is_http = |uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
     text.len() <= KEY_BYTES_MAX && text.parse().is_ok_and(is_http) && url::Url::parse(text).is_ok()
 }
 
-/// Whether a bucket or a region can stand in the host name of AWS.
+/// Whether a bucket or region name is valid as part of an AWS host name.
 fn is_host_part(text: &str) -> bool {
     text.contains(|letter: char| letter.is_ascii_alphanumeric())
         && text
@@ -174,9 +179,10 @@ fn is_host_part(text: &str) -> bool {
         && is_url(&format!("https://{text}.amazonaws.com"))
 }
 
-/// The prefixes under which the backups of a path may lie. New ones go to the first: the path as it is typed, without repeated
-/// slashes. The second is the one of release 0.1.0, which percent-encoded some characters. It is the only one for a path that no URL
-/// can carry, such as one with `..`.
+/// The S3 key prefixes under which the backups of `path` may be stored. New backups use the first.
+///
+/// The first prefix is the path as typed, without repeated slashes. The second is the form of release 0.1.0, which
+/// percent-encoded some characters. A path that no URL can express, such as one with `..`, has only the encoded form.
 pub(super) fn prefixes(path: &str) -> Result<Vec<Path>, CliError> {
     if path.len() > KEY_BYTES_MAX {
         let text = format!("the path is longer than the S3 key limit of {KEY_BYTES_MAX} bytes");
@@ -189,7 +195,8 @@ pub(super) fn prefixes(path: &str) -> Result<Vec<Path>, CliError> {
     Ok(prefixes)
 }
 
-/// The text of an element of the store's answer. The library keeps the answer only in the text of its error.
+/// Extracts the content of an XML element from an error's text, the only place where `object_store` keeps S3's
+/// response.
 fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     Some(rest.split_once('<')?.0)
@@ -207,17 +214,17 @@ pub(super) fn wants_checksum(error: &object_store::Error) -> bool {
     message.contains("content-md5") || message.contains("x-amz-checksum")
 }
 
-/// Describes an error of the store, and says what to do next.
+/// Returns a description of an S3 error, and advice on what to check.
 pub(super) fn explain(error: &object_store::Error, bucket: &str, credentials: Credentials) -> (String, String) {
     if lacks_bucket(error) {
         let next = "check its name and AWS_ENDPOINT, or create the bucket";
         return (format!("there is no bucket {bucket}"), next.to_owned());
     }
     let whole = error.to_string();
-    // The rest of the answer may repeat the request, with its session token.
+    // Show only the code and message: the rest of the response may echo the request, including its session token.
     let text = match (whole.split_once('<'), element(&whole, "Code")) {
         (Some((head, _)), Some(code)) => format!("{head}{code}: {}", element(&whole, "Message").unwrap_or_default()),
-        // What went wrong with a connection is only in the innermost error.
+        // Append the innermost error, because only that one says why a connection failed.
         _ => match std::iter::successors(std::error::Error::source(error), |error| error.source()).last() {
             Some(cause) if !whole.contains(&cause.to_string()) => format!("{whole}: {cause}"),
             _ => whole,

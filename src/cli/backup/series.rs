@@ -1,7 +1,7 @@
-//! Finds the series in a continuous backup's location, and orders those of each cluster.
+//! Finds the series in a continuous backup's location, and sorts those of each cluster.
 //!
-//! A series is one base with its log. Series are ordered by the positions of the cluster's Raft logs, so neither the name of a
-//! directory nor a wrong clock changes which one is the latest.
+//! A series is one full snapshot (its base) with the log that follows. Series are ordered by the cluster's Raft log
+//! positions, so neither a renamed directory nor a wrong clock changes which one is the latest.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,31 +15,32 @@ use crate::complain;
 use xcron_core::backup::log::LogRead;
 use xcron_types::instant::instant_ms;
 
-/// The series of each cluster, latest first. No list is empty.
+/// The backup series of each cluster, by cluster id, latest first. No list is empty.
 pub(super) type Histories = BTreeMap<String, Vec<Series>>;
 
 #[derive(Clone)]
 pub(super) struct Series {
-    /// Has the key of the series, if the caller knows that key.
+    /// The series' directory, with its decryption key set if that key was among those supplied.
     pub location: Location,
     pub start: SeriesStart,
     pub evidence: Evidence,
     /// When the store received the manifest. `None` while the base is unfinished.
     pub finished_ms: Option<u64>,
-    /// `None` if the base is unfinished or its manifest is damaged.
+    /// The manifest of the base snapshot. `None` if the snapshot is unfinished or the manifest is damaged.
     pub manifest: Option<Manifest>,
     /// The number of log objects.
     pub length: u64,
-    /// `None` if the last log object cannot be decoded.
+    /// The position and time at which the series' log ends. `None` if the last log object cannot be decoded.
     pub end: Option<SeriesEnd>,
 }
 
-/// The source of [`Series::start`]. Release 0.3.0 wrote no `series.json`.
+/// Where [`Series::start`] was read from, least reliable first. Fallbacks are needed because release 0.3.0 wrote no
+/// `series.json`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
-    /// Even the owner is an estimate.
+    /// Only the directory name is available, so both the cluster and the log position are estimated.
     Name,
-    /// The position is an estimate.
+    /// The manifest gives the cluster and the start time, but the log position is estimated.
     Manifest,
     FirstLogObject,
     SeriesFile,
@@ -57,7 +58,8 @@ pub(super) fn position_of(read: &LogRead) -> u64 {
 }
 
 impl Series {
-    /// Reads the facts about one series. Damage leaves facts unknown, but an error of the store is returned.
+    /// Reads the metadata of one series. A damaged file only leaves fields unset, but a failed request to the store is
+    /// an error.
     pub(super) async fn inspect(mut location: Location, keys: &[BackupKey]) -> anyhow::Result<Self> {
         let finished_ms = location.stored_ms(MANIFEST).await?;
         let manifest = location.read(MANIFEST).await?.filter(|_| finished_ms.is_some());
@@ -115,7 +117,8 @@ impl Series {
         time_in_name(&self.location).is_some()
     }
 
-    /// Fills in the parts of `start` that no file states, from the series that began before it.
+    /// Estimates the start position and epoch from the previous series, where this series' own files do not record
+    /// them.
     fn estimate_start(&mut self, previous: &Self) {
         if self.evidence < Evidence::FirstLogObject {
             self.start.position = previous.start.position;
@@ -133,18 +136,18 @@ fn time_in_name(location: &Location) -> Option<u64> {
     time_of(location.text.rsplit('/').next()?.strip_suffix(CONTINUOUS)?)
 }
 
-/// The names of the directories of series in a location.
+/// Lists the names of the series directories in a backup location.
 pub(super) async fn names(root: &Location) -> anyhow::Result<Vec<String>> {
     let children = root.children().await?.into_iter();
     Ok(children.filter(|name| name.ends_with(CONTINUOUS)).collect())
 }
 
-/// Reads and orders all series of a location.
+/// Reads the metadata of all series in a backup location, grouped by cluster and sorted latest first.
 pub(super) async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histories> {
     let mut all = Vec::new();
     for name in names(root).await? {
         let series = Series::inspect(root.child(&name)?, keys).await?;
-        // A single backup can have such a name too.
+        // Skip a single (non-continuous) backup whose directory happens to be named like a series.
         let is_single = series
             .manifest
             .as_ref()
@@ -176,7 +179,8 @@ pub(super) async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Resul
 
 fn put_latest_first(history: &mut [Series]) {
     history.sort_by_key(|Series { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
-    // An older series can reach further than the newest, for example after a second follower has run for a while.
+    // Prefer an older series if its log extends further than the newest one's, as after a second follower ran for a
+    // while.
     let newest = history.iter().position(|series| series.finished_ms.is_some());
     if let Some(newest) = newest.filter(|index| history[*index].end.is_some()) {
         for index in newest + 1..history.len() {
@@ -187,7 +191,8 @@ fn put_latest_first(history: &mut [Series]) {
     }
 }
 
-/// Keeps the series `own` and its cluster's latest others, `keep` in all. Series of other clusters are never removed.
+/// Deletes the cluster's oldest series until `keep` remain, always including `own`. Series of other clusters are never
+/// deleted.
 pub(super) async fn prune(
     root: &Location,
     keys: &[BackupKey],

@@ -22,7 +22,7 @@ use xcron_server::node::{Replaying, Restoring};
 use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 const LATEST: u64 = u64::MAX;
-/// A restore does not end earlier than this before the time that was asked for.
+/// Largest accepted gap between the requested restore time and the earlier point that the backup can provide.
 const SHORTFALL_MS_MAX: u64 = 30_000;
 
 #[derive(Debug, clap::Args)]
@@ -45,18 +45,18 @@ fn parse_until(text: &str) -> Result<u64, &'static str> {
 
 pub(crate) struct Source {
     location: Location,
-    /// After a replay, the manifest describes the result.
+    /// The backup's manifest. For a continuous backup, it is updated to describe the state after the log replay.
     pub(super) manifest: Manifest,
-    /// Where each history at the location ended when this source was opened.
+    /// How far each cluster's backups at this location had got when this source was opened.
     pub(super) seen: Vec<Tip>,
     replayed: Option<(Replaying, TempDir)>,
-    /// The last entry that the replayed state has of each group.
+    /// For each Raft group, the index of the last log entry in the replayed state.
     positions: Vec<u64>,
-    /// The log objects after the replayed ones, series by series.
+    /// The log objects after the restore point, as the location and the object numbers of each series.
     later: Vec<(Location, RangeInclusive<u64>)>,
 }
 
-/// Names what is wrong, and offers the last point before it.
+/// Builds an error from `text` that suggests restoring to `at_ms`, the last intact point before the problem.
 fn offer(text: String, at_ms: u64) -> anyhow::Error {
     CliError::new(Exit::Failed, text)
         .next(format!(
@@ -75,12 +75,13 @@ impl Point {
         self.until.unwrap_or(LATEST) == LATEST
     }
 
-    /// Opens the backup at `text` at this point. A replay needs room for all tasks in `scratch`.
+    /// Opens the backup at the location `text`, as of this restore point. A continuous backup is replayed in the
+    /// directory `scratch`, which needs disk space for all tasks.
     pub(crate) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
         let (root, keys) = (Location::open(text).await?, self.keys.for_reading());
         let (manifest, names) = tokio::join!(root.manifest(), series::names(&root));
         match (names, &manifest) {
-            // A release before 0.3.0 may have put a single backup beside the series, which must not hide them.
+            // Prefer a continuous backup over a single backup that a release before 0.3.0 may have put beside it.
             (Ok(names), _) if !names.is_empty() => {
                 let histories = series::survey(&root, &keys.all).await?;
                 if !histories.is_empty() {
@@ -94,14 +95,15 @@ impl Point {
                 }
             }
             (Ok(_), _) => {}
-            // A single backup needs only s3:GetObject.
+            // Tolerate a denied listing, because restoring a single backup must need only `s3:GetObject`.
             (Err(error), Ok(_)) if is_denied(&error) => {
                 complain(&format!(
                     "warning: {text} may not be listed, so only its own {MANIFEST} is considered"
                 ));
             }
             (Err(error), _) => {
-                // A read names a missing bucket or permission more exactly than a listing does.
+                // Try a read first, because its error identifies a missing bucket or permission better than a
+                // listing's.
                 root.read(MANIFEST).await?;
                 return Err(error);
             }
@@ -123,7 +125,8 @@ impl Point {
         }
     }
 
-    /// Replays the latest series of `history` whose base is old enough.
+    /// Loads the latest base snapshot in `history` that ended by the restore point, and replays its log up to that
+    /// point.
     async fn replay(
         &self,
         text: &str,
@@ -137,7 +140,7 @@ impl Point {
             let path = &series.location.text;
             let older = |error: anyhow::Error| match history[index + 1..].iter().find(|older| older.manifest.is_some())
             {
-                // An error of the store is no reason to settle for older data.
+                // Suggest an older series only if this one is damaged, and not if a request to the store has failed.
                 Some(older) if !error.is::<CliError>() => CliError::new(Exit::Failed, format!("{path}: {error:#}"))
                     .next(format!(
                         "the last whole point before it is the end of {}: use that location",
@@ -190,11 +193,12 @@ impl Point {
     }
 }
 
-/// Whether a series without a base proves that the cluster went on after `replayed`, which ends at `end_ms`.
+/// Whether the series `unfinished`, which lacks its base snapshot, shows that the cluster kept running well after the
+/// series `replayed` ended at `end_ms`. Restoring `replayed` as the latest state could then lose data.
 fn goes_further(unfinished: &Series, replayed: &Series, end_ms: u64) -> bool {
     let at_ms = unfinished.end.map_or(unfinished.start.began_ms, |end| end.at_ms);
     let is_ahead = unfinished.reach() > replayed.reach() || unfinished.end.is_none() && at_ms > end_ms;
-    // A running follower extends both series while they are read, so a small lead proves nothing.
+    // Ignore a small lead, because a running follower appends to both series while they are being read.
     is_ahead && at_ms.abs_diff(end_ms) > SHORTFALL_MS_MAX
 }
 
@@ -223,12 +227,13 @@ impl Source {
         &self.manifest.cluster
     }
 
-    /// The source has every write that was acknowledged before this time.
+    /// The time of the restore point. The source contains every write that was acknowledged before it.
     pub(crate) fn at_ms(&self) -> anyhow::Result<u64> {
         instant_ms(&self.manifest.began_at).context("the backup has no valid time")
     }
 
-    /// Applies the objects that have no write after `until_ms`. Returns the point that it has reached.
+    /// Applies log objects in order, and stops before the first one that ends after `until_ms`. Returns the time
+    /// reached.
     async fn replay(&mut self, replaying: &mut Replaying, length: u64, until_ms: u64) -> anyhow::Result<u64> {
         let Self {
             location,
@@ -296,7 +301,7 @@ impl Source {
         Ok(end_ms)
     }
 
-    /// Passes the rest of the history's log to `take`, in order and with no entry twice. A gap is an error.
+    /// Passes the log entries after the restore point to `take`, in order and without duplicates. A gap is an error.
     pub(crate) async fn read_later(
         &self,
         mut take: impl AsyncFnMut(LogRead) -> anyhow::Result<()>,
@@ -327,7 +332,7 @@ impl Source {
         Ok(())
     }
 
-    /// Checks each part, and passes it to `take`.
+    /// Verifies each part of the backup and passes it to `take`. Returns the task counts and the digest.
     pub(crate) async fn read(
         &mut self,
         mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,

@@ -1,5 +1,5 @@
-//! Decides what each column of a table holds, from its heading and all its cells. A column that could change the dates is never
-//! dropped silently: it is either understood, or the subject of a question. No I/O.
+//! Infers the role of each column of a holiday table from its heading and cells. A column that could affect the dates
+//! is never dropped silently: if its role is unclear, the import fails and asks for `--column`. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,18 +8,19 @@ use xcron_types::json::Date;
 use crate::calendar::entry::{Reading, assigned, question, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
-/// The row's place in the file, and the heading and text of each cell that is not empty.
+/// A table row: its position in the file, such as `line 5`, and the heading and text of each non-empty cell.
 pub(super) type Row = (String, Vec<(String, String)>);
 
 /// The characters between several dates in one cell.
 pub(super) const SEPARATORS: [char; 6] = [',', ';', '|', '、', '，', '；'];
 const COLUMNS_MAX: usize = 200;
-/// Values of `--date-format` to try. Only the first two are safe without asking, because the others have a two-digit year.
+/// Values of `--date-format` to try. Only the first two are chosen automatically, as the others have a two-digit year.
 const FORMATS: [&str; 8] = [
     "dmy", "mdy", "%d.%m.%y", "%d/%m/%y", "%m/%d/%y", "%d-%m-%y", "%d-%b-%y", "%d %b %y",
 ];
 
-/// Two numbers or more at the start, the eight digits of a date, or a month's name between a day and a year.
+/// Whether a cell looks like a date, even one that cannot be parsed: it starts with a digit and has several numbers, or
+/// it has a month's name and two numbers.
 pub(super) fn is_meant_as_date(cell: &str) -> bool {
     let numbers = cell
         .split(|c: char| !c.is_numeric())
@@ -39,7 +40,8 @@ pub(super) fn is_meant_as_date(cell: &str) -> bool {
         || numbers == 2 && cell.len() < 32 && has_month()
 }
 
-/// The date format that the flag gives, or the only one that fits all cells.
+/// Returns `--date-format`, or else the only format that fits all cells. `None` if no cell needs a format. Fails if the
+/// format is ambiguous.
 pub(super) fn date_format<'r>(rows: &[Row], reading: &'r Reading) -> Result<Option<&'r str>, String> {
     if reading.date_format.is_some() {
         return Ok(reading.date_format.as_deref());
@@ -73,7 +75,7 @@ pub(super) fn date_format<'r>(rows: &[Row], reading: &'r Reading) -> Result<Opti
     }
 }
 
-/// A cell, with the place and the first date of its row.
+/// A cell's text, with its row's position in the file and the first date in that row.
 struct Cell<'r> {
     text: &'r str,
     place: &'r str,
@@ -91,7 +93,7 @@ fn by_heading<'r>(rows: &'r [Row], format: Option<&str>) -> BTreeMap<&'r str, Ve
     columns
 }
 
-/// The number of different texts with letters.
+/// Counts the distinct cell values that contain a letter.
 fn variety(cells: &[Cell<'_>]) -> usize {
     cells
         .iter()
@@ -131,7 +133,7 @@ pub(super) fn roles<'r>(
         };
         roles.insert(heading, assigned(&reading.columns, heading).unwrap_or(role));
     }
-    // The start is in the column whose heading says so, or else in the fullest column of dates, or else in the one that begins earliest.
+    // Choose the column of start dates: prefer a recognised heading, then the most cells, then the earliest first date.
     let dated = columns.iter().filter(|(heading, cells)| {
         matches!(roles[*heading], Column::Other | Column::Of(Mark::Off | Mark::Listed)) && has_dates(cells, format)
     });
@@ -164,7 +166,7 @@ pub(super) fn roles<'r>(
             }
             _ => continue,
         };
-        // `--as` has always overruled a column of yes and no.
+        // For compatibility, `--as` overrides an unexplained yes/no column instead of raising this error.
         if reading.meaning.is_none() || what != "yes and no" {
             let Cell { text, place, .. } = cells[0];
             let text = format!(
@@ -173,7 +175,7 @@ pub(super) fn roles<'r>(
             return Err(question(&text, "--column", &format!("{heading}=ignore")));
         }
     }
-    // Without a heading for names, the column with the most different texts has them.
+    // If no heading identifies the holiday names, take the column with the most distinct texts.
     let others = columns
         .iter()
         .rev()

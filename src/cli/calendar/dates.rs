@@ -1,4 +1,4 @@
-//! The dates that flags or a file give, and what they make of a stored calendar. No I/O.
+//! Holds the holidays and workdays from flags or an imported file, and merges them into a stored calendar. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,14 +27,14 @@ impl Kind {
 
 #[derive(Debug, Default)]
 pub(super) struct Dates {
-    /// Each with its name, if it has one.
+    /// The kind and name of each date. The name is empty if none was given.
     pub(super) days: BTreeMap<Date, (Kind, String)>,
     pub(super) removed: Vec<Date>,
     pub(super) weekend: Option<Vec<String>>,
     pub(super) valid_until: Option<Date>,
-    /// The file says of every date in this period what it is.
+    /// The inclusive date range in which the file classifies every day. `None` if the file lists only exceptions.
     pub(super) covers: Option<(Date, Date)>,
-    /// What else the file has, for people.
+    /// Messages for the user about the parts of the file that were not imported.
     pub(super) skipped: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ impl Dates {
         Ok(())
     }
 
-    /// The first and the last date that it speaks of.
+    /// The first and last date that the input covers. `None` if it has no dates.
     pub(super) fn span(&self) -> Option<(Date, Date)> {
         self.covers
             .or_else(|| Some((*self.days.keys().next()?, *self.days.keys().next_back()?)))
@@ -60,7 +60,7 @@ impl Dates {
             .map(|(date, _)| *date)
     }
 
-    /// A line with the business days of each year that it speaks of, as far as the `new` calendar is valid.
+    /// A summary line with the number of business days that `new` has in each year of the input, up to `valid_until`.
     pub(super) fn business_days(&self, new: &CalendarDefinition) -> Option<String> {
         let ((first, last), weekend) = (self.span()?, weekend_of(new.weekend.as_ref()).ok()?);
         let is_worked = |date: &Date| {
@@ -96,8 +96,11 @@ impl Dates {
         Ok(dates)
     }
 
-    /// A file is the whole truth from its first date to its last, for the kinds of dates that it has. So next year's file leaves this
-    /// year's dates alone, and a file of workdays the holidays.
+    /// Marks for removal the stored dates that the file omits between its first and last date, and extends
+    /// `valid_until`.
+    ///
+    /// Only the kinds of dates that the file contains are replaced. So next year's file leaves this year's dates alone,
+    /// and a file of workdays leaves the holidays alone.
     pub(super) fn replacing_span(mut self, stored: &CalendarDefinition) -> Self {
         let Some((first, last)) = self.span() else { return self };
         let [has_holidays, has_workdays] =
@@ -111,14 +114,14 @@ impl Dates {
             .filter(|date| (first..=last).contains(date) && !self.days.contains_key(date))
             .copied()
             .collect();
-        // A file often ends with the next New Year, and says nothing else of that year.
+        // A last date in January does not make that whole year valid: files often end with the next New Year's Day.
         let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
         let end = if self.covers.is_some() {
             last
         } else {
             last.max(year_end)
         };
-        // All dates of a calendar without `valid_until` count, and an import must not cut off the later ones.
+        // Without `valid_until`, all stored dates are in effect, so the new `valid_until` must not cut any of them off.
         let counted = stored
             .holidays
             .iter()
@@ -149,7 +152,7 @@ impl Dates {
         }
     }
 
-    /// What is probably not as the user means it.
+    /// Warnings about likely mistakes in the new calendar: dates after `valid_until`, or a year without holidays.
     pub(super) fn doubts(&self, new: &CalendarDefinition) -> Vec<String> {
         let mut doubts = Vec::new();
         if let Some((last, until)) = self
@@ -194,12 +197,12 @@ impl Dates {
     }
 }
 
-/// Both ends are included.
+/// Every date from `first` to `last`, inclusive.
 pub(super) fn between(first: Date, last: Date) -> impl Iterator<Item = Date> {
     first.0.series(1.day()).map(Date).take_while(move |date| *date <= last)
 }
 
-/// Reads the names as the API does.
+/// Parses the names of weekend days by the API's rules. `None` gives the default weekend.
 pub(super) fn weekend_of(names: Option<&Vec<String>>) -> Result<Vec<Weekday>, String> {
     let days = calendar::read(&CalendarDefinition {
         weekend: names.cloned(),

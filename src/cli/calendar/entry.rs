@@ -1,4 +1,4 @@
-//! What a row or an event of a file says, and the flags that say the rest.
+//! One parsed row or event of a calendar file, and the import flags that resolve ambiguities in the file.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ const ROLES: [(&str, Column); 9] = [
     ("ignore", Column::Ignored),
 ];
 
-/// Reads `NAME=CHOICE`.
+/// Parses a flag value `NAME=CHOICE` into the lowercase name and the matching value from `choices`.
 fn assignment<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<(String, T), String> {
     let (name, choice) = text.rsplit_once('=').unwrap_or_default();
     let found = choices.iter().find(|(word, _)| *word == choice.trim());
@@ -61,7 +61,7 @@ fn assignment<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<(String, T),
         })
 }
 
-/// The value that a repeated flag assigns to this name, in upper or lower case.
+/// Looks up `name`, ignoring case, among the `NAME=CHOICE` values of a repeated flag. The last one wins.
 pub(super) fn assigned<T: Copy>(flags: &[(String, T)], name: &str) -> Option<T> {
     flags
         .iter()
@@ -69,7 +69,7 @@ pub(super) fn assigned<T: Copy>(flags: &[(String, T)], name: &str) -> Option<T> 
         .map(|(_, value)| *value)
 }
 
-/// A refusal that ends with a flag that the user can paste.
+/// Builds an error message about an ambiguous file, ending with an example flag that the user can paste to resolve it.
 pub(super) fn question(text: &str, flag: &str, value: &str) -> String {
     format!("{text}\n  for example: {flag} {}", xcron_types::text::shell_word(value))
 }
@@ -80,7 +80,7 @@ pub(super) enum End {
     Exclusive,
 }
 
-/// Asks about the end of the row at `place`.
+/// Builds the error that asks whether the end date of the row at `place` is inclusive or exclusive.
 pub(super) fn end_question(place: &str, first: Date, end: Date) -> String {
     let text = format!(
         "{place}: it starts on {first} and ends on {end}: pass --end inclusive if {end} is also a day off, or else --end exclusive"
@@ -109,7 +109,7 @@ pub(super) enum Meaning {
     DaysOff,
 }
 
-/// Reads a date in the `format` of `--date-format`, or in one that needs none.
+/// Parses a date in the `format` given by `--date-format`, or else in any unambiguous format.
 pub(super) fn read_date(text: &str, format: Option<&str>) -> Option<Date> {
     let Some(format) = format else {
         return text.parse().ok();
@@ -119,57 +119,58 @@ pub(super) fn read_date(text: &str, format: Option<&str>) -> Option<Date> {
         "mdy" => ("%m/%d/%Y", text.replace(['.', '-'], "/")),
         _ => (format, text.to_owned()),
     };
-    // %Y also reads the 27 of 24.12.27.
+    // Require a four-digit year, because `%Y` would read 24.12.27 as the year 27.
     let date = jiff::civil::Date::strptime(format, written)
         .ok()
         .filter(|date| date.year() >= 1000);
     date.map(Date).or_else(|| text.parse().ok())
 }
 
-/// Where an unread text comes from.
+/// The part of a row in which an unrecognised text was found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Field {
     Column(String),
-    /// A remark, a description or a part of a name. A mark that the row has from elsewhere overrules it.
+    /// Free text: a remark, a description or part of a name. Ignored if the row is classified by other means.
     Prose(String),
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
-    /// Such as `line 5`.
+    /// The entry's position in the file, for messages, such as `line 5`.
     pub(super) place: String,
-    /// The first and the last date of each period.
+    /// The date ranges that the entry covers, each as its first and last day.
     pub(super) spans: Vec<(Date, Date)>,
     pub(super) names: Vec<String>,
-    /// What a heading, a whole cell or a property says.
+    /// The kind of day, as stated by a heading, a whole cell or an iCalendar property. `None` if the row does not say.
     pub(super) mark: Option<Mark>,
-    /// A field for the kind of day has given the mark, so a row without one is something else.
+    /// True if `mark` comes from an explicit day-type field. Unmarked rows of such a file cannot be assumed to be
+    /// holidays.
     pub(super) is_typed: bool,
-    /// Where it applies. Empty: everywhere.
+    /// The regions in which the entry applies. Empty means everywhere.
     pub(super) regions: BTreeSet<String>,
-    /// The entry applies everywhere except in `regions`.
+    /// If true, the entry applies everywhere except in `regions`.
     pub(super) excludes_regions: bool,
-    /// A remark that speaks of other days, which are not read from it.
+    /// A remark that mentions further days, such as a make-up workday. The import does not extract dates from it.
     pub(super) remark: Option<String>,
-    /// It counts as a region if the file has several.
+    /// The row's country, which is treated as a region if the file has several countries.
     pub(super) country: Option<String>,
     /// The file's own word for this kind of day, which `--kind` can name.
     pub(super) kind: Option<String>,
-    /// The row is refused unless a flag says what its kind means.
+    /// True if the kind of day is ambiguous. The import then fails unless `--kind` or `--as` resolves it.
     pub(super) is_unclear: bool,
-    /// Texts that no rule has read. Comparing them across rows shows whether they sort the rows into kinds.
+    /// The row's unrecognised texts. Comparing them across rows reveals whether they distinguish kinds of days.
     pub(super) unread: Vec<(Field, String)>,
 }
 
 impl Entry {
-    /// Makes the row unclear. The first reason stays, and names its kind.
+    /// Flags the row as ambiguous, with `kind` as the label to use in `--kind`. Later calls keep the first label.
     pub(super) fn doubt(&mut self, kind: &str) {
         if !std::mem::replace(&mut self.is_unclear, true) {
             self.kind = Some(kind.chars().take(60).collect::<String>().trim().to_owned());
         }
     }
 
-    /// The row's place, first date and name, for a question.
+    /// The row's position, first date and name, for an error message.
     pub(super) fn summary(&self) -> String {
         let date = self
             .spans
@@ -200,7 +201,8 @@ impl Entry {
         );
     }
 
-    /// Lets the names speak where nothing else has.
+    /// Infers or refines the kind of day from markers in the entry's names, such as "(regional holiday)". A suspicious
+    /// name flags the entry as ambiguous.
     pub(super) fn read_names(&mut self, weekend: &[Weekday]) {
         let is_weekend = self
             .spans
@@ -229,7 +231,7 @@ impl Entry {
         {
             self.doubt(&name);
         }
-        // Either part of "Short day (New Year)" may be a marker, in any language.
+        // In a name such as "Short day (New Year)", either part may give the kind of day, in any language.
         if let Some((before, within)) = self
             .names
             .first()
@@ -239,7 +241,7 @@ impl Entry {
                 ("prefix", before),
                 ("suffix", within.trim_end_matches([')', '）', ']'])),
             ];
-            // A second name has a capital letter, unlike a remark such as "(afternoon)" or "(3 days)".
+            // An alternative name starts with a capital letter, unlike a remark such as "(afternoon)" or "(3 days)".
             let remark = parts[1].1.trim().to_owned();
             let is_remark = remark
                 .starts_with(|c: char| c.is_lowercase() || c.is_ascii_digit() && remark.contains(' '))

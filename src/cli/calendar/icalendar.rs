@@ -11,19 +11,21 @@ use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;
 
-/// Marks the days off and the make-up days. All other events of such a file are customs.
+/// The property with which Apple's calendars mark days off and make-up workdays. Their other events are only
+/// observances.
 const APPLE: &str = "X-APPLE-SPECIAL-DAY";
 const TIMED: &str = "event with a time of day";
 const DAY_MS: u64 = 86_400_000;
 
-/// The values of an event's properties, by name.
+/// An iCalendar event: its first line number, and the values of its properties by name.
 #[derive(Default)]
 struct Event {
     line: usize,
     properties: BTreeMap<String, Vec<String>>,
 }
 
-/// Some programs fold a line in the middle of a character. This moves each such fold before the character.
+/// Repairs iCalendar lines that were folded in the middle of a UTF-8 character, as some programs do, by moving the fold
+/// before that character.
 pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
     let is_inner = |byte: &u8| (0x80..0xc0).contains(byte);
     if !bytes.windows(15).take(8).any(|start| start == b"BEGIN:VCALENDAR") {
@@ -48,7 +50,8 @@ pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
     whole.into()
 }
 
-/// An event that repeats without an end stops at `until`.
+/// Parses the events of an iCalendar file. Events that repeat forever are expanded up to `until`, and cancelled events
+/// are noted in `skipped`.
 pub(super) fn read(
     text: &str,
     until: Option<Date>,
@@ -56,7 +59,8 @@ pub(super) fn read(
     skipped: &mut Vec<String>,
 ) -> Result<Vec<Entry>, String> {
     let (events, mut entries) = (events(text)?, Vec::new());
-    // The standard's ends are exclusive. A publisher who ends a single day on that day may mean the other ends inclusively too.
+    // RFC 5545 makes `DTEND` exclusive. If some event ends on its start date, the publisher may mean all ends to be
+    // inclusive, so ask the user.
     let date = |event: &Event, name| event.get(name)?.parse::<Date>().ok();
     let mut spans = events
         .iter()
@@ -120,7 +124,7 @@ fn events(text: &str) -> Result<Vec<Event>, String> {
     }
 }
 
-/// The content lines, each with the number of its first line.
+/// Joins folded lines. Returns each logical line with the number of the line on which it starts.
 fn unfolded(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
@@ -132,7 +136,7 @@ fn unfolded(text: &str) -> Vec<(usize, String)> {
     lines
 }
 
-/// Name and value, without the parameters, which may have a colon in quotes.
+/// Splits `NAME;PARAMETERS:value` into name and value. A quoted colon in the parameters is not a separator.
 fn split(content: &str) -> Option<(String, &str)> {
     let mut is_quoted = false;
     let (head, value) = content.split_once(|c| {
@@ -142,7 +146,7 @@ fn split(content: &str) -> Option<(String, &str)> {
     Some((head.split(';').next()?.trim().to_ascii_uppercase(), value.trim()))
 }
 
-/// The date of a DATE or DATE-TIME value, and whether it is the start of that day wherever it is read.
+/// Parses a DATE or DATE-TIME value into its date, and whether it means local midnight. Midnight UTC does not count.
 fn date_of(value: &str) -> Result<(civil::Date, bool), String> {
     let (date, time) = value.split_once(['T', 't']).unwrap_or((value, "000000"));
     let Date(date) = date.parse().map_err(|why| format!("{value:?} {why}"))?;
@@ -165,7 +169,8 @@ impl Event {
     fn thunderbird_regions(&self) -> Option<String> {
         let (hash, rest) = self.get("UID")?.split_once('-')?;
         let regions = rest.strip_prefix(self.get("DTSTART")?.get(..4)?)?.strip_prefix('-')?;
-        // Only the id has the code of a single region, and only the name separates several, as in "Epiphany (BW, BY)".
+        // Prefer the list in the name, as in "Epiphany (BW, BY)", because the id has no separators between regions. The
+        // code of a single region appears only in the id.
         let name = self.text("SUMMARY");
         let mut lists = name
             .match_indices('(')
@@ -185,11 +190,11 @@ impl Event {
         values.map(|value| Ok(date_of(value)?.0)).collect()
     }
 
-    /// The number of days that the event touches, and whether it fills them.
+    /// Returns the number of days that the event spans, and whether it is an all-day event.
     fn days(&self, (start, is_midnight): (civil::Date, bool), rule: Option<End>) -> Result<(i64, bool), String> {
         let (days, is_whole) = match (self.get("DTEND").map(date_of).transpose()?, self.get("DURATION")) {
             (Some((end, is_whole)), _) => {
-                // A start without a time makes it an all-day event, whatever its end has.
+                // A start without a time makes this an all-day event, even if its end has a time.
                 let is_whole = is_whole || self.get("DTSTART").is_some_and(|start| start.len() == 8);
                 let ends_at_midnight = is_whole || self.text("DTEND").ends_with("T000000Z");
                 let is_included = rule.map_or(!ends_at_midnight, |rule| rule == End::Inclusive);
@@ -204,11 +209,13 @@ impl Event {
             }
             (None, None) => (1, true),
         };
-        // Many files end a single day on that day, although the end is exclusive.
+        // Count zero days as one: many files give a one-day event the same start and end, although the end is
+        // exclusive.
         Ok((if days == 0 { 1 } else { days }, is_whole && is_midnight))
     }
 
-    /// Reads the properties other than dates. Publishers put the kind of day at the start of the description.
+    /// Builds an entry with the event's name, kind of day and regions, but no dates. Publishers put the kind of day at
+    /// the start of the description.
     fn described(&self, is_apples: bool) -> Entry {
         let (description, codes) = (self.text("DESCRIPTION"), self.thunderbird_regions());
         let line = description.split("\\n").next().unwrap_or_default();
@@ -216,7 +223,7 @@ impl Event {
         let regions = ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
             .iter()
             .find_map(|start| first.strip_prefix(start)?.strip_prefix([':', ' ']));
-        // The category "Holiday" is on every event of some files.
+        // Ignore categories that mean a day off, because some files put "Holiday" on every event.
         let categories = self.text("CATEGORIES");
         let category = categories
             .split(',')
@@ -225,7 +232,8 @@ impl Event {
         let mark = match self.get(APPLE) {
             Some("WORK-HOLIDAY") => Some(Mark::Off),
             Some("ALTERNATE-WORKDAY") => Some(Mark::Worked),
-            // Google tells how to hide observances, and its Chinese word for them means "holiday" elsewhere.
+            // Recognise Google's Chinese observances by the hint on how to hide them, because Google's word for them
+            // means "holiday" in other files.
             _ if is_apples || description.contains("\\n如需隐藏") || first.starts_with("Observance") => {
                 Some(Mark::Ordinary)
             }
@@ -249,7 +257,7 @@ impl Event {
             ..Entry::default()
         };
         match regions.or(codes.as_deref()).unwrap_or_default() {
-            // "15 states" does not say which.
+            // A count such as "15 states" makes the holiday regional without naming the regions.
             list if list.starts_with(char::is_numeric) && mark != Some(Mark::Ordinary) => {
                 (entry.mark, entry.kind) = (Some(Mark::Regional), Some(self.text("SUMMARY")));
             }
@@ -277,7 +285,7 @@ impl Event {
         );
         let (days, is_all_day) = self.days(start, end)?;
         let days = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
-        // Workdays often come with their office hours.
+        // An event with a time of day is ambiguous, unless it is a working day: those often list their office hours.
         if !is_all_day
             && !matches!(
                 entry.mark.or(words::mark_in_name(&entry.names[0], true)),
@@ -306,7 +314,7 @@ impl Event {
     }
 }
 
-/// The dates of a rule for one day each year, such as 1 May or the last Monday of May.
+/// Expands an `RRULE` for one day each year, such as 1 May or the last Monday of May. Other rules are an error.
 fn yearly(rule: &str, start: civil::Date, until: Option<Date>) -> Result<Vec<civil::Date>, String> {
     let unsupported = || {
         format!(
@@ -327,7 +335,7 @@ fn yearly(rule: &str, start: civil::Date, until: Option<Date>) -> Result<Vec<civ
             _ => return Err(unsupported()),
         }
     }
-    // Without a month, the other parts count within the year.
+    // Without `BYMONTH`, the other `BY` parts apply to the whole year, which is not supported.
     if !is_yearly || month.is_none() && rule.to_ascii_uppercase().contains("BY") {
         return Err(unsupported());
     }
@@ -346,13 +354,13 @@ fn yearly(rule: &str, start: civil::Date, until: Option<Date>) -> Result<Vec<civ
         .filter_map(in_year)
         .filter(|date| *date > start);
     let dates = std::iter::once(start).chain(later).take(count.unwrap_or(usize::MAX));
-    // A series may have begun before the first date that a calendar can hold.
+    // Drop occurrences before 1970, the first year that a calendar can hold.
     Ok(dates
         .filter(|date| date.year() >= 1970 && last.is_none_or(|last| *date <= last))
         .collect())
 }
 
-/// Reads `-1MO`.
+/// Parses a `BYDAY` value such as `-1MO` (the last Monday) into its ordinal and weekday.
 fn nth_weekday(value: &str) -> Option<(i8, Weekday)> {
     let (nth, name) = value.split_at_checked(value.len().checked_sub(2)?)?;
     let offset = ["MO", "TU", "WE", "TH", "FR", "SA", "SU"]

@@ -1,4 +1,5 @@
-//! From the bytes of a file to its holidays and workdays. What is unclear is refused, with its row and the flag that settles it. No I/O.
+//! Converts a calendar file into holidays and workdays. Anything ambiguous is an error that names the row and the flag
+//! that resolves it. No I/O.
 
 use std::borrow::Cow;
 
@@ -15,14 +16,16 @@ use crate::calendar::entry::{Entry, Meaning, Reading, question};
 use crate::calendar::words::Mark;
 use crate::calendar::{icalendar, json, kinds, spreadsheet, table};
 
-/// More weekdays off than this within so many days are implausible. China's longest closures have eight, and its years about twenty.
+/// Plausibility limits, as pairs of the maximum number of weekday holidays and the window in days. For comparison,
+/// China's longest closures have eight weekdays, and its years about twenty.
 const HOLIDAYS_MAX: [(usize, i32); 2] = [(40, 365), (14, 30)];
-/// A file that has so many ordinary weekdays means to list every day.
+/// A file that marks at least this many ordinary weekdays as workdays is taken to list every day, not just exceptions.
 const EVERY_DAY_MIN: usize = 15;
-/// The dates that the rows of a file may stand for together, repeats included.
+/// Maximum number of dates, including duplicates, that all date ranges of a file may expand to.
 const EXPANDED_MAX: usize = 1 << 20;
 
-/// The content says which format it is. `given` has the weekend, and the end of events that repeat for ever.
+/// Parses an iCalendar, JSON or CSV file, detecting the format from its content. `given` supplies the weekend days, and
+/// the `valid_until` at which endlessly repeating events stop.
 pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition) -> Result<Dates, String> {
     let (text, mut dates) = (decode(bytes, reading.encoding.as_deref())?, Dates::default());
     let mut entries = match text.trim_start() {
@@ -53,7 +56,7 @@ pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition)
         );
         return Err(question(&text, "--as", "holidays"));
     }
-    // A file with `weekend` is a calendar of the API, and means exactly what it says.
+    // A file with `weekend` is in xcron's own API format, so it needs no inference or plausibility checks.
     if dates.weekend.is_none() {
         if dates.days.is_empty() {
             let first = dates
@@ -98,7 +101,7 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
             strictly(encoding).ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
         }
         (None, Err(error)) => {
-            // In a wrong encoding, the bytes of none of these words come out as another of them.
+            // Detect the encoding by common calendar words. No wrong encoding turns one of these words into another.
             let has_word = |text: &Cow<'_, str>| {
                 [
                     "日期", "假期", "放假", "元旦", "补班", "国庆", "春节", "祝日", "休日", "元日", "日付",
@@ -120,7 +123,8 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
     text_file::decode(text.as_bytes(), Comments::Lines).map_err(|error| error.to_string())
 }
 
-/// A file that lists nearly every weekend day as a day off probably leaves out those that are worked.
+/// With `--as days-off`, adds the weekend days that the file omits as workdays. Without `--as`, fails if the file lists
+/// nearly all weekend days, because the missing ones are probably worked.
 fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[Weekday]) -> Result<(), String> {
     let all = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
     let (listed, missing): (Vec<_>, Vec<_>) = all
@@ -138,7 +142,7 @@ fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[W
     }
 }
 
-/// Returns whether the file lists all business days.
+/// Adds the entries' dates to `dates`. Returns whether the file lists all business days, so that unlisted days are off.
 fn add(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result<bool, String> {
     let is_list = meaning.map_or(
         entries.iter().any(|entry| entry.mark == Some(Mark::Listed)),
@@ -194,14 +198,16 @@ fn add(dates: &mut Dates, entries: &[Entry], meaning: Option<Meaning>) -> Result
     Ok(is_list)
 }
 
-/// Keeps only the exceptions of a file that covers every day. Returns why its workdays are implausible.
+/// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. With `is_list`,
+/// unlisted days count as days off. Returns a message if the workdays look implausible.
 fn complete(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<String> {
     let is_usual = |date: &Date, kind: Kind| weekend.contains(&date.0.weekday()) == (kind == Kind::Holiday);
     let (mut first, mut last) = dates.span()?;
     let (ordinary, on_weekends): (Vec<Date>, Vec<Date>) =
         dates.of(Kind::Workday).partition(|date| is_usual(date, Kind::Workday));
     if is_list {
-        // The list of a year begins after New Year, and may end before New Year's Eve.
+        // Extend a year's list to the whole year: its first business day is after New Year, and its last may be before
+        // 31 December.
         if ordinary.len() >= 200 {
             first = if first.0.day_of_year() <= 10 {
                 Date(first.0.first_of_year())
@@ -228,7 +234,7 @@ fn complete(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<Str
     }
     dates.covers = Some((first, last));
     dates.days.retain(|date, (kind, _)| !is_usual(date, *kind));
-    // "Holiday: no" on a Sunday may only mean that it has no name.
+    // Many worked weekends are suspicious: "Holiday: no" on a Sunday may only mean that it is not a named holiday.
     (on_weekends.len() * 4 > ordinary.len()).then(|| {
         format!(
             "it makes {} weekend days business days, such as {}",

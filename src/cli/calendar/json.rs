@@ -1,4 +1,5 @@
-//! Finds the rows of a JSON file: a calendar of the API, a list, a map from dates to names, or gov.uk's divisions. No I/O.
+//! Extracts table rows from a JSON file: a calendar in xcron's API format, a list, a map from dates to names, or
+//! gov.uk's bank holidays. No I/O.
 
 use serde_json::Value;
 
@@ -6,7 +7,8 @@ use crate::calendar::columns::{Row, is_meant_as_date};
 use crate::calendar::dates::Dates;
 use crate::calendar::words;
 
-/// What else a calendar of the API has goes into `dates`.
+/// Returns the rows of a JSON calendar file. Its `weekend` and `valid_until`, and notes on ignored fields, go into
+/// `dates`.
 pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     let members = match serde_json::from_str(text).map_err(|error| error.to_string())? {
         Value::Object(members) => members,
@@ -28,7 +30,8 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     Ok(found)
 }
 
-/// The rows in the field `name`, at any depth. The field's name becomes their region or kind, so no list of dates is overlooked.
+/// Collects the rows nested at any depth in the field `name`, so that no list of dates is overlooked. A field name that
+/// is not generic becomes the rows' region or kind.
 fn rows(name: &str, value: &Value) -> Vec<Row> {
     if is_meant_as_date(name) {
         let mut cells = cells("name", value);
@@ -36,7 +39,7 @@ fn rows(name: &str, value: &Value) -> Vec<Row> {
         cells.insert(0, ("date".to_owned(), name.to_owned()));
         return vec![(name.to_owned(), cells)];
     }
-    // Every row gets a copy of the name.
+    // Truncate the name to bound memory use, because every row gets a copy.
     let name = &format!("{name:.60}");
     let is_plain = name.is_empty()
         || name.parse::<u16>().is_ok()
@@ -64,7 +67,7 @@ fn rows(name: &str, value: &Value) -> Vec<Row> {
     found
 }
 
-/// A value that is no object gets this `heading`.
+/// Converts a JSON object into pairs of heading and text. Any other value becomes a single cell under `heading`.
 fn cells(heading: &str, item: &Value) -> Vec<(String, String)> {
     let mut cells = match item {
         Value::Object(members) => members

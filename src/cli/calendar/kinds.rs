@@ -1,7 +1,8 @@
-//! Finds out whether a file mixes kinds of days or regions, and asks about those that neither the file nor a flag explains. No I/O.
+//! Detects whether a file mixes kinds of days or regions, and fails with a question if neither the file nor a flag
+//! explains them. No I/O.
 //!
-//! A mix shows in the structure, whatever the language: a text that several differently named rows share, and that others lack, sorts
-//! the rows into kinds.
+//! The detection works in any language: a text that several differently named rows share, and that other rows lack, is
+//! taken to be a category.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,11 @@ use crate::calendar::entry::{Entry, Field, Reading, assigned, question};
 use crate::calendar::words::{self, Mark, NEUTRAL, normal};
 use xcron_types::text::{counted, escaped};
 
-/// The most kinds or regions that a question lists.
+/// Maximum number of kinds or regions listed in one error message.
 const LISTED_MAX: usize = 60;
 
-/// Removes the entries of other regions, and returns how many there were.
+/// Keeps the entries that apply in the regions of `--region`, and returns how many were removed. Fails if the file
+/// needs that flag and it is missing.
 pub(super) fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Result<usize, String> {
     if entries
         .iter()
@@ -68,7 +70,8 @@ pub(super) fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Res
     Ok(before - entries.len())
 }
 
-/// The fields that sort the rows into kinds.
+/// Finds the fields whose unrecognised values seem to divide the rows into categories, such as a type column in an
+/// unknown language.
 fn sorting_fields(entries: &[Entry]) -> BTreeSet<Field> {
     let mut groups = BTreeMap::<_, Vec<&Entry>>::new();
     for entry in entries {
@@ -85,7 +88,7 @@ fn sorting_fields(entries: &[Entry]) -> BTreeSet<Field> {
         *filled.entry(field).or_default() += rows.len();
     }
     let sorting = groups.iter().filter(|((field, _), rows)| {
-        // "Spring Festival, day 2" is not another name than "Spring Festival, day 1".
+        // Ignore digits, so that "Spring Festival, day 1" and "Spring Festival, day 2" count as one name.
         let names: BTreeSet<_> = rows
             .iter()
             .map(|row| row.names.concat().replace(char::is_numeric, ""))
@@ -99,7 +102,7 @@ fn sorting_fields(entries: &[Entry]) -> BTreeSet<Field> {
     sorting.map(|((field, _), _)| field.clone()).collect()
 }
 
-/// Marks the entries that differ from the others in a way that is not understood.
+/// Flags as ambiguous the entries that differ from the others in a way that the import does not understand.
 pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
     let is_weekend = |entry: &Entry| {
         entry
@@ -116,7 +119,8 @@ pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
     };
     let (marks_holidays, has_public) = (holidays().next().is_some(), holidays().any(|entry| !is_bank(entry)));
     let is_mixed = entries.iter().any(|entry| entry.kind != entries[0].kind);
-    // "Not a holiday" means work if it is only on weekends, or in a list of all days. Otherwise it may mean an observance.
+    // "Not a holiday" means a workday if it appears only on weekends, or in a list of all days. Otherwise it may mean
+    // an observance.
     let denied_weekdays = entries
         .iter()
         .filter(|entry| is_denied(entry) && !is_weekend(entry))
@@ -131,7 +135,7 @@ pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
     for entry in entries {
         let is_unmarked = entry.mark.is_none();
         let text = entry.unread.iter().find(|(field, text)| {
-            // A long text tells of customs and of other days.
+            // Look for suspicious words only in short texts. Long ones describe customs and mention other days.
             let may_mean_work = is_weekend(entry) && !text.contains(char::is_numeric) && !text.contains("调休");
             (is_unmarked || entry.mark == Some(Mark::Off) && matches!(field, Field::Column(_)))
                 && !text.is_empty()
@@ -174,7 +178,7 @@ fn weekend_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>
     dates.into_keys().cloned().collect()
 }
 
-/// Applies `--kind` and `--as`, and asks about all kinds that are still unclear.
+/// Applies `--kind` and `--as` to the entries. Fails with a list of the kinds of rows that are still ambiguous.
 pub(super) fn settle(entries: &mut [Entry], reading: &Reading) -> Result<(), String> {
     let (mut unclear, mut used) = (
         BTreeMap::<String, (u64, String)>::new(),
@@ -216,7 +220,7 @@ pub(super) fn settle(entries: &mut [Entry], reading: &Reading) -> Result<(), Str
          If a whole column is not understood, pass --column HEADING=region or HEADING=ignore instead.",
         lines.collect::<Vec<_>>().concat()
     );
-    // Skipping is the safer example for a rare kind, because the import lists every skipped row.
+    // Suggest `skip` for a rare kind. That is the safer choice, because the import lists every skipped row.
     let is_usual = first == "unmarked" || *count * 2 > entries.len() as u64;
     Err(question(
         &text,

@@ -18,7 +18,7 @@ pub(super) fn read(text: &str, reading: &Reading, skipped: &mut Vec<String>) -> 
     for record in reader.from_reader(text.as_bytes()).records() {
         let record = record.map_err(|error| error.to_string())?;
         let cells: Vec<&str> = record.iter().collect();
-        // The reader's position is before the blank lines that it has skipped.
+        // The CSV reader reports the position before any blank lines that it skipped, so add those to the line number.
         let blank = |from: u64| {
             text.bytes()
                 .skip(usize::try_from(from).unwrap_or(usize::MAX))
@@ -29,7 +29,7 @@ pub(super) fn read(text: &str, reading: &Reading, skipped: &mut Vec<String>) -> 
         if cells.iter().all(|cell| cell.is_empty()) || cells[0].starts_with('#') {
             continue;
         }
-        // Below a full line of headings, a line without a date is a faulty row, and not a further title.
+        // After a complete header row, a line without a date is an invalid data row, and not another title.
         let is_heading = |cell: &str| words::column(cell) != Column::Other || words::is_in("date 日期", cell);
         let is_row = headings.len() > 1
             && headings.iter().all(|cell| !cell.is_empty())
@@ -41,7 +41,7 @@ pub(super) fn read(text: &str, reading: &Reading, skipped: &mut Vec<String>) -> 
                 .iter()
                 .any(|cell| read_date(cell, reading.date_format.as_deref()).is_some() || is_meant_as_date(cell))
         {
-            // It may be a row whose date is in a form that is not read.
+            // Report a skipped line that has digits: it may be a data row with an unsupported date format.
             if cells.iter().any(|cell| cell.contains(char::is_numeric)) {
                 skipped.push(format!(
                     "line {}: it has no date, such as 2027-01-05 (see --date-format)",

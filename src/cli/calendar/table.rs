@@ -1,4 +1,4 @@
-//! Reads rows whose cells have headings: those of a CSV file, and the objects of a JSON file. No I/O.
+//! Converts table rows, from CSV lines or JSON objects, into calendar entries. No I/O.
 
 use jiff::ToSpan;
 use xcron_types::json::Date;
@@ -7,15 +7,15 @@ use crate::calendar::columns::{self, Row, is_meant_as_date};
 use crate::calendar::entry::{End, Entry, Field, Reading, end_question, question, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
-/// A longer text is a description, whatever its heading.
+/// Longest cell that can be a category label. A longer one is treated as free text, whatever its heading.
 const LABEL_BYTES_MAX: usize = 80;
-/// Each date gets a copy of its row, so their number is bounded.
+/// Maximum number of dates in one row. This bounds memory use, because each date gets a copy of the row.
 const DATES_PER_ROW_MAX: usize = 31;
 
 pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String> {
     let format = columns::date_format(rows, reading)?;
     let roles = columns::roles(rows, reading, format)?;
-    // If a column marks the holidays, a row with nothing in it may be something else.
+    // Find a column that marks holidays. A row that leaves this column empty may not be a holiday.
     let marking = rows.iter().flat_map(|(_, cells)| cells).find(|(heading, cell)| {
         roles[heading.as_str()] == Column::Of(Mark::Off)
             && !words::is_in("isoffday isholiday", heading)
@@ -57,7 +57,8 @@ pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String
     Ok(entries.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
-/// Ends are inclusive if the lengths say so, or if more rows end on their first day than on the next. Anything else is a question.
+/// Infers that end dates are inclusive if a duration column confirms it, or if more rows end on their start date than
+/// on the day after. Otherwise fails and asks for `--end`.
 fn proven_end(rows: &[Cells]) -> Result<End, String> {
     let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.last?)));
     let days = |first: Date, last: Date| (last.0 - first.0).get_days();
@@ -83,22 +84,22 @@ fn is_country(heading: &str) -> bool {
     words::normal(heading).starts_with("country")
 }
 
-/// The cells of one row, as far as they have been read.
+/// Accumulates the values of one row while its cells are being parsed.
 #[derive(Default)]
 struct Cells {
     entry: Entry,
     /// Whether the table has a column that names regions.
     has_regions: bool,
-    /// Each date, with the mark that its heading gives it.
+    /// The row's dates, each with the kind of day that its column heading implies, if any.
     dates: Vec<(Date, Option<Mark>)>,
-    /// A cell that looks like a date, but cannot be read.
+    /// The error for the first cell that looks like a date but cannot be parsed. Reported if the row has no valid date.
     bad_date: Option<String>,
     observed: Option<Date>,
     last: Option<Date>,
     length: Option<u16>,
-    /// The mark from a column with yes and no.
+    /// The kind of day according to a yes/no column, such as `is_holiday`.
     flag: Option<Mark>,
-    /// The mark from a cell in words.
+    /// The kind of day according to a descriptive cell, such as "public holiday".
     kind: Option<Mark>,
 }
 
@@ -147,7 +148,7 @@ impl Cells {
                 self.add_mark(Mark::Ordinary, &labelled);
             }
             (Column::Of(mark), _, Some(is_yes)) => {
-                // A Sunday is no holiday and no workday.
+                // If several yes/no columns disagree, the day is off: a Sunday has "no" under both holiday and workday.
                 let is_off = is_yes == (mark == Mark::Off) || self.flag == Some(Mark::Off);
                 self.flag = Some(if is_off { Mark::Off } else { Mark::Worked });
                 self.entry.kind.get_or_insert_with(|| {
@@ -163,7 +164,7 @@ impl Cells {
             (Column::Of(_), ..) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
                 return Err(no_date(cell));
             }
-            // Only the heading "holiday" also stands above names.
+            // Other text in these columns is ambiguous, except under a heading such as "holiday", where it is the name.
             (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
                 if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
             {
@@ -180,7 +181,7 @@ impl Cells {
         }
         match (column, words::mark_of_list(cell)) {
             (Column::Name | Column::Of(_), _) => self.entry.names.push(cell.to_owned()),
-            // A holiday of regional law that names no region applies in all of them.
+            // A regional holiday whose region cell is empty applies in all regions, so ignore the label.
             (Column::Other, Some(Mark::Regional)) if self.has_regions => {}
             (_, Some(mark)) => {
                 self.entry.is_typed |= column != Column::Remark;
@@ -198,7 +199,7 @@ impl Cells {
         }
     }
 
-    /// A restriction, such as "half day", outweighs "public holiday" in another cell.
+    /// Records the row's kind of day. A restriction such as "half day" overrides "public holiday" in another cell.
     fn add_mark(&mut self, mark: Mark, kind: &str) {
         if self.kind.is_none() || mark != Mark::Off && matches!(self.kind, Some(Mark::Off | Mark::Regional)) {
             self.kind = Some(mark);
@@ -238,7 +239,7 @@ impl Cells {
         };
         let entry = |(first, headed): (Date, Option<Mark>)| Entry {
             spans: vec![(first, if first == start { last } else { first })],
-            // "Holidays" is also the title of lists that mark some of their dates otherwise.
+            // For a single date, the heading "Holidays" proves nothing: such lists often include other kinds of days.
             mark: if self.dates.len() == 1 {
                 stated.or(headed.filter(|mark| *mark != Mark::Off))
             } else {

@@ -1,24 +1,24 @@
-//! The headings and markers that calendar files use. Only a whole heading, cell or part of a name decides what a date is. A word within
-//! a longer text can make a row unclear, and nothing more.
+//! The vocabulary of column headings and day markers in calendar files. Only an exact match of a heading, a cell or a
+//! delimited part of a name classifies a date. A match inside a longer text can only flag the row as ambiguous.
 //!
-//! The lists are separated by spaces, and in the form of [`normal`].
+//! Each word list is a space-separated string of words in the form that [`normal`] returns.
 
-/// What a file says of a date.
+/// How a calendar file classifies a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     Off,
     Worked,
-    /// It is one of a list of all business days.
+    /// A business day in a file that lists all business days, such as an exchange's trading days.
     Listed,
-    /// An observance or a short day.
+    /// An observance or a shortened working day, which is not a day off.
     Ordinary,
-    /// It is a holiday in regions that the marker does not name.
+    /// A holiday in some regions only. The marker itself does not say which.
     Regional,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
-    /// Its dates have this mark, or its "yes" gives it.
+    /// A column that assigns this kind of day, either to the dates in it or to the rows where it says "yes".
     Of(Mark),
     IsPublic,
     IsNational,
@@ -101,18 +101,18 @@ const MARKS: [(Mark, &str); 4] = [
     ),
 ];
 
-/// The kind of a row with "no" in a column of holidays.
+/// The `--kind` label for a row that has "no" in a holiday column.
 pub(super) const NO_HOLIDAY: &str = "not a holiday";
-/// Texts that many holidays share without being another kind of day.
+/// Annotations that many holidays share, and that do not indicate a different kind of day.
 pub(super) const NEUTRAL: &str = "observed substituteday fullday";
-/// Days that calendars for phones list beside the holidays, and that hardly any bank takes off.
+/// Observances that phone calendars list beside public holidays, but on which hardly any bank closes.
 const CUSTOMS: &str = "valentinesday halloween mothersday fathersday groundhogday aprilfoolsday taxday palmsunday ashwednesday muttertag \
     valentinstag aschermittwoch rosenmontag 母亲节 父亲节 情人节 元宵节 七夕 七夕节 教师节 植树节 立春 大寒 母の日 節分";
 const WORK_WORDS: &str = "workday working open makeup 补班 補班 上班 工作日 调休 出勤 営業";
 const DOUBT_WORDS: &str =
     "observance earlyclos closesearly closeearly halfday halfworking regional optional notapublicholiday 半天 半日";
 
-/// In lower case, and only letters and digits.
+/// Normalises text for comparison by lowercasing it and keeping only letters and digits.
 pub(super) fn normal(text: &str) -> String {
     xcron_types::text::plain(text)
         .chars()
@@ -145,7 +145,7 @@ pub(super) fn mark(cell: &str) -> Option<Mark> {
     MARKS.iter().find(|(_, list)| is_in(list, cell)).map(|(mark, _)| *mark)
 }
 
-/// The mark of a list such as `Public,Bank`. A day off outweighs the other items.
+/// The kind of day for a comma-separated list such as `Public,Bank`. An item that means a day off takes precedence.
 pub(super) fn mark_of_list(list: &str) -> Option<Mark> {
     list.split(',').filter_map(mark).min_by_key(|mark| *mark != Mark::Off)
 }
@@ -156,14 +156,15 @@ pub(super) fn yes_or_no(cell: &str) -> Option<bool> {
     (is_yes || is_in("false no n 0 falsch nein faux non falso 否", cell)).then_some(is_yes)
 }
 
-/// The parts of `元旦（休）`, `国庆节 补班` or `Epiphany (regional holiday)`.
+/// Splits a name such as `元旦（休）`, `国庆节 补班` or `Epiphany (regional holiday)` at brackets and other separators.
 pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
     let has_spaced_words = !name.contains(|c| ('\u{4e00}'..='\u{9fff}').contains(&c));
     name.split(move |c: char| "()（）[]【】「」:：,，".contains(c) || c == ' ' && !has_spaced_words)
         .flat_map(|part| part.split(" - "))
 }
 
-/// The marker that is set off in a name. On other days than the weekend, one for work is a remark about another date.
+/// Finds the kind of day in a delimited part of a name, such as "(regional holiday)". A workday marker counts only on a
+/// weekend, because on other days it refers to another date.
 pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
     let names_a_date = name.contains('月');
     let is_make_up =
@@ -173,7 +174,7 @@ pub(super) fn mark_in_name(name: &str, is_weekend: bool) -> Option<Mark> {
     first.filter(|mark| *mark != Mark::Worked || is_weekend && !names_a_date)
 }
 
-/// Whether a text speaks of other days: of a length, as in `共7天`, or of a make-up day.
+/// Whether a text mentions further days: a duration, as in `共7天` (seven days in all), or a make-up workday.
 pub(super) fn names_other_days(text: &str) -> bool {
     let has_length = !text.contains('第')
         && text
@@ -184,7 +185,7 @@ pub(super) fn names_other_days(text: &str) -> bool {
     has_length || text.contains('月') && has_any("上班 补班 補班", text)
 }
 
-/// Whether a name suggests that its date may be no holiday.
+/// Whether a name suggests that its date may not be a full, nationwide day off.
 pub(super) fn is_doubtful(name: &str, is_weekend: bool) -> bool {
     let is_code = |word: &&str| (2..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
     let names_regions = name

@@ -61,7 +61,7 @@ pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Resu
     show.done("cluster", &request.raw().await?.body, message)
 }
 
-/// There may be millions, so nothing is collected.
+/// Prints the overdue runs page by page, because there may be millions.
 async fn list(api: &Api, show: Show) -> anyhow::Result<()> {
     let (mut query, mut count) = (OverdueQuery::default(), 0);
     loop {

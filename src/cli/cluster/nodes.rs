@@ -14,9 +14,9 @@ use xcron_cluster::admin::zone_warning_for_drain;
 use xcron_types::cluster::{ClusterStatus, NamedStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// `--wait` gives up after this many polls in a row that show nothing.
+/// `--wait` gives up after this many consecutive polls that fail or cannot determine the node's state.
 const FAILED_POLLS_MAX: u32 = 30;
-/// Digits of a whole node id.
+/// The number of hexadecimal digits in a full node id.
 const ID_DIGITS: usize = 16;
 
 pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
@@ -37,7 +37,7 @@ pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> an
 pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
     let is_whole = prefix.len() == ID_DIGITS && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
     let id = match resolve(&api.lookup().cluster_with_names().await?, prefix, false) {
-        // A node that was removed before is no longer listed.
+        // Accept a full id that is not listed, because the node may have been removed already.
         Err(_) if is_whole => prefix.to_owned(),
         found => found?,
     };
@@ -53,7 +53,7 @@ pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> a
     Ok(())
 }
 
-/// The id of the node that `text` means. A name comes before a prefix of an id.
+/// Resolves a node name or an id prefix to the full node id. A matching name takes precedence.
 fn resolve(named: &NamedStatus, text: &str, prefers_alive: bool) -> anyhow::Result<String> {
     match named.id_of(text, prefers_alive) {
         Ok(Some(id)) => Ok(id.to_owned()),
@@ -62,7 +62,7 @@ fn resolve(named: &NamedStatus, text: &str, prefers_alive: bool) -> anyhow::Resu
     }
 }
 
-/// The id of the only node that starts with `prefix`.
+/// Returns the node id that starts with `prefix`. Fails unless exactly one does.
 fn find(status: &ClusterStatus, prefix: &str) -> anyhow::Result<String> {
     let mut matching = status.node_ids().into_iter().filter(|id| id.starts_with(prefix));
     let (exit, message) = match (matching.next(), matching.next()) {
@@ -83,7 +83,7 @@ async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
     loop {
         sleep(POLL_INTERVAL).await;
         let status = match api.lookup().cluster().await {
-            // The node that is polled may be the drained one, or may be restarting.
+            // Tolerate errors for a while: the node being polled may be the drained one, or may be restarting.
             Err(_) if failures < FAILED_POLLS_MAX => {
                 failures += 1;
                 continue;

@@ -6,13 +6,13 @@ use crate::output::table::{Column, Table};
 use xcron_runtime::version;
 use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
 
-/// Digits of a node id where several share a cell.
+/// Node ids are shortened to this many digits in tables that list several in one cell.
 const ID_DIGITS: usize = 8;
 
 struct NodeRow {
     node: NodeStatus,
     name: Option<String>,
-    /// The highest lag among the groups that the node leads.
+    /// The highest replication lag among the Raft groups that the node leads. `None` if it leads none.
     lag: Option<u64>,
 }
 
@@ -26,12 +26,12 @@ const NODES: Table<NodeRow> = Table {
         Column::text("leads", |row: &NodeRow| row.node.led.to_string()),
         Column::text("copies", |row: &NodeRow| count(row.node.replicas)),
         Column::text("lag", |row: &NodeRow| or_dash(row.lag)),
-        // The offset of a dead node is outdated.
+        // Hide the clock offset of a dead node, because it is outdated.
         Column::text("clock ms", |row: &NodeRow| {
             or_dash(row.node.alive.then_some(row.node.clock_offset_ms))
         }),
         Column::id("health", |row: &NodeRow| health(&row.node).to_owned()),
-        // The last, so that the other columns keep their places for scripts.
+        // Keep this optional column last, so that scripts find the others at fixed positions.
         Column::id("name", |row: &NodeRow| or_dash(row.name.as_ref())),
     ],
     id: |row| row.node.id.clone(),
@@ -55,7 +55,8 @@ pub(super) const GROUPS: Table<GroupStatus> = Table {
     if_empty: "no groups",
 };
 
-/// How a group differs from its plan. Each string is a list of nodes.
+/// The pending changes to a Raft group's placement. The strings list the nodes that will gain a replica, lose one, or
+/// become leader.
 struct Move {
     group: u16,
     gain: String,
@@ -74,7 +75,7 @@ const MOVES: Table<Move> = Table {
     if_empty: "no moves",
 };
 
-/// A summary, the problems, and the nodes.
+/// Formats the cluster status: a summary line, any problems, and the table of nodes.
 pub(crate) fn nodes_table(status: &ClusterStatus, names: &BTreeMap<String, String>, is_wide: bool) -> String {
     let row = |node: &NodeStatus| {
         let led = status
@@ -119,7 +120,7 @@ fn health(node: &NodeStatus) -> &str {
     }
 }
 
-/// One line for each build that live nodes run.
+/// Lists the xcron builds that the live nodes run, one line per build.
 pub(super) fn builds(status: &ClusterStatus) -> String {
     let mut builds: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for node in status.nodes.iter().filter(|node| node.alive) {
@@ -138,7 +139,7 @@ pub(super) fn builds(status: &ClusterStatus) -> String {
 }
 
 pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
-    // A dead node does not lead before it is back.
+    // Show a planned leader only if it is alive, because a dead node cannot take over.
     let is_alive = |id: &String| status.nodes.iter().any(|node| node.id == *id && node.alive);
     let moves = status.groups.iter().map(|group| {
         let members = group.voters.iter().chain(&group.learners);

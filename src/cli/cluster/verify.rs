@@ -10,7 +10,7 @@ use crate::print;
 use xcron_types::cluster::{ReplicaResult, Verification, VerifyQuery};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How many more polls wait for groups without a leader, which an election soon gives them.
+/// Number of extra polls when only leaderless groups remain unverified, to give their elections time to finish.
 const POLLS_WITHOUT_WORK_MAX: u32 = 20;
 
 pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {

@@ -1,4 +1,5 @@
-//! `xcron dev --demo`: a shop's three stories, as real tasks with real receivers, so that the dashboard has something to show.
+//! `xcron dev --demo`: fills the dashboard with a sample shop's order timeouts, price changes and nightly clearing, as
+//! real tasks with real receivers.
 
 mod services;
 
@@ -18,15 +19,16 @@ use xcron_types::tasks::{BackfillRequest, PauseRequest, TouchRequest};
 
 const ZONE: &str = "Asia/Shanghai";
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The days of the clearing's history, which a backfill makes.
+/// Number of past days that are backfilled to give the clearing task a history.
 const HISTORY_DAYS: u64 = 14;
 const PRICES: u32 = 400;
-/// Orders that are waiting at the start, and the time between two new ones. Nine in ten are paid a little later.
+/// Number of order timeouts created at startup. After that, an order arrives every `ORDER_INTERVAL`, and nine in ten
+/// are paid a little later.
 const ORDERS: u64 = 300;
 const ORDER_INTERVAL: Duration = Duration::from_millis(500);
 const PAID_AFTER_ORDERS: u64 = 20;
 
-/// Creates everything, and keeps the orders coming until the runtime ends.
+/// Creates the demo's receivers and tasks, and keeps creating orders in the background until the runtime ends.
 pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let client = Client::builder().endpoints(apis).build()?;
     let (services, now_ms) = (Services::start(apis, client.clone())?, clock.wall_ms());
@@ -72,7 +74,7 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
             "callback": {"url": format!("{}/price", services.shop), "body": {"sku": 4_700 + sku, "cents": 999}},
         })
     };
-    // Seconds since the epoch give each start its own numbers.
+    // Derive the order numbers from the clock, so that each start of the demo uses different ones.
     let first = now_ms / 1_000 % 1_000_000 * 10;
     let waiting = (0..ORDERS).map(|number| order(&services.shop, first + number, 10 + number * 6));
     let tasks = (0..PRICES)
@@ -84,7 +86,8 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Two bank files, their clearing and the monthly statement, from the start of last month. One file of its last day is late.
+/// Creates dependent tasks with periods from the start of last month: two daily bank files, their clearing, and a
+/// monthly statement. One bank file fails on the month's last day.
 async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
     let late = today.first_of_month().yesterday()?;
     let daily = json!({"unit": "day", "first": late.first_of_month().to_string(), "catch_up": 100});
@@ -117,7 +120,7 @@ async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> an
             .json(task.to_string())
             .revive()
             .await?;
-        // Its first due time catches up, so nobody should have to wait for it.
+        // Make the task due now, so that it catches up on its past periods at once.
         client
             .touch_task(
                 id,
@@ -131,7 +134,7 @@ async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> an
     Ok(())
 }
 
-/// A body keeps its text, so it is read from text.
+/// Converts JSON to a `NewTask` by way of a string, because the callback body is kept as raw JSON text.
 fn new_task(json: &Value) -> serde_json::Result<NewTask> {
     serde_json::from_str(&json.to_string())
 }
@@ -221,7 +224,8 @@ fn order(shop: &str, number: u64, after_secs: u64) -> Value {
     })
 }
 
-/// A request that fails, for example while a node is killed, is one order more or less.
+/// Creates order timeouts forever, and deletes most of them as if paid. Errors, as when a node is killed, are ignored,
+/// because one order more or less does not matter.
 async fn take_orders(client: Client, shop: String, first: u64) {
     for number in first.. {
         if let Ok(task) = new_task(&order(&shop, number, 30 * 60)) {

@@ -64,7 +64,7 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// The errors of a backup name `--until`, which this command calls `--deleted-since`.
+/// Rewords a restore error for `xcron export`, where the flag `--until` is called `--deleted-since`.
 fn with_own_flag(error: &anyhow::Error) -> CliError {
     let text = explain(error).0.replace("--until", "--deleted-since");
     let text = text.replace(

@@ -1,5 +1,5 @@
-//! Imports the ledgers that do not arrive together with their task: retired ones, those with former holidays, and those whose id is
-//! in use.
+//! Imports the period ledgers that need a request of their own: retired ledgers, ledgers with former holidays, and
+//! ledgers whose task id already exists in the cluster.
 
 use serde::Deserialize;
 
@@ -34,14 +34,15 @@ impl Ledger {
 pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bool)]) -> anyhow::Result<()> {
     for (_, ledger, has_task) in ledgers {
         if *has_task && !ledger.content.former_holidays.is_empty() {
-            // Creating the task meets the same conflict, and reports it.
+            // Ignore a refusal: creating the task will run into the same conflict and report it.
             let _refused = send(ledger.request(client)).await?;
         }
     }
     Ok(())
 }
 
-/// Adds the results of the ledgers to `results`, which has those of the same part's tasks.
+/// Imports the ledgers that have no task, or whose task was refused because its id is taken, and updates the batch's
+/// `results`. Each tuple is the display name, the ledger, and whether the export has its task.
 pub(super) async fn import(
     client: &Client,
     ledgers: Vec<(String, Ledger, bool)>,

@@ -1,4 +1,4 @@
-//! Imports flows and quotas. Limits that the cluster has already stay as they are.
+//! Imports flows and quotas. Limits that are already set in the cluster are never overwritten.
 
 use std::time::Duration;
 
@@ -12,13 +12,14 @@ use xcron_types::flows::{Flow, FlowLimits, FlowWriteQuery, PauseFlow};
 use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 use xcron_types::namespaces::SetQuota;
 
-/// Every node knows the new limits of a flow after this time: each reads them once a second.
+/// Time after which every node knows a flow's new limits. Each node reloads them once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);
 
-/// The reason if the limits are not as exported afterwards.
+/// The result of importing one setting. `Err` explains why the cluster still differs from the export.
 pub(super) type Outcome = Result<(), String>;
 
-/// A pause is imported even if the flow has other limits here. It is an error if that fails: the flow's tasks would run.
+/// Imports a flow's limits and pause. The pause is imported even if the flow has different limits in this cluster. A
+/// failed request aborts the whole import, because the flow's tasks would otherwise run unchecked.
 pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
     let name = &flow.name;
     let read = async |request: Request<Flow>| {
@@ -30,7 +31,7 @@ pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<
             )
         })
     };
-    // Release 0.1.0 has stored names of any length.
+    // Ask the node to accept an overlong name, because release 0.1.0 stored names of any length.
     let imported = FlowWriteQuery {
         imported: (name.len() > FLOW_NAME_BYTES_MAX).then_some(true),
     };
@@ -55,7 +56,7 @@ pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<
 }
 
 pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Outcome> {
-    // A namespace and the default quota both have this field.
+    // The responses for a namespace and for the default quota both have `quota`, so one type decodes both.
     #[derive(Deserialize)]
     struct Current {
         quota: FullQuota,

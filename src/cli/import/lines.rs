@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use xcron_core::export::{LINE_V1, LimitLine};
 use xcron_types::text_file::BYTE_ORDER_MARK;
 
-/// Longest line in bytes: a task whose body has the largest size and is all escapes.
+/// Maximum length of an export line. It fits a task with the largest body, even if every character is escaped.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Lines<R> {
@@ -33,7 +33,7 @@ impl Line {
     }
 }
 
-/// The context for an error in the line with this number.
+/// The error context for an invalid line with this line number.
 pub(super) fn invalid(number: u64) -> String {
     let advice = if number == 1 {
         "for a crontab or dkron's jobs, pass --from"
@@ -65,7 +65,7 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(Line { number, text, head }))
     }
 
-    /// Adds the next line to `text`. `false` at the end of the input.
+    /// Appends the next line to `text`. Returns `false` at the end of the input.
     fn read_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
         self.line += 1;
         let mut input = self.input.by_ref().take((LINE_BYTES_MAX + 1 - text.len()) as u64);
@@ -82,7 +82,8 @@ impl<R: BufRead> Lines<R> {
         Ok(read > 0)
     }
 
-    /// Reads on until `text` is a whole object: release 0.1.0 has written the line breaks of a body as they are.
+    /// Parses `text`, appending further lines until the JSON object is complete. Release 0.1.0 exported the line breaks
+    /// in a body unchanged, so one task can span several lines.
     fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
         loop {
             match LimitLine::from_json(text) {

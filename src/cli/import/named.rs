@@ -1,4 +1,4 @@
-//! Imports calendars, channels and alert rules. Those that the cluster has already stay as they are.
+//! Imports calendars, channels and alert rules. Existing ones are never overwritten.
 
 use crate::import::limits::Outcome;
 use crate::import::requests::send;
@@ -21,7 +21,7 @@ pub(super) async fn import(client: &Client, Named { kind, line, owner }: &Named)
     Ok(match send(get.param("namespace", &line.namespace)).await? {
         Ok(found) => {
             let (found, definition) = resource::split(kind, found.as_str())?;
-            // No response has the secrets of a channel, so only its target can be compared.
+            // The API never returns a channel's secrets, so compare its target in their place.
             let has_moved = matches!((kind.put)(String::new(), wanted), Ok(Edit::PutChannel(_, new)) if Some(&new.target) != found.target.as_ref());
             let is_same = !has_moved && (kind.normalize)(wanted).is_ok_and(|wanted| wanted == definition);
             is_same

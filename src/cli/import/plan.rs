@@ -1,4 +1,4 @@
-//! The table that an import of foreign jobs shows before it changes anything. No I/O.
+//! Formats the preview that an import from a crontab or dkron shows before it changes anything. No I/O.
 
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
@@ -9,7 +9,7 @@ use xcron_types::explain::Preview;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::text::escaped;
 
-/// What would be created or updated, and what not.
+/// Formats the table of tasks to create, update or keep, followed by notes and by the jobs that cannot be imported.
 pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> String {
     let (mut text, mut differing, mut notes) = (String::new(), 0, Vec::new());
     if !found.jobs.is_empty() {
@@ -65,7 +65,7 @@ fn list(heading: &str, entries: &[(String, String)]) -> String {
     entries.iter().fold(format!("{heading}:\n"), line)
 }
 
-/// The next runs where the job comes from, those in xcron, and whether they differ.
+/// Returns the job's next run times in the source scheduler, its next run times in xcron, and whether they differ.
 fn next_runs(job: &Job, Preview { next, .. }: &Preview) -> (String, String, bool) {
     let local: Vec<String> = next
         .iter()
@@ -74,7 +74,7 @@ fn next_runs(job: &Job, Preview { next, .. }: &Preview) -> (String, String, bool
     let local = local.join("\n");
     match &job.dues_ms {
         None => ("counted from its start".to_owned(), local, false),
-        // The same instants are easier to read in their zone.
+        // If the times match, show both columns in the task's time zone, which is easier to read than UTC.
         Some(old) if old.iter().copied().eq(next.iter().map(|due| due.at.as_millis())) => (local.clone(), local, false),
         Some(old) => (
             old.iter().map(|due| rfc3339_ms(*due)).collect::<Vec<_>>().join("\n"),

@@ -1,4 +1,5 @@
-//! What an import does besides creating tasks, so that they go on where the exported ones were.
+//! Makes imported tasks continue where the exported ones stopped, by restoring their next run and raising the cluster's
+//! generation numbers.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use crate::import::requests::{self, Imported, SINGLE_AT_ONCE, within};
 use xcron_client::Client;
 use xcron_core::export::{Loss, PlannedTask};
 
-/// Without it the tasks are still imported: a team's token, or an older cluster, cannot do this.
+/// Raises the cluster's generation numbers, so that receivers that check `xcron-generation` accept the imported tasks.
+/// A refusal is only a warning, because a namespace's token or an older cluster cannot do this.
 pub(super) async fn raise_generations(client: &Client) {
     if let Err(error) = client.raise_generations().await
         && error.status().is_some()
@@ -22,7 +24,8 @@ pub(super) async fn raise_generations(client: &Client) {
     }
 }
 
-/// Creates the tasks of a part. Those whose next run is not the exported one are added to its losses.
+/// Creates one batch of tasks, and restores their next run times. Tasks whose next run still differs from the export
+/// are added to `part.losses`.
 pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<Imported>> {
     let planned: BTreeMap<_, _> = part
         .tasks
@@ -49,7 +52,7 @@ pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Re
 
 async fn is_positioned(client: &Client, task: &PlannedTask) -> bool {
     let Some(position) = &task.position else { return true };
-    // An older cluster lacks this route, and may have the right time anyway.
+    // Ignore errors: an older cluster lacks this route, but may have computed the right time anyway.
     drop(within(task, client.position_task(&task.id, position)).await);
     let found = within(task, client.get_task(&task.id)).await;
     found.is_ok_and(|found| found.next_due_at == Some(position.next_due_at))

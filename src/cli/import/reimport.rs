@@ -1,4 +1,5 @@
-//! Finds the tasks that a crontab's last import has made, so that an edited line updates its task. No I/O.
+//! Matches crontab lines with the tasks of an earlier import, so that an edited line updates its task instead of
+//! creating a second one. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,32 +11,33 @@ use crate::task::body::replacing;
 use xcron_core::task::secret::masked;
 use xcron_types::task::{CallbackPatch, Definition, DefinitionPatch, Schedule};
 
-/// The label that names the crontab of a task.
+/// The task label that records which crontab the task was imported from.
 const LABEL: &str = "crontab";
 
-/// A task that some crontab's import has made for this URL.
+/// A stored task that an earlier crontab import created for the same callback URL.
 #[derive(Debug)]
 pub(super) struct Existing {
     id: String,
-    /// `None` for a task of a release that set no label.
+    /// The name of the task's crontab, from its label. `None` if it was imported by a release that set no label.
     source: Option<String>,
     command: String,
     body: Value,
     definition: Definition,
 }
 
-/// What becomes of the jobs that have a task, by its id: `None` if it stays as it is.
+/// The update for each crontab job that already has a task, by task id. `None` means that the task is unchanged.
 pub(super) type Updates = BTreeMap<String, Option<Update>>;
 
 #[derive(Debug)]
 pub(super) struct Update {
     pub(super) patch: DefinitionPatch,
-    /// What changes, for people.
+    /// Descriptions of the changes, for the import's preview.
     pub(super) changes: Vec<String>,
 }
 
 impl Existing {
-    /// `shells` has the commands of the worker's file, by job.
+    /// Recognises a task that a crontab import created for the URL `to`, and returns `None` for any other task.
+    /// `shells` maps the job names in the worker's configuration to their commands.
     pub(super) fn of(id: String, definition: Definition, to: &str, shells: &BTreeMap<String, String>) -> Option<Self> {
         let (_, digest) = id.rsplit_once('-')?;
         let (url, callback) = (to.replace("{id}", &id), &definition.callback);
@@ -64,7 +66,8 @@ impl Existing {
         job.task["schedule"]["cron"].as_str() == self.definition.schedule.cron.as_deref()
     }
 
-    /// Keeps what was added to the task after its import, such as a calendar.
+    /// Builds the patch that makes the task match its crontab line, or `None` if it already does. Settings that were
+    /// added after the import, such as a calendar, are kept.
     fn update(&self, job: &Job, source: &str) -> anyhow::Result<Option<Update>> {
         let (stored, mut patch, mut changes) = (&self.definition, DefinitionPatch::default(), Vec::new());
         let line: Schedule = serde_json::from_str(&job.task["schedule"].to_string())?;
@@ -109,10 +112,11 @@ impl Existing {
     }
 }
 
-/// Whether a task may be that of a job.
+/// A rule that tests whether an existing task corresponds to a crontab job.
 type Sign<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
 
-/// Gives each job the id of its task, if it has one, and notes the tasks that no line accounts for.
+/// Gives each crontab job the id of its existing task, if any, and returns the updates to make. Adds a note for each
+/// task of this crontab that no longer has a line.
 pub(super) fn reconcile(
     found: &mut Found,
     mut existing: Vec<Existing>,
@@ -121,7 +125,7 @@ pub(super) fn reconcile(
 ) -> anyhow::Result<Updates> {
     let is_ours = |task: &Existing| task.source.as_deref() == Some(source);
     let may_be_ours = |task: &Existing| is_ours(task) || task.source.is_none();
-    // From the surest sign to the weakest.
+    // The matching rules, most reliable first.
     let signs: [Sign<'_>; 5] = [
         &|job, task| task.id == job.id && task.has_command(job) && task.has_line(job),
         &|job, task| may_be_ours(task) && task.has_command(job) && task.has_line(job),
@@ -179,7 +183,8 @@ pub(super) fn reconcile(
     Ok(updates)
 }
 
-/// The task of an edited line keeps the id of the line as it was, which may come back.
+/// Returns `id`, with its hash suffix changed if it is taken. The task of an edited line keeps its original id, so a
+/// collision occurs when the original line is added again.
 fn free_id(id: &str, taken: &[String]) -> String {
     let (name, mut id) = (id.rsplit_once('-').map_or(id, |(name, _)| name), id.to_owned());
     while taken.contains(&id) {
@@ -205,7 +210,8 @@ mod tests {
 
     const TO: &str = "http://h/run/{id}";
 
-    /// What an import of `text` finds after one of `before`, which was named `main`. Also returns the ids of the first.
+    /// Imports `before` as the crontab `main`, and then `text` as `source`. Returns the task ids of the first import,
+    /// and the findings and updates of the second.
     fn again(before: &str, text: &str, source: &str) -> (Vec<String>, Found, Updates) {
         let setting = Setting {
             now_ms: 0,

@@ -77,7 +77,7 @@ impl Revive {
             complain(&format!("note: only the namespace {namespace} is selected"));
         }
         let tasks = std::iter::from_fn(|| self.next_selected(&mut lines, namespace).transpose());
-        // Nothing is sent after an invalid line.
+        // Stop at the first invalid line, so that no request is sent for later lines.
         let tasks = tasks.scan(false, |has_failed, task| {
             (!std::mem::replace(has_failed, task.is_err())).then_some(task)
         });
@@ -123,7 +123,8 @@ impl Revive {
         Ok(None)
     }
 
-    /// The inner error is about this task alone. The outer one would affect the remaining tasks too.
+    /// Asks the node to undo one task's delete. The inner error affects only this task. The outer error would affect
+    /// the remaining tasks too, and ends the command.
     async fn undelete(&self, client: &Client, task: &RevivableTask) -> anyhow::Result<Result<Undeleted, Problem>> {
         let mut query = UndeleteQuery::default();
         (query.revision, query.next_due_at) = (task.revision, task.next_due_at);
@@ -270,7 +271,8 @@ impl Report {
     }
 }
 
-/// The columns have fixed widths, so that millions of rows need no memory.
+/// Prints one row of the report. The columns have fixed widths, so that millions of rows can be printed without
+/// buffering.
 fn print_row([deleted_at, by, result, next, in_doubt, task]: [&str; 6]) -> anyhow::Result<()> {
     Ok(print(&format!(
         "{deleted_at:24}  {by:4}  {result:13}  {next:24}  {in_doubt:8}  {task}\n"

@@ -1,4 +1,5 @@
-//! `xcron import --from crontab --worker FILE`: the worker's file for the commands of a crontab, and what the user does next.
+//! `xcron import --from crontab --worker FILE`: writes a worker configuration with the crontab's commands, and lists
+//! the user's next steps.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,13 +22,13 @@ use xcron_types::text_file::{self, Comments};
 
 const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n";
 
-/// The file that is about to be written.
+/// A worker configuration file that has been prepared but not written yet.
 pub(super) struct WorkerFile {
     path: PathBuf,
     text: String,
-    /// The file of a previous import.
+    /// The file's current content, if an earlier import has written it.
     previous: Option<String>,
-    /// The command that gets the secret, if the cluster would not give it to this user.
+    /// The shell command with which an admin can fetch the signing secret. Set if the current token may not read it.
     secret_command: Option<String>,
 }
 
@@ -66,7 +67,7 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
     let url = Url::parse(to).map_err(|_| invalid())?;
     let port = url.port_or_known_default().ok_or_else(invalid)?;
     Ok(match url.host().ok_or_else(invalid)? {
-        // The worker speaks no TLS, so this is a proxy in front of it.
+        // The worker does not support TLS, so an HTTPS URL must belong to a proxy in front of it.
         _ if url.scheme() == "https" => DEFAULT_LISTEN,
         Host::Ipv4(ip) => (ip, port).into(),
         Host::Ipv6(ip) => (ip, port).into(),
@@ -75,7 +76,7 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
     })
 }
 
-/// The text of the file, if an import has written it. Another file is an error.
+/// Reads the worker file of an earlier import. Returns `None` if there is no file, and fails if no import wrote it.
 fn previous(path: &Path) -> anyhow::Result<Option<String>> {
     let name = path.display();
     match text_file::read(path, Comments::Trailing) {
@@ -93,7 +94,8 @@ fn previous(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// The command of each job in the file of a previous import. [`WorkerFile::prepare`] reports a file that cannot be read.
+/// Maps each job in the worker file of an earlier import to its shell command. Empty if the file cannot be read, which
+/// [`WorkerFile::prepare`] reports.
 pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
     let file: Option<toml::Table> = previous(path).ok().flatten().and_then(|text| text.parse().ok());
     let jobs = file.iter().filter_map(|file| file.get("jobs")?.as_table()).flatten();
@@ -101,7 +103,8 @@ pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// All jobs of a file run as one user. A crontab without a user column does not say whose it is.
+/// Refuses to add jobs to a worker file that may belong to another user, because all jobs of a file run as one user. A
+/// crontab without a user column does not reveal its owner.
 fn check_user(previous: &str, new: &Settings<'_>) -> anyhow::Result<()> {
     let Ok(old) = previous.parse::<toml::Table>() else {
         return Ok(());
@@ -128,7 +131,7 @@ fn check_user(previous: &str, new: &Settings<'_>) -> anyhow::Result<()> {
         .into())
 }
 
-/// Sets these commands, and keeps all other settings and jobs.
+/// Returns the worker file `text` with these jobs added or updated. All other settings and jobs are kept.
 fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
     fn table<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t mut toml::Table> {
         let entry = parent.entry(name).or_insert_with(|| toml::Table::new().into());
@@ -136,14 +139,14 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
             .as_table_mut()
             .with_context(|| format!("`{name}` must be a table"))
     }
-    // The library's own text quotes the line, which may hold the secret.
+    // Use only the error's message: its full text quotes the line, which may hold the secret.
     let old: toml::Table = text
         .parse()
         .map_err(|error: toml::de::Error| anyhow::anyhow!("{}", error.message()))?;
     let mut new = old.clone();
     for (id, command) in commands {
         let job = table(table(&mut new, "jobs")?, id)?;
-        // Without HOME, the crontab says nothing of the directory.
+        // `~` only means that the crontab sets no `HOME`, so keep a directory that the job already has.
         let is_kept = |name: &str| name == "directory" && command.directory == "~" && job.contains_key(name);
         let mut fields = toml::Table::try_from(command)?;
         fields.retain(|name, _| !is_kept(name));
@@ -157,7 +160,8 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
 }
 
 impl WorkerFile {
-    /// Fails if the worker would refuse the file, or if one that no import wrote is in its place.
+    /// Builds the worker file without writing it. Fails if the worker would refuse the result, or if `path` is an
+    /// existing file that no import wrote.
     pub(super) async fn prepare(path: &Path, to: &str, found: &Found, api: &Api) -> anyhow::Result<Self> {
         let secret = match api.lookup().get_secret(SIGNED_WITH).await.map_err(anyhow::Error::new) {
             Ok(response) => Some(response.secrets.join(" ")),
@@ -169,11 +173,11 @@ impl WorkerFile {
             listen: listen_address(to)?,
             origins: [Url::parse(api.url())?.origin().ascii_serialization()],
             ca_file: api.ca_file().map(std::path::absolute).transpose()?,
-            // Any secret will do to check the rest.
+            // A placeholder, so that the other settings can be validated.
             secret: Some("whsec_AAAA".to_owned()),
             secret_file: None,
             user: found.user.as_deref(),
-            // cron has no limit, and all lines may be due at once.
+            // Allow all jobs to run at once, because cron has no concurrency limit either.
             concurrency: found.jobs.len().clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
             jobs: commands.collect(),
         };
@@ -182,7 +186,7 @@ impl WorkerFile {
         settings.secret_file = secret_file.file_name().filter(|_| secret.is_none()).map(PathBuf::from);
         let mut secret_command = None;
         if secret.is_none() {
-            // A token that is not an admin's may have a namespace of its own.
+            // The current token may be bound to a namespace, which the admin's command must then name.
             let own = api.lookup().whoami().await.ok().and_then(|token| token.namespace);
             let namespace = api.told_namespace().map(str::to_owned).or(own);
             let flag = namespace.map_or(String::new(), |name| format!(" --namespace {name}"));
@@ -207,13 +211,14 @@ impl WorkerFile {
         })
     }
 
-    /// Only its owner can read the file: it has the secret.
+    /// Writes the file atomically, keeping the previous version as `.bak`. A new file is readable only by its owner,
+    /// because it contains the signing secret.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         let write = |path: &Path, text: &str| {
             let mut draft = tempfile::NamedTempFile::new_in(self.path.parent().unwrap_or(Path::new(".")))?;
             draft.write_all(text.as_bytes())?;
             draft.as_file().sync_all()?;
-            // The worker's user may own it by now.
+            // Keep the old file's owner and mode, because it may have been handed over to the worker's user.
             if let Ok(old) = fs::metadata(&self.path) {
                 std::os::unix::fs::fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
                 draft.as_file().set_permissions(old.permissions())?;

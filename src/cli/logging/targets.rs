@@ -1,7 +1,7 @@
-//! The targets of log events. Filters and log lines name a module by its path in the `xcron` library, such as `xcron::raft`,
-//! whichever crate has its code.
+//! Keeps `tracing` targets stable. Log filters and log lines use a module's published path, such as `xcron::raft`,
+//! whichever workspace crate contains its code.
 
-/// The published path of each module that logs, after `xcron::`, and the path of its code, after `xcron_`.
+/// Pairs of a published log target (without `xcron::`) and the actual module path (without `xcron_`).
 const TARGETS: &[(&str, &str)] = &[
     ("api", "server::http"),
     ("api::reference::routes", "server::http::routes"),
@@ -34,7 +34,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("wal", "storage::wal"),
 ];
 
-/// The setting `log.filter`, with a directive for the code of each module that it names.
+/// Extends the setting `log.filter`: each directive for a published target is repeated for the actual module paths.
 pub(super) fn filter(setting: &str) -> String {
     let named = setting
         .split(',')
@@ -42,11 +42,11 @@ pub(super) fn filter(setting: &str) -> String {
     let mut named: Vec<_> = named
         .map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len())))
         .collect();
-    // Of two directives for one target the later one counts, and that must be the more specific one.
+    // Put more specific targets last, because the later of two directives for one target wins.
     named.sort_by_key(|(target, _)| target.len());
     let mut directives = vec![setting.to_owned()];
     for (target, level) in named {
-        // A directive applies to every target that begins with its own.
+        // Directives match by prefix, so include every published target that starts with this one.
         let below = TARGETS.iter().filter(|(published, _)| published.starts_with(target));
         let within = TARGETS
             .iter()
@@ -58,10 +58,11 @@ pub(super) fn filter(setting: &str) -> String {
     directives.join(",")
 }
 
-/// A formatted event, with the published path as its target.
+/// Replaces the actual module path in a formatted log line with its published target.
 pub(super) fn published(event: &str) -> String {
     const IN_JSON: &str = "\"target\":\"xcron_";
-    // In JSON the target follows the fields; in text it precedes them. Neither place can hold a client's text.
+    // The target follows the fields in JSON, and precedes them in text. Search from that end, so that a client's text
+    // in a field is never mistaken for the target.
     let at = if event.starts_with('{') {
         event.rfind(IN_JSON).map(|at| at + IN_JSON.len() - "xcron_".len())
     } else {

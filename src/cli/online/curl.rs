@@ -40,7 +40,7 @@ impl Curl {
     fn command(&self, request: &Request<Bytes>) -> String {
         let (method, body) = (request.method(), String::from_utf8_lossy(request.body()));
         let mut words = vec!["curl -s".to_owned()];
-        // curl sends GET without a body, and POST with one.
+        // Omit `-X` where curl's default is right: GET without a body, and POST with one.
         if method != (if body.is_empty() { Method::GET } else { Method::POST }) {
             words.push(format!("-X {method}"));
         }

@@ -1,6 +1,6 @@
-//! Prints one object as lines of name and value, with nested fields as `schedule.cron`.
+//! Prints one object as lines of name and value, with dotted names such as `schedule.cron` for nested fields.
 //!
-//! It walks the server's JSON, so that a field which this build does not know is printed too.
+//! The input is the server's raw JSON, so fields that this build does not know are printed too.
 
 use serde_json::value::RawValue;
 
@@ -16,7 +16,7 @@ pub(super) struct Style<'a> {
     pub(super) times: Times,
     /// Whether null and empty fields are printed.
     pub(super) has_empty: bool,
-    /// What separates the items of an array. `None` prints arrays as JSON.
+    /// The separator between the objects in an array; other items are joined by commas. `None` prints arrays as JSON.
     pub(super) separator: Option<&'static str>,
     /// Fields that are left out.
     pub(super) except: &'a [&'a str],
@@ -75,7 +75,8 @@ impl Style<'_> {
     }
 }
 
-/// Whether the API uses this name for timestamps. A name or note that only looks like one must stay as it is.
+/// Whether the field's name marks it as a timestamp. Judging by the value would also reformat a task name or note that
+/// looks like one.
 fn is_timestamp(path: &str) -> bool {
     let name = path.rsplit(['.', '_']).next().unwrap_or_default();
     matches!(name, "at" | "until" | "since" | "anchor" | "from" | "to")

@@ -18,13 +18,13 @@ use xcron_types::text::escaped;
 const GAP: u16 = 2;
 /// Text is not wrapped into a column narrower than this.
 const WRAP_WIDTH_MIN: u16 = 16;
-/// Lines after which a wrapped cell is cut, except with `-o wide`.
+/// Maximum number of lines in a wrapped cell. Longer text is truncated, except with `-o wide`.
 const ROW_LINES_MAX: usize = 3;
 
 /// One item of a list response.
 pub(crate) struct Row<T> {
     pub(crate) value: T,
-    /// The time zone of its timestamps on a terminal. Default: UTC.
+    /// The time zone in which a terminal shows this row's timestamps. `None` means UTC.
     pub(crate) zone: Option<String>,
     /// The item as the server sent it, including fields that this build does not know.
     pub(super) json: Box<RawValue>,
@@ -55,10 +55,10 @@ pub(crate) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> anyhow::Res
     items.into_iter().map(row).collect()
 }
 
-/// How values of one type are listed.
+/// Defines how a list of `T` is printed as a table.
 pub(crate) struct Table<T: 'static> {
     pub(crate) columns: &'static [Column<T>],
-    /// What `-o id` prints.
+    /// Returns a row's id, which is all that `-o id` prints.
     pub(crate) id: fn(&T) -> String,
     /// Printed instead of a table without rows.
     pub(crate) if_empty: &'static str,
@@ -89,7 +89,8 @@ impl<T> Column<T> {
         }
     }
 
-    /// A value that users pass to other commands. It is never wrapped or cut, and hidden only if it is [minor](Self::minor).
+    /// A column of values that users copy into other commands. It is never wrapped or truncated, and is hidden only if
+    /// it is [minor](Self::minor).
     pub(crate) const fn id(name: &'static str, cell: fn(&T) -> String) -> Self {
         Self::new(name, Content::Id(cell))
     }
@@ -98,12 +99,12 @@ impl<T> Column<T> {
         Self::new(name, Content::Text(cell))
     }
 
-    /// An RFC 3339 timestamp. Any other string is printed unchanged.
+    /// A column of RFC 3339 timestamps, which a terminal shows as local times. Other strings are printed unchanged.
     pub(crate) const fn time(name: &'static str, cell: fn(&T) -> String) -> Self {
         Self::new(name, Content::Time(cell))
     }
 
-    /// Lines of text that may contain timestamps.
+    /// A column with several lines per cell. `cell` receives the formatter for any timestamps in them.
     pub(crate) const fn lines(name: &'static str, cell: fn(&T, &Times) -> Vec<String>) -> Self {
         Self::new(name, Content::Lines(cell))
     }
@@ -114,7 +115,7 @@ impl<T> Column<T> {
         self
     }
 
-    /// Hides the column before others on a narrow terminal. Otherwise the rightmost goes first.
+    /// Makes this column one of the first to be hidden on a narrow terminal. The others are hidden from right to left.
     pub(crate) const fn minor(mut self) -> Self {
         self.is_minor = true;
         self
@@ -136,7 +137,7 @@ pub(crate) fn optional(value: Option<impl ToString>) -> String {
 }
 
 impl<T> Table<T> {
-    /// Lays out values that the command has computed, fitted to the terminal if there is one.
+    /// Renders values that the CLI has computed itself as a table, fitted to the terminal if there is one.
     pub(crate) fn render(&self, values: impl IntoIterator<Item = T>, is_wide: bool) -> String {
         let row = |value| Row {
             value,
@@ -177,7 +178,7 @@ impl<T> Grid<T> {
         }
     }
 
-    /// The layout for a pipe. Scripts depend on it.
+    /// Renders every column at full width, for piped output. Scripts depend on this layout.
     pub(super) fn full(&self) -> String {
         let mut table = comfy_table::Table::new();
         table
@@ -187,7 +188,7 @@ impl<T> Grid<T> {
         format!("{table}\n")
     }
 
-    /// The layout for a terminal of this width, and the names of the columns that it hides.
+    /// Renders the table for a terminal of this width. Also returns the names of the columns hidden to make it fit.
     pub(super) fn fitted(&self, width: u16) -> (String, Vec<&'static str>) {
         let mut table = comfy_table::Table::new();
         table
@@ -212,7 +213,8 @@ impl<T> Grid<T> {
         )
     }
 
-    /// The width of each column, with `None` for a hidden one. `None` if the columns that cannot be hidden do not fit.
+    /// Chooses the width of each column, with an inner `None` for a hidden one. The outer `None` means that even the
+    /// columns that cannot be hidden do not fit.
     fn widths(&self, natural: &[u16], available: u16) -> Option<Vec<Option<u16>>> {
         let least = |(column, natural): (&&Column<T>, &u16)| match column.content {
             Content::Id(_) | Content::Time(_) => Some(*natural),
@@ -223,7 +225,7 @@ impl<T> Grid<T> {
             let mut used = widths.iter().flatten().map(|width| width.saturating_add(GAP));
             used.try_fold(available.saturating_add(GAP), u16::checked_sub)
         };
-        // `-o wide` promises every column.
+        // `-o wide` must show every column, so none can be hidden then.
         let is_needed =
             |column: &Column<T>| self.is_wide || matches!(column.content, Content::Id(_)) && !column.is_minor;
         let can_hide = |at: &usize| !is_needed(self.columns[*at]);
@@ -242,7 +244,7 @@ impl<T> Grid<T> {
         Some(widths)
     }
 
-    /// Each row as a block with one line for each cell.
+    /// Renders each row as a block of name and value lines, for terminals too narrow for a table.
     fn records(&self) -> String {
         let record = |cells: &Vec<String>| {
             let names = self.columns.iter().map(|column| for_people(column.name).to_owned());

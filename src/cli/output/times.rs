@@ -13,7 +13,7 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// Local times in the zone with this IANA name. Without one, or with one that this build does not know, they are in UTC.
+    /// A formatter for the IANA time zone `zone`. Falls back to UTC if the zone is missing or unknown to this build.
     pub(super) fn local(zone: Option<&str>, has_millis: bool) -> Self {
         let zone = zone.and_then(|name| TimeZone::get(name).ok());
         Self {
@@ -30,7 +30,7 @@ impl Times {
         };
         let local = instant.to_zoned(zone.clone());
         let millis = if self.has_millis { "%.3f" } else { "" };
-        // Abbreviations are ambiguous: CST is both Chicago and Shanghai.
+        // Print a numeric offset, because abbreviations are ambiguous: CST is both Chicago and Shanghai.
         let offset = if local.offset().is_zero() { "UTC" } else { "%:z" };
         local.strftime(&format!("%F %T{millis} {offset}")).to_string()
     }

@@ -1,10 +1,12 @@
-//! One vocabulary for people. The API calls a successful run `delivered`, but a successful task, job or period `succeeded`.
+//! Makes the terms on a terminal consistent. For example, the API calls a successful run `delivered`, but a successful
+//! task, job or period `succeeded`.
 
 use std::str::FromStr;
 
 use crate::terminal;
 
-/// The word to print for one of the API. Pipes keep the API's word, because scripts read them.
+/// Translates an API term into the one shown on a terminal. Piped output keeps the API term, because scripts rely on
+/// it.
 pub(crate) fn for_people(word: &str) -> &str {
     let replacement = match word {
         "delivered" => "succeeded",
@@ -15,7 +17,7 @@ pub(crate) fn for_people(word: &str) -> &str {
     terminal::width().map_or(word, |_| replacement)
 }
 
-/// Reads how a run has ended, in either vocabulary.
+/// Parses a run's result, accepting `succeeded` for the API's `delivered`.
 pub(crate) fn api_word<T: FromStr>(word: &str) -> Result<T, T::Err> {
     word.replace("succeeded", "delivered").parse()
 }

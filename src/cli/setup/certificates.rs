@@ -14,7 +14,7 @@ use xcron_runtime::trust::certificates_in;
 
 const DAY: Duration = Duration::from_hours(24);
 const AUTHORITY_DAYS: u32 = 30 * 365;
-/// Apple's systems refuse more than 825.
+/// Validity of a node certificate. Apple's systems refuse certificates that are valid for more than 825 days.
 pub(super) const NODE_DAYS: u32 = 2 * 365;
 
 pub(super) fn new_key() -> anyhow::Result<String> {
@@ -25,13 +25,15 @@ fn params(name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<Certifica
     let (mut params, now_ms) = (CertificateParams::new(hosts)?, SystemClock::default().wall_ms());
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms);
     (params.not_before, params.not_after) = (now - DAY, now + DAY * days);
-    // The library would take it from the key, which a renewal keeps. Browsers refuse a number that they have seen before.
+    // Use a random serial number. `rcgen` would derive it from the key, which a renewal keeps, and browsers refuse a
+    // reused serial number.
     params.serial_number = Some(SystemEntropy::default().next_u64().into());
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
 }
 
-/// The name follows from the key, so the key alone can issue certificates.
+/// The parameters of the CA certificate. The CA's name is derived from its key, so issuing certificates needs only the
+/// key.
 fn authority_params(key: &KeyPair) -> anyhow::Result<CertificateParams> {
     let mut params = params(
         &format!("xcron CA {}", &checksum(key.public_key_raw())[..8]),
@@ -48,7 +50,7 @@ pub(super) fn authority(key: &str) -> anyhow::Result<String> {
     Ok(authority_params(&key)?.self_signed(&key)?.pem())
 }
 
-/// Whether both texts can be read, and the certificate has this key's public half.
+/// Whether the PEM certificate belongs to this PEM private key. False if either cannot be parsed.
 pub(super) fn is_pair(certificate: &str, key: &str) -> bool {
     let (Some(chain), Ok(key)) = (certificates_in(certificate.as_bytes()), KeyPair::from_pem(key)) else {
         return false;

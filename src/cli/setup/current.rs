@@ -50,7 +50,7 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
         backup: read_variables(&directory.join("follow.env"))?,
         ..JoinFile::default()
     };
-    // Each machine points these two at its own node.
+    // Leave these two variables out of the join file, because each machine sets them for its own node.
     file.backup
         .retain(|name, _| name != "XCRON_API" && name != "XCRON_CA_FILE");
     let cluster = RunningCluster::at(&file, &config.host())
@@ -84,7 +84,7 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
     Ok(file)
 }
 
-/// The settings whose values the API does not reveal.
+/// Reads from the local settings file the secret settings whose values the API masks.
 fn masked_settings(own: &toml::Table) -> BTreeMap<String, String> {
     let proxy = own.get("fire").and_then(|fire| fire.get("proxy"));
     let values = [("watchdog_url", own.get("watchdog_url")), ("fire.proxy", proxy)].into_iter();
@@ -93,7 +93,8 @@ fn masked_settings(own: &toml::Table) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// The token of this machine's profile. If that one is gone or revoked, a new token is created and saved for the next time.
+/// Returns the admin token from this machine's CLI profile. If it is missing or revoked, creates a new one and saves it
+/// in a profile.
 async fn admin_token(file: &JoinFile, cluster: &RunningCluster, directory: &Path) -> anyhow::Result<String> {
     let api = file.url(&cluster.host);
     for token in Profiles::read()?.with_api(&api).filter_map(|profile| profile.token) {

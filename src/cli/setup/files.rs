@@ -1,4 +1,4 @@
-//! Writes the files of a node: all or none. No existing file is lost.
+//! Writes a new node's settings and keys, and rolls them all back on failure. No existing file is ever lost.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write;
@@ -10,7 +10,7 @@ use anyhow::Context;
 use crate::exit::{CliError, Exit};
 use crate::print;
 
-/// The files that a node writes before it has found its cluster.
+/// The files that a node creates in its data directory even before it joins a cluster.
 const OF_WAITING_NODE: [&str; 5] = ["lock", "audit.log", "refused.log", "refused.log.1", "peers"];
 
 /// Who may read a file.
@@ -21,14 +21,15 @@ pub(super) enum Readers {
     Operator,
 }
 
-/// Removes what it has made when it is dropped, unless it is kept.
+/// The files written for a new node. Dropping this value deletes them and restores any that they replaced, unless
+/// `keep` was called.
 pub(super) struct NewFiles {
     pub directory: PathBuf,
     pub data: PathBuf,
-    /// The user and group of the node: those who own the data directory.
+    /// The user id and group id that the node runs as, taken from the owner of the data directory.
     pub owner: (u32, u32),
     made: Vec<PathBuf>,
-    /// Holds the files that a repeated `join` has replaced. They may have the only copy of a key.
+    /// The directory to which a repeated `join` moves the files that it replaces. They may hold the only copy of a key.
     replaced: Option<PathBuf>,
 }
 
@@ -46,7 +47,7 @@ impl NewFiles {
         Self::create(directory, data)
     }
 
-    /// Like [`Self::begin`], for a stopped node that has never entered a cluster. The node's files are moved aside.
+    /// Like [`Self::begin`], for a stopped node that has never joined a cluster. Its existing files are moved aside.
     pub(super) fn begin_again(directory: &Path, data: &Path) -> anyhow::Result<Self> {
         let mut files = Self::create(directory, data)?;
         let replaced = tempfile::Builder::new()
@@ -106,7 +107,7 @@ impl NewFiles {
             .with_context(|| format!("cannot give {} to the node's user", path.display()))
     }
 
-    /// What is in the data directory now is ours too.
+    /// Adds the current content of the data directory to the files that a rollback deletes.
     pub(super) fn own_data(&mut self) {
         self.made.extend(contents(&self.data));
     }
@@ -124,7 +125,7 @@ impl NewFiles {
     }
 }
 
-/// Whether the directory has more than a node writes while it waits for its cluster.
+/// Whether the data directory contains anything besides the files that a node creates before joining a cluster.
 pub(super) fn has_data(data: &Path) -> bool {
     contents(data).any(|path| !OF_WAITING_NODE.iter().any(|name| path.ends_with(name)))
 }

@@ -54,7 +54,7 @@ pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&
     match &cluster {
         Some(cluster) if node.uses_systemd => wait_until_joined(&file, &own, cluster).await,
         None if node.uses_systemd => {
-            // A firewall may close the API's port between the machines, and leave the peers' port open.
+            // Ask the local node: it may have joined anyway, if a firewall blocks the API port but not the peer port.
             let api = file.connect_as_operator(&own.host)?;
             if until_available(async || Ok(api.sdk().cluster().await?)).await.is_ok() {
                 return wait_until_replicated(&api).await;
@@ -69,7 +69,8 @@ pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&
     }
 }
 
-/// Allows a second `join` as long as the node of the first one has not entered a cluster.
+/// Prepares to write the node's files. If an `earlier` join has left a configuration, its node must be stopped and must
+/// never have joined a cluster.
 fn begin(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<NewFiles> {
     let Some(earlier) = earlier else {
         return NewFiles::begin(&machine.directory, &machine.data);
@@ -81,13 +82,13 @@ fn begin(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<NewFiles
     check_unused()?;
     if machine.uses_systemd() {
         systemctl(&["stop", "xcron"]);
-        // After several failed starts, systemd would refuse the next one.
+        // Reset the failure count, because systemd refuses to start a unit after several failed starts.
         systemctl(&["reset-failed", "xcron"]);
     }
     if is_locked(&earlier.data) || is_locked(&machine.data) {
         return Err(CliError::new(Exit::Conflict, "the node of an earlier join is running: stop it first").into());
     }
-    // The node may have found its cluster just before it stopped.
+    // Check again, because the node may have joined its cluster just before it stopped.
     check_unused()?;
     NewFiles::begin_again(&machine.directory, &machine.data)
 }
@@ -110,12 +111,13 @@ fn explain_silence(file: &JoinFile, own: &OwnNode, replace: Option<&str>) -> any
     Ok(())
 }
 
-/// An empty node replaces the dead node of its name, so `--replace` only chooses the name.
+/// Chooses the new node's name: the dead node's name with `--replace`, or else one that no running node has. Nothing
+/// more is needed for `--replace`, because an empty node takes over from a dead node of the same name.
 fn choose_name(own: &OwnNode, replace: Option<&str>, cluster: &RunningCluster) -> anyhow::Result<String> {
     let nodes = || cluster.named.status.nodes.iter();
     let is_taken = |name: &str| nodes().any(|node| node.responds && cluster.name_of(node) == Some(name));
     let Some(wanted) = replace else {
-        // A machine elsewhere may have inherited the name of this host.
+        // Add a number if necessary: another machine may have taken this host's name through `--replace`.
         let mut names =
             std::iter::once(own.name.clone()).chain((2..u16::MAX).map(|number| format!("{}-{number}", own.name)));
         return names.find(|name| !is_taken(name)).context("no name is free");
@@ -153,7 +155,8 @@ async fn take_settings(file: &mut JoinFile, own: &OwnNode, cluster: &RunningClus
             "warning: commands on this machine will use the join file's token, which has failed: {error}"
         ));
     }
-    // Machines that are listed together may be joining at the same time, and must find each other after a restore.
+    // Keep the file's hosts if this machine is among them. They may be joining at the same time, and must find each
+    // other after a restore.
     let mut listed = std::mem::take(&mut file.hosts);
     cluster.update(file);
     if listed.contains(&own.host) {
@@ -179,7 +182,8 @@ fn port_advice(file: &JoinFile) -> String {
     )
 }
 
-/// Fails unless this node and the responding host reach each other, over both TCP and UDP.
+/// Waits until this node has joined and the data is replicated. Fails if this node and the cluster's responding host do
+/// not reach each other in time, over both TCP and UDP.
 async fn wait_until_joined(file: &JoinFile, own: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
     let api = file.connect_as_operator(&own.host)?;
     let reached = |status: &ClusterStatus| -> Vec<String> {

@@ -1,5 +1,5 @@
-//! What `xcron setup` hands to the other machines, and the settings that follow from it. People keep this file for a disaster, so every
-//! later release must read it.
+//! The join file, in which `xcron setup` passes keys and settings to the other machines, and the node configuration
+//! derived from it. Operators keep this file for disaster recovery, so every later release must be able to read it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -21,9 +21,9 @@ use xcron_server::config::{Config, NODE_ORIGINS, PublicOrigins};
 use xcron_types::limits::NODE_NAME_BYTES_MAX;
 use xcron_types::text_file::{self, Comments};
 
-/// From the port of the API to that of the peers.
+/// The port for traffic between nodes is the API port plus this offset.
 pub(super) const PEER_PORT_OFFSET: u16 = 100;
-/// The follower's variable for the backup's location.
+/// The environment variable that gives the backup service its backup location.
 pub(super) const LOCATION: &str = "BACKUP_LOCATION";
 pub(super) const HEADER_KEYS_FILE: &str = "header-keys";
 pub(super) const ALLOW_TARGETS: &str = "fire.allow_targets";
@@ -37,7 +37,7 @@ pub(super) struct OwnNode {
     pub address: IpAddr,
 }
 
-/// The shared settings of a node that has just been set up, with their values in TOML.
+/// The cluster-wide settings of a newly set up node, with each value as TOML text.
 pub(super) fn default_settings() -> BTreeMap<String, String> {
     let config = Config {
         require_token: true,
@@ -51,11 +51,11 @@ pub(super) fn default_settings() -> BTreeMap<String, String> {
 pub(super) struct JoinFile {
     pub hosts: Vec<String>,
     pub port: u16,
-    /// The zone of the first node, to compare with while no node responds.
+    /// The first node's zone. `xcron join` checks `--zone` against it when no running node can be asked.
     #[serde(default)]
     pub first_zone: String,
     pub allow_targets: String,
-    /// The other shared settings that differ from their defaults, with their values in TOML.
+    /// The remaining cluster-wide settings that differ from their defaults, with each value as TOML text.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
     pub secret: String,
@@ -64,9 +64,10 @@ pub(super) struct JoinFile {
     pub authority_key: String,
     pub token: String,
     pub backup_key: Option<String>,
-    /// The variables of the follower.
+    /// The environment variables for `xcron backup follow`.
     pub backup: BTreeMap<String, String>,
-    /// Reveals a damaged key that still looks valid. A mismatch only warns, because people edit the file when they rotate keys.
+    /// A checksum of the keys, to detect a damaged key that still looks valid. A mismatch is only a warning, because
+    /// operators edit the file when they rotate keys.
     pub checksum: Option<String>,
 }
 
@@ -81,7 +82,8 @@ pub(super) fn parse_host(text: &str) -> Result<String, &'static str> {
         .ok_or("must be one machine's name or IP address, without a port")
 }
 
-/// IPv4 comes first, so that all machines choose alike.
+/// Resolves a host. IPv4 sorts before IPv6, so that all machines choose the same family, and loopback addresses sort
+/// last.
 fn addresses(host: &str) -> Vec<IpAddr> {
     let mut all: Vec<_> = (host, 0)
         .to_socket_addrs()
@@ -132,7 +134,7 @@ impl JoinFile {
         Ok(serde_json::to_string_pretty(self)? + "\n")
     }
 
-    /// Parses and checks the file. An error never quotes the content, which has keys.
+    /// Parses and validates the file. Errors never quote the content, which includes secret keys.
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = text_file::decode(bytes, Comments::None).map_err(|_| "it is not text")?;
         let file: Self = serde_json::from_str(&text)
@@ -168,7 +170,8 @@ impl JoinFile {
         checksum(keys.concat().as_bytes())
     }
 
-    /// Which of the hosts this machine is, and the address to listen on.
+    /// Finds out which of the cluster's hosts is this machine, and derives the node's name and listen address. `given`
+    /// is the value of `--host`.
     pub(super) fn find_self(&self, given: Option<&String>) -> anyhow::Result<OwnNode> {
         let hosts = given.map_or(&self.hosts[..], std::slice::from_ref);
         let own: Vec<_> = hosts
@@ -189,7 +192,7 @@ impl JoinFile {
                 "{host} is {address} on this machine, which no other machine can reach: correct /etc/hosts, or use IP addresses"
             )));
         }
-        // The address behind a name may change.
+        // For a DNS name, listen on all interfaces, because the name's address may change.
         let address = match address {
             _ if is_plain => *address,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

@@ -66,7 +66,7 @@ pub(super) async fn new_admin_token(api: &Api, name: &str) -> anyhow::Result<Str
     until_available(async || Ok(api.sdk().create_token(&new).await?.token)).await
 }
 
-/// A certificate for the hosts in `public_url`.
+/// Issues this node's TLS certificate, in PEM, for the hosts in `public_url` and `peer_advertise`.
 fn certificate(directory: &Path) -> anyhow::Result<String> {
     let read = |name| {
         let path = directory.join(name);
@@ -85,7 +85,7 @@ fn certificate(directory: &Path) -> anyhow::Result<String> {
                 .to_owned(),
         )
     });
-    // nginx can verify only a name, and only one for all nodes.
+    // Add the shared name `xcron`, because nginx verifies all upstream nodes against a single DNS name.
     let hosts: std::collections::BTreeSet<_> = hosts.chain(["xcron".to_owned()]).collect();
     certificates::issue(
         &read(AUTHORITY_KEY_FILE)?,
@@ -94,7 +94,8 @@ fn certificate(directory: &Path) -> anyhow::Result<String> {
     )
 }
 
-/// The key stays, so that the node never sees a pair that does not match.
+/// Replaces the node's certificate atomically. The private key is reused, so that the running node never reads a
+/// certificate and a key that do not match.
 pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
     let (text, path) = (certificate(directory)?, directory.join("node.pem"));
     let file = tempfile::NamedTempFile::new_in(directory)?;
@@ -183,7 +184,7 @@ impl NewNode {
         )
     }
 
-    /// Runs the node just long enough to found the cluster and to make its first tokens.
+    /// Runs the node just long enough to initialise the cluster and create its first tokens.
     pub(super) async fn found(&mut self, cluster: &mut JoinFile) -> anyhow::Result<()> {
         let (api, mut log, (user, group)) = (self.api()?, tempfile::tempfile()?, self.files.owner);
         let mut node = Command::new(std::env::current_exe()?)
@@ -205,7 +206,7 @@ impl NewNode {
                 cluster
                     .backup
                     .insert("XCRON_TOKEN".to_owned(), new_admin_token(&api, "backup").await?);
-                // A follower that never starts is then a problem in the status.
+                // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
                 until_available(async || backup::expect(api.sdk(), true).await).await?;
             }
             anyhow::Ok(())
@@ -214,7 +215,7 @@ impl NewNode {
             founded = founded => founded,
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
-        // This closes its standard input.
+        // `wait` closes the node's standard input, which stops the node because of `--until-stdin-ends`.
         node.wait()?;
         self.files.own_data();
         let mut said = String::new();
@@ -222,7 +223,8 @@ impl NewNode {
         founded.with_context(|| format!("{said}the cluster was not founded, and nothing was changed"))
     }
 
-    /// Writes the remaining files, and starts the node or prints how to.
+    /// Writes the remaining files, and starts the node through systemd or prints the command to start it. `follows`
+    /// does the same for the continuous backup.
     pub(super) fn start(&mut self, cluster: &JoinFile, follows: bool) -> anyhow::Result<()> {
         let directory = self.files.directory.display().to_string();
         if let Some(key) = &cluster.backup_key {

@@ -17,11 +17,11 @@ use xcron_types::cluster::{NamedStatus, NodeSettings, NodeStatus};
 pub(super) const GET_CURRENT_FILE: &str = "run 'xcron setup --print-join-file' on any node for a current file";
 
 pub(super) struct RunningCluster {
-    /// The host that has responded, and its API with the operator token.
+    /// The cluster host that responded. `api` connects to it with the operator token.
     pub host: String,
     pub api: Api,
     pub named: NamedStatus,
-    /// The settings by node id. Empty if the host runs release 0.3.0.
+    /// Each node's settings, by node id. Empty if the host runs release 0.3.0, which does not report them.
     pub nodes: BTreeMap<String, NodeSettings>,
 }
 
@@ -48,7 +48,8 @@ impl RunningCluster {
         })
     }
 
-    /// Asks all hosts of the file at once. `None` if each one is unreachable or waits for a cluster.
+    /// Contacts all hosts of the join file concurrently, and returns one that belongs to a running cluster. `None` if
+    /// all are unreachable or still waiting to join one.
     pub(super) async fn find(file: &JoinFile) -> anyhow::Result<Option<Self>> {
         let mut asked: FuturesUnordered<_> = file.hosts.iter().map(|host| Self::at(file, host)).collect();
         let (mut older, mut refusal) = (None, None);
@@ -77,7 +78,7 @@ impl RunningCluster {
         reported.or_else(|| Some(node.peer.parse::<SocketAddr>().ok()?.ip().to_string()))
     }
 
-    /// The nodes that run or may come back.
+    /// The nodes that count as members: not draining, and either responding or possibly still holding replicas.
     pub(super) fn members(&self) -> impl Iterator<Item = &NodeStatus> {
         self.named
             .status
@@ -86,7 +87,8 @@ impl RunningCluster {
             .filter(|node| !node.draining && (node.responds || node.replicas != Some(0)))
     }
 
-    /// Names a node whose first key of this kind is missing from the file.
+    /// Describes an active (first-listed) key of this kind that some node uses but the join file lacks. `None` if there
+    /// is none.
     pub(super) fn missing_key(&self, file: &JoinFile, kind: &str) -> Option<String> {
         let known = key_fingerprints(match kind {
             NodeSettings::SECRET => &file.secret,
@@ -104,7 +106,7 @@ impl RunningCluster {
         Some(format!("the key that {} has first in its {kind}", node.host))
     }
 
-    /// Replaces the file's hosts by the members, and its settings by those that most nodes have.
+    /// Updates the join file with the current members' hosts, and with the most common value of each setting.
     pub(super) fn update(&self, file: &mut JoinFile) {
         let hosts: BTreeSet<_> = self.members().filter_map(|node| self.host_of(node)).collect();
         file.hosts = hosts.into_iter().collect();

@@ -10,7 +10,8 @@ pub(super) fn parse(text: &str) -> Result<String, String> {
         .ok_or_else(|| format!("must be 1 to {ZONE_BYTES_MAX} letters, digits and . _ -"))
 }
 
-/// Warns of a likely mistake that would make the node count as a further zone, although it fails together with an existing one.
+/// Returns a warning if `--zone` is missing although other nodes have one, or differs from an existing zone only in
+/// case. The node would count as a separate failure domain, although it probably is not.
 pub(super) fn warning(own: Option<&str>, others: &[String]) -> Option<String> {
     let mut named = others.iter().filter(|zone| !zone.is_empty());
     let Some(own) = own else {

@@ -1,4 +1,5 @@
-//! Shows attempts with their responses, errors and job reports. Whatever a target or a job has written stays text.
+//! Formats attempts with their responses, errors and job reports. Text from a receiver or job is escaped, so that it
+//! cannot control the terminal.
 
 use crate::output::times::Times;
 use xcron_types::fires::{Attempt, AttemptReport, AttemptResponse};
@@ -10,10 +11,10 @@ pub(super) fn reason(reason: &str, cause: Option<&str>) -> String {
     cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason} ({cause})"))
 }
 
-/// The start of what the last attempt got, on one line. The table escapes it.
+/// The start of the last attempt's response, report or error, on one line. The table escapes control characters later.
 pub(super) fn excerpt(log: &[Attempt]) -> String {
     let summary = log.last().map(Attempt::summary).unwrap_or_default();
-    // The path of a worker's log would leave no room for the error.
+    // Drop the location of the worker's log file, which would leave no room for the error.
     let lines = summary
         .lines()
         .map(|line| line.split_once("; log: ").map_or(line, |(start, _)| start));
@@ -24,7 +25,7 @@ pub(super) fn excerpt(log: &[Attempt]) -> String {
     }
 }
 
-/// A run's heading, its attempts, and an empty line.
+/// Formats one run: its heading, the details of each attempt, and an empty line.
 pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
     let mut text = Text::default();
     text.line(0, heading);
@@ -60,7 +61,7 @@ impl Text {
         self.0.extend([&"  ".repeat(depth), &*escaped(line), "\n"]);
     }
 
-    /// The bar keeps foreign lines from passing for those of the command.
+    /// Appends text from a receiver or job, with `|` before each line, so that it cannot pass for the CLI's own output.
     fn quote(&mut self, text: Option<&str>) {
         for line in text.unwrap_or_default().lines() {
             self.0.extend(["    | ", &escaped_except(line, &['\t']), "\n"]);

@@ -1,4 +1,4 @@
-//! The JSON body of a callback as an argument, and what a merge patch (RFC 7396) does to the stored one.
+//! Reads a callback's JSON body from a command-line argument, and builds and explains merge patches (RFC 7396) for it.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -10,7 +10,8 @@ use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::limits::BODY_BYTES_MAX;
 use xcron_types::text_file;
 
-/// Reading stops here. It leaves room for UTF-16 and surrounding whitespace; the server enforces the exact limit.
+/// Size limit for a body file. It leaves room for UTF-16 and surrounding whitespace; the server enforces the exact
+/// limit.
 const FILE_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 
 /// Reads JSON given inline, as `@FILE`, or as `@-` for standard input. No JSON starts with `@`, so the forms cannot be confused.

@@ -13,7 +13,7 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// As [`for_each`], for a command that prints several lines for each task.
+    /// Like [`for_each`], but prints a separator between tasks, for commands that print several lines per task.
     pub(super) async fn print(
         &self,
         api: &Api,
@@ -66,7 +66,8 @@ pub(super) async fn for_each(
     })
 }
 
-/// An unknown result is the worst. A missing task is the least, so a script that tolerates exit code 3 overlooks nothing else.
+/// Ranks exit codes; a higher number is worse. An unknown result ranks highest. A missing task ranks lowest, so that a
+/// script that tolerates exit code 3 overlooks no other failure.
 fn severity(exit: Exit) -> u8 {
     match exit {
         Exit::NotFound => 0,

@@ -1,4 +1,4 @@
-//! What `task delete` says of the callback, and the flags of `task create` that revive and restart a task.
+//! `xcron task delete`, and the `--revive` and `--restart` flags of `xcron task create`.
 
 use http::StatusCode;
 
@@ -39,7 +39,7 @@ impl ArmingFlags {
         if self.revive {
             request = request.revive();
         }
-        // Like any create, it must not overwrite another task.
+        // Without `--restart`, a create must not overwrite an existing task.
         request = if self.restart {
             request.restart()
         } else {
@@ -67,7 +67,8 @@ impl ArmingFlags {
     }
 }
 
-/// Deletes each task. The verdict goes to standard error unless the output is a terminal, because scripts read `deleted ID`.
+/// Deletes each task, and says whether its callback had been sent. If the output is piped, that remark goes to standard
+/// error, because scripts expect exactly `deleted ID`.
 pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: bool) -> anyhow::Result<()> {
     let delete = async |id: &str| {
         let request = if if_unsent {

@@ -1,4 +1,4 @@
-//! Reads the pages of a list up to `--limit`, and reports what the output lacks.
+//! Fetches a paginated list up to `--limit`, and tells the user if the result is incomplete.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -12,7 +12,7 @@ use xcron_types::common::Page;
 use xcron_types::json::JsonMembers;
 use xcron_types::limits::LIST_TASKS_MAX;
 
-/// The first items of a list.
+/// The items fetched from a paginated list, and whether any are missing.
 pub(crate) struct Items<T> {
     pub(crate) rows: Vec<Row<T>>,
     pub(crate) has_more: bool,
@@ -29,7 +29,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
         Self::read_with(request, field, limit, |_| ()).await
     }
 
-    /// The same, and shows each page to `look`.
+    /// Like `read`, but also calls `look` with each page.
     pub(crate) async fn read_with<P>(
         request: Request<P>,
         field: &str,
@@ -60,7 +60,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
         })
     }
 
-    /// The items of another array of the first page, which may lack it.
+    /// Parses another array, `field`, from the first page. Empty if the page has no such field.
     pub(super) fn beside<U: DeserializeOwned>(&self, field: &str) -> anyhow::Result<Vec<Row<U>>> {
         let members: JsonMembers<'_> = serde_json::from_slice(&self.first_page)?;
         members
@@ -73,7 +73,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
         self.finish()
     }
 
-    /// Reports what the output lacks.
+    /// Prints a note if `--limit` may have cut the list short, and fails if some Raft groups did not respond.
     pub(super) fn finish(&self) -> anyhow::Result<()> {
         if self.has_more {
             complain("there may be more: raise --limit to see them");

@@ -39,7 +39,7 @@ pub(super) struct PeriodFlags {
 }
 
 impl PeriodFlags {
-    /// `period` and `needs`, each with only what was given.
+    /// The task's `period` and `needs` as JSON objects, with only the fields whose flags were given.
     pub(super) fn fields(&self) -> Map<String, Value> {
         let period = json!({"unit": self.period, "offset": self.period_offset, "first": self.first_period, "catch_up": self.catch_up, "in_order": self.in_order});
         let needs = json!({"tasks": self.needs, "alert_after": self.needs_alert_after});
@@ -74,7 +74,7 @@ pub(super) struct RunFlags {
 }
 
 impl RunFlags {
-    /// `None` unless a period is named.
+    /// The request to run a specific period. `None` without `--period`.
     pub(super) fn request(self) -> Option<RunPeriod> {
         let mut run = RunPeriod::default();
         (run.period, run.note) = (Some(self.period?), self.note);
@@ -165,7 +165,8 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
         .print(show, &LEDGERS)
 }
 
-/// Names the periods that a deleted task has left unfinished. The request fails for a task without a ledger, which needs no note.
+/// Prints a note with the periods that a deleted task has left unfinished. Errors are ignored, because the request
+/// fails for every task without periods.
 pub(super) async fn note_unfinished(api: &Api, id: &str) {
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];

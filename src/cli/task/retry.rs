@@ -1,4 +1,4 @@
-//! `xcron task retry`: sends the open failure of one task again, or brings its next attempt forward.
+//! `xcron task retry`: sends a task's unresolved failed run again, or makes a pending retry happen now.
 
 use crate::complain;
 use crate::exit::{CliError, Exit};
@@ -17,27 +17,28 @@ use xcron_types::tasks::StartedRun;
 
 pub(super) struct Retry {
     pub(super) id: String,
-    /// The run's webhook-id, or the label of its period.
+    /// The run to retry, as its `webhook-id` or its period label. `None` selects the task's only candidate.
     pub(super) fire_id: Option<String>,
     pub(super) wait: bool,
     pub(super) dry_run: bool,
 }
 
-/// An open failure, or a run that waits for its next attempt.
+/// A run that can be retried: one that has failed and is unresolved, or one that is waiting for its next attempt.
 pub(super) struct Unfinished {
     pub(super) fire_id: String,
     period: Option<String>,
     due_at: Timestamp,
     reason: String,
     in_doubt: bool,
-    /// False between two attempts.
+    /// True if the run has failed with no attempts left, and false if it is waiting for its next attempt.
     is_final: bool,
-    /// The trigger that the outcome of a retry will have.
+    /// The trigger under which the retried run will appear in the history, so that `--wait` can find it.
     trigger: Trigger,
 }
 
 impl Retry {
-    /// The run that is meant, if it is listed, and its id.
+    /// Selects the run to retry. Returns its details, if it is among the task's unfinished runs, and its `webhook-id`.
+    /// A run that may already have done its work must be named explicitly.
     async fn choose(&self, api: &Api, id: &str) -> anyhow::Result<(Option<Unfinished>, String)> {
         let Some(name) = &self.fire_id else {
             let only = only_unfinished(api, id, "retry").await?;
@@ -150,7 +151,7 @@ async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
     if retrying.is_empty() {
         return Ok(failed.collect());
     }
-    // Only the task says why a job has ended, and only the ledger which period a run is for.
+    // The list of runs lacks two facts: get the failure reason from the task, and the period from the task's ledger.
     let reasons = api.lookup().get_task(id).await?.retrying;
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Running];
@@ -184,7 +185,8 @@ async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
     Ok(failed.chain(retrying).collect())
 }
 
-/// Fails unless the task has exactly one open failure, or none and exactly one run between attempts. `verb` is the subcommand that asks.
+/// Returns the task's only open failure or, if it has none, its only run between attempts. Fails if there is not
+/// exactly one. `verb` is the subcommand to suggest in the error.
 pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<Unfinished> {
     let mut all = unfinished(api, id).await?;
     if all.iter().any(|run| run.is_final) {
@@ -215,7 +217,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::
         .into())
 }
 
-/// A manual run is often meant as a retry, and is none.
+/// Warns that a manual run does not close the task's open failure, because users often mistake `task run` for a retry.
 pub(super) async fn warn_of_open(api: &Api, ids: &[String]) {
     if let [id] = ids
         && api.refuse_curl().is_ok()

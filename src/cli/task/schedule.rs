@@ -67,7 +67,8 @@ pub(super) struct ScheduleFlags {
 }
 
 impl ScheduleFlags {
-    /// `None` if no flag is given. For an update, the result may be partial: see `update/schedule.rs`.
+    /// Builds a schedule from the flags, or returns `None` if none is given. For an update, the result may be partial:
+    /// see `update/schedule.rs`.
     pub(super) fn schedule(self) -> Option<Schedule> {
         let entry = |cron: &String| ScheduleEntry {
             cron: Some(cron.clone()),
@@ -101,7 +102,8 @@ impl ScheduleFlags {
     }
 }
 
-/// Parses `FROM/TO` or a cron expression. An expression with a slash has five fields or more, and two times have at most four words.
+/// Parses `--exclude` as `FROM/TO` or as a cron expression. Both can contain a slash, but a cron expression has at
+/// least five words, and two times have at most four.
 fn exclusion(text: &str) -> Result<Exclusion, &'static str> {
     let mut exclusion = Exclusion::default();
     let words = text.split_whitespace().filter(|word| *word != "/").count();
@@ -128,7 +130,7 @@ pub(crate) fn zone(schedule: &Schedule) -> Option<&str> {
         })
 }
 
-/// The time zone of a task, if the output needs it. If the task cannot be read, its times are shown in UTC.
+/// Fetches a task's time zone for display. `None`, meaning UTC, if the output uses no zones or the task cannot be read.
 pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<String> {
     if !show.uses_zones() {
         return None;
@@ -137,7 +139,8 @@ pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<Stri
     zone(&task.definition.schedule).map(str::to_owned)
 }
 
-/// The instant of a time that may be local to a task. `id` is `None` if the command covers many tasks.
+/// Converts a time to a timestamp, interpreting one without an offset in the time zone of task `id`. `id` is `None` if
+/// the command covers many tasks; an offset is then required.
 pub(crate) async fn in_zone_of(
     api: &Api,
     id: Option<&str>,
@@ -156,7 +159,7 @@ pub(crate) async fn in_zone_of(
     )))
 }
 
-/// A schedule on one line.
+/// Describes a schedule on one line.
 pub(super) fn summary(schedule: &Schedule, times: &Times) -> String {
     let entry = |entry: &ScheduleEntry| summary(&entry.clone().into(), times);
     let parts = [

@@ -45,7 +45,7 @@ impl Selection {
     }
 
     fn filter(&self, action: BulkAction) -> Filter {
-        // Other tasks cannot be paused, or need not be resumed.
+        // By default, select only the tasks that the action can change: pending ones to pause, paused ones to resume.
         let status = self.status.or(match action {
             BulkAction::Pause => Some(StatusFilter::Pending),
             BulkAction::Resume => Some(StatusFilter::Paused),

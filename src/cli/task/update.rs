@@ -16,7 +16,7 @@ use xcron_types::text::escaped;
 
 mod schedule;
 
-/// The help of `--body`, which means something else here than in `create`.
+/// The help text of `--body` in `task update`, where the flag merges into the body instead of setting it.
 pub(super) const BODY_HELP: &str = "JSON that is merged into the existing body: fields that it does not mention are kept, and null \
     removes a field; @FILE reads it from a file, and @- from standard input";
 
@@ -58,7 +58,8 @@ impl Update {
         let (mut revision, mut had_jobs) = (None, Vec::new());
         if has_secrets || !patch.schedule.is_keep() || new_body.is_some() {
             let stored = api.lookup().get_task(id).await?;
-            // A replacement removes the fields that were read, so it must not apply to a later revision.
+            // The patch for `--replace-body` is computed from this revision's body, so it must not apply to a later
+            // one.
             revision = new_body.is_some().then_some(stored.revision);
             had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
             complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
@@ -86,7 +87,8 @@ impl Update {
     }
 }
 
-/// Adds what depends on the stored task. The API replaces a schedule and the list of secret headers as a whole, but merges a body.
+/// Completes `patch` from the stored task. The API replaces a schedule and the list of secret headers as a whole, so
+/// their unchanged parts must be resent. It merges a body, so `new_body` must remove old fields explicitly.
 fn complete(
     patch: &mut DefinitionPatch,
     task: Task,
@@ -139,9 +141,9 @@ async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
     }
 }
 
-/// Names the fields that the update left in the body. The update has succeeded, so a failed read is not an error.
+/// Tells the user which old body fields the merge has kept. The update has succeeded, so a failed read is not an error.
 async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
-    // Any other value replaces the body.
+    // Only a JSON object is merged. Any other value replaces the whole body.
     if !patch.as_str().starts_with('{') {
         return;
     }

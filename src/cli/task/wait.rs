@@ -24,13 +24,13 @@ use xcron_types::tasks::TaskInfo;
 use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun};
 use xcron_types::text::escaped;
 
-/// The first and the longest pause between two looks at the task.
+/// Initial and maximum interval between polls of the task.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// How long the cluster may be unavailable before the command gives up.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
 
 enum Look {
-    /// A line about the run's state.
+    /// The run has not ended. Holds a line that describes its current state.
     Open(String),
     Ended(Box<Fire>),
 }
@@ -62,7 +62,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     follow(&client, show, id, (&started, Trigger::Manual)).await
 }
 
-/// A run, and what has started it.
+/// The run being waited for, and the trigger that started it.
 type Followed<'a> = (&'a StartedRun, Trigger);
 
 pub(super) async fn follow(client: &Client, show: Show, id: &str, started: Followed<'_>) -> anyhow::Result<()> {
@@ -137,7 +137,8 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
     if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(is_own)) {
         return Ok(Look::Open(state));
     }
-    // A run without an attempt has no id, and one that waited through an update has another.
+    // Fall back to matching by trigger and due time: a run without an attempt has no id, and a run's id changes if the
+    // task is updated while it waits.
     let is_alike = |outcome: &Outcome| outcome.trigger == trigger && outcome.due_at == started.due_at;
     let (mut history, mut alike) = (client.list_fires(id).items(), None);
     while let Some(run) = history.try_next().await? {
@@ -156,9 +157,9 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
     Ok(Look::Ended(alike.ok_or_else(gone)?))
 }
 
-/// What the run is doing, if it has no outcome yet.
+/// Describes the run's current state: running, retrying or waiting. `None` if the run is not in progress.
 fn state(task: &TaskInfo, (started, trigger): Followed<'_>) -> Option<String> {
-    // Runs outside the schedule have the number 0.
+    // Runs that the schedule did not start, such as manual ones, have the run number 0.
     let is_own = |due_at, run| due_at == started.due_at && (run == 0) != (trigger == Trigger::Schedule);
     let running = task.running.iter().filter(|job| is_own(job.due_at, job.run));
     if let Some(job) = running.max_by_key(|job| job.fire_id == started.fire_id) {
@@ -186,14 +187,14 @@ fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     if !show.is_for_people() {
         show.one(&serde_json::to_vec(run)?, "fire_id")?;
     } else if let Some(text) = last.and_then(output).filter(|text| !text.is_empty()) {
-        // Other control characters are escaped on their way out.
+        // Convert CRLF and tabs, because `print` escapes every control character except the line feed.
         let text = text.replace("\r\n", "\n").replace('\t', "    ");
         print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
     }
     let Outcome {
         verdict, reason, cause, ..
     } = &run.outcome;
-    // The last attempt is not why a run was cancelled.
+    // Ignore the last attempt of a cancelled run, because it does not explain the cancellation.
     let decisive = last.filter(|_| *verdict != Verdict::Cancelled);
     let explanation = decisive.and_then(explanation).or(cause.as_deref());
     let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
@@ -219,7 +220,7 @@ fn output(attempt: &Attempt) -> Option<&str> {
 
 fn explanation(attempt: &Attempt) -> Option<&str> {
     if let Some(report) = &attempt.report {
-        // A heartbeat's message is not why the job ended.
+        // Ignore the message of a heartbeat, which describes progress and not why the job ended.
         return (report.message.as_deref()).filter(|_| report.status != ReportedStatus::Running);
     }
     match &attempt.response {

@@ -1,4 +1,4 @@
-//! What the response to a write of a task says besides its result: notes, and the findings of a dry run.
+//! Prints the extra information in the response to a task create or update: notes, and the preview of a dry run.
 
 use crate::output::Show;
 use crate::{complain, print};

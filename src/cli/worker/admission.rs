@@ -1,4 +1,5 @@
-//! The worker's response to a request: a refusal, a repeat, a new run or a test call.
+//! Decides whether the worker refuses a request, acknowledges it as a duplicate, starts a run, or handles it as a test
+//! call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +22,11 @@ use xcron_types::jobs::ReportStatus;
 use xcron_types::json;
 use xcron_types::limits::BODY_BYTES_MAX;
 
-/// How long a response waits for a claim, or for the command of a test call.
+/// Longest time that the worker delays its response while it waits for xcron to confirm a claim, or for the command of
+/// a test call to end.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The claim goes on, because it may have won. If it has not, xcron can try another worker.
+/// Body of the 503 response when a claim is still undecided. The worker keeps retrying the claim, because a node may
+/// have granted it. If no node has, the 503 lets xcron try another worker.
 const UNCONFIRMED: &str = "no node has confirmed the claim yet; check the worker's `origins`";
 
 enum Admitted {
@@ -52,14 +55,14 @@ impl Worker {
         if request.is_test {
             return self.test(&config, request).await;
         }
-        // The run has a task of its own, so a client that hangs up cannot leave it half started.
+        // The run executes in its own Tokio task, so a client that disconnects cannot leave it half started.
         let claimed = match self.ledger(|ledger| self.admit(ledger, &config, request))? {
             Admitted::Repeat(status, text) => return Ok((status, text.to_owned())),
             Admitted::New(claimed) => timeout(RESPONSE_TIMEOUT, claimed).await.ok().and_then(Result::ok),
         };
         let text = match claimed.ok_or_else(|| unavailable(UNCONFIRMED))? {
             Claimed::Won { .. } => "started",
-            // The claim has won, so xcron waits for a report, which names the failure.
+            // Respond with 202 anyway: xcron granted the claim, and learns of the failure from the final report.
             Claimed::Unsaved(why) => &format!("not started: {why}"),
             Claimed::Lost => "not started: another worker has the run, or it has ended",
             Claimed::Refused(cause) => {
@@ -116,7 +119,8 @@ impl Worker {
         Ok(())
     }
 
-    /// A test call is no run, so it is neither claimed, reported nor remembered. Its result is in the response.
+    /// Handles a test call, and returns its result as the response. A test call is not a run, so it is not claimed,
+    /// reported or stored. The command runs only if the job sets `test_calls`.
     async fn test(&self, config: &Config, mut request: RunRequest) -> Result<(StatusCode, String), Refusal> {
         let job = job_for(config, &mut request)?;
         if !job.takes_test_calls {
@@ -152,7 +156,7 @@ impl Worker {
     }
 }
 
-/// Finds the request's job, and adds the job's parameters to its variables.
+/// Finds the job that the request names, and adds that job's parameters to the request's environment variables.
 fn job_for<'c>(config: &'c Config, request: &mut RunRequest) -> Result<&'c Job, Refusal> {
     let name = &request.job;
     let unknown = || refusal(StatusCode::NOT_FOUND, &format!("the worker's file has no job {name:?}"));

@@ -1,4 +1,5 @@
-//! The worker's side of a command: starts its guard, tells it when to terminate, and turns its exit into a report.
+//! Runs a command through a guard process (see `guard.rs`): starts the guard, asks it to terminate the command when
+//! necessary, and turns the command's exit into the final report.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -21,9 +22,10 @@ use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs a job's command. It is terminated if `stop` completes with the reason, or if this future is dropped.
+/// Runs a job's command and returns the final report. The command is terminated if this future is dropped, or if `stop`
+/// completes; the output of `stop` is the reason to report.
 ///
-/// `lock` is the file that the guard holds until the command has ended.
+/// `lock` is the file that the guard process keeps locked until the command has ended.
 pub(super) async fn run(
     job: &Job,
     request: RunRequest,
@@ -53,7 +55,7 @@ pub(super) async fn run(
     let mut lifeline = guard.stdin.take().expect("it is piped");
     let mut lines = BufReader::new(guard.stdout.take().expect("it is piped")).lines();
     let launch = serde_json::to_string(&launch).expect("its keys are strings") + "\n";
-    // If the guard has died, its output ends too.
+    // A failed write means that the guard has died, which the read below detects as the end of its output.
     drop(lifeline.write_all(launch.as_bytes()).await);
     let mut exit = pin!(async { serde_json::from_str(&lines.next_line().await.ok()??).ok() });
     let (exit, why) = tokio::select! {
@@ -64,7 +66,7 @@ pub(super) async fn run(
         }
     };
     let Some(exit) = exit else {
-        // It is not reaped yet, so the id of its session is still its own.
+        // Kill the dead guard's descendants. The guard is not reaped yet, so its session id cannot have been reused.
         if let Some(session) = guard.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             signal_descendants(session, None, &[Signal::KILL]);
         }
@@ -76,7 +78,7 @@ pub(super) async fn run(
 fn spawn_guard(directory: &Path, lock: &Path) -> io::Result<Child> {
     let lock = private_file(lock)?;
     lock.try_lock()?;
-    // This link leads to the running release even after an upgrade has replaced its file.
+    // `/proc/self/exe` refers to the running binary even after an upgrade has replaced the file on disk.
     Command::new("/proc/self/exe")
         .arg0(guard::NAME)
         .current_dir(directory)
@@ -86,12 +88,13 @@ fn spawn_guard(directory: &Path, lock: &Path) -> io::Result<Child> {
         .spawn()
 }
 
-/// Whether a guard holds this file.
+/// Whether a guard process has this file locked, which means that its command is still running.
 pub(super) fn is_running(lock: &Path) -> bool {
     File::open(lock).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
-/// Waits until the guard that an earlier worker left has terminated its command.
+/// Recovers a command's result after a worker crash: waits for the surviving guard process to release `lock`, and reads
+/// the exit that the guard wrote there. Without a recorded exit, the run is reported as in doubt.
 pub(super) async fn recover(lock: &Path) -> ClaimedReport {
     while is_running(lock) {
         sleep(POLL_INTERVAL).await;
@@ -114,7 +117,7 @@ fn in_doubt(mut report: ClaimedReport) -> ClaimedReport {
     report
 }
 
-/// `why` is the reason for which the command was terminated, if it was.
+/// Turns a command's exit into the final report. `why` is the reason to report if the worker terminated the command.
 fn final_report(exit: Exit, why: &str) -> ClaimedReport {
     let status = exit.status.map(ExitStatus::from_raw);
     let parts = [
@@ -133,7 +136,7 @@ fn final_report(exit: Exit, why: &str) -> ClaimedReport {
     let mut report = failure(parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
     report.output = Some(exit.output).filter(|output| !output.is_empty());
     let is_success = status.is_some_and(|status| status.success());
-    // After our own signal, 0 may mean "done" or "stopped cleanly".
+    // After our SIGTERM, exit code 0 can mean "finished the work" or "stopped cleanly", so the result is unknown.
     if exit.has_survivors || (is_success && exit.was_terminated) {
         return in_doubt(report);
     }

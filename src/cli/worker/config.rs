@@ -1,4 +1,5 @@
-//! The worker's file: its settings and its jobs. Every error names the file, the line and the field, and none quotes a secret.
+//! Parses the worker's TOML file, which has its settings and jobs. Errors name the file, the line and the field, and
+//! never quote a secret.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -29,19 +30,19 @@ pub(crate) const DEFAULT_CONCURRENCY: usize = 16;
 pub(super) const DEFAULT_SHELL: &str = "/bin/sh";
 const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(10);
-/// A node that is slower than this is passed over, so that a heartbeat reaches another one in time.
+/// Time limit for sending a report to one node. The worker then tries another node, so that heartbeats arrive in time.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Far more than a node responds to a report.
+/// Size limit for a node's response to a report. Real responses are far smaller.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const SECRET_VARIABLE: &str = "WEBHOOK_SECRET";
-/// The worker's own variables that commands get. Others may hold its secrets.
+/// The environment variables that commands inherit from the worker. All others are withheld, as they may hold secrets.
 const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
 
 #[derive(Debug)]
 pub(crate) struct Config {
     pub(super) listen: SocketAddr,
     pub(super) state: PathBuf,
-    /// Two while the cluster secret is being rotated.
+    /// The secrets that verify callback signatures: normally one, and two while the cluster secret is being rotated.
     pub(super) secrets: Vec<SigningSecret>,
     pub(super) reporter: Reporter,
     pub(super) concurrency: usize,
@@ -55,13 +56,13 @@ pub(super) struct Job {
     /// The program and its arguments.
     pub(super) argv: Vec<String>,
     pub(super) directory: PathBuf,
-    /// The whole environment, but for the variables of a run.
+    /// The command's complete environment, apart from the per-run variables that come from the request.
     pub(super) environment: BTreeMap<String, String>,
-    /// Replaces the request's body.
+    /// Text for the command's standard input. With `None`, the command reads the request body there.
     pub(super) stdin: Option<String>,
     pub(super) concurrency: Option<usize>,
     pub(super) timeout: Option<Duration>,
-    /// The time between SIGTERM and SIGKILL.
+    /// Grace period between SIGTERM and SIGKILL when the command is terminated.
     pub(super) kill_after: Duration,
     pub(super) parameters: BTreeMap<String, Pattern>,
     pub(super) takes_test_calls: bool,
@@ -105,7 +106,7 @@ struct JobTable {
     test_calls: bool,
 }
 
-/// The text of a file, and what else its meaning depends on.
+/// A configuration file being parsed: its path, its text, and a lookup for the worker's environment variables.
 struct Source<'a> {
     path: &'a Path,
     text: &'a str,
@@ -118,7 +119,7 @@ impl Config {
         Self::parse(&std::path::absolute(path)?, &text, &|name| std::env::var(name).ok())
     }
 
-    /// Reads `text` as the content of the file at `path`. `variable` is the worker's environment.
+    /// Parses `text` as the content of the file at `path`. `variable` looks up the worker's environment variables.
     pub(crate) fn parse(path: &Path, text: &str, variable: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<Self> {
         let source = Source { path, text, variable };
         let file: Document = toml::from_str(text).map_err(|error| source.syntax_error(&error))?;
@@ -140,7 +141,7 @@ impl Config {
         if jobs.is_empty() {
             return Err(source.lacks("it has no jobs: add a table such as [jobs.backup], with `command` or `shell`"));
         }
-        // systemd sets it for a unit with StateDirectory=.
+        // systemd sets `STATE_DIRECTORY` for a unit that has `StateDirectory=`.
         let of_systemd = || Some(PathBuf::from(variable("STATE_DIRECTORY")?.split(':').next()?));
         let state = (file.state.as_deref().map(|state| source.resolved(state))).or_else(of_systemd);
         Ok(Self {
@@ -155,10 +156,11 @@ impl Config {
         })
     }
 
-    /// Commands that were written for one user must not run with the rights of another.
+    /// Fails if the setting `user` names another user than the worker runs as. Commands that were written for one user
+    /// must not run with the rights of another.
     pub(super) fn check_user(&self) -> anyhow::Result<()> {
         let Some(wanted) = &self.user else { return Ok(()) };
-        // `id` knows the users of LDAP and the like too.
+        // Ask `id`, because it also knows users from directory services such as LDAP.
         let id = std::process::Command::new("id").args(["-u", "--", wanted]).output();
         let id = id.context("cannot run `id` to check `user`")?;
         match String::from_utf8_lossy(&id.stdout).trim().parse::<u32>() {
@@ -195,7 +197,7 @@ impl Source<'_> {
         usage(format!("{}: {what}", self.path.display()))
     }
 
-    /// The library's own text quotes the line, which may hold a secret.
+    /// Describes a TOML error without quoting the line. The `toml` crate's own text quotes it, and could leak a secret.
     fn syntax_error(&self, error: &toml::de::Error) -> anyhow::Error {
         let Some(span) = error.span() else {
             return self.lacks(error.message());
@@ -220,7 +222,7 @@ impl Source<'_> {
         usage(format!("{path}, line {line}: {field}{message}{hint}"))
     }
 
-    /// Paths are relative to the file, and `~` is the worker's home directory.
+    /// Resolves a configured path against the configuration file's directory. `~` is the worker's home directory.
     fn resolved(&self, path: &Path) -> PathBuf {
         match (path.strip_prefix("~"), (self.variable)("HOME")) {
             (Ok(rest), Some(home)) => Path::new(&home).join(rest),
@@ -284,7 +286,7 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// The shell that starts every command would drop any other name.
+    /// Requires a valid shell variable name, because every command starts through a shell, which drops other names.
     fn check_variable_name(&self, name: &Spanned<String>, field: &str) -> anyhow::Result<()> {
         let why = "must be a name of letters, digits and _ that does not start with a digit";
         anyhow::ensure!(is_variable_name(name.get_ref()), self.error(name.span(), field, why));
@@ -370,7 +372,7 @@ fn is_variable_name(name: &str) -> bool {
     is_plain && name.starts_with(|first: char| !first.is_ascii_digit())
 }
 
-/// The URL as an origin, if it is nothing more.
+/// Parses an HTTP or HTTPS origin. Returns `None` if the URL is invalid or has more than a scheme, a host and a port.
 fn origin(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
     let origin = url.origin().ascii_serialization();

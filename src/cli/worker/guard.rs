@@ -1,8 +1,13 @@
-//! The guard: a process between the worker and one command. It outlives a crash of the worker.
+//! The guard: a supervisor process between the worker and one command. If the worker crashes, the guard terminates the
+//! command and records how it ended.
 //!
-//! It is a subreaper, so no descendant escapes by a new process group, a new session or a double fork. Its standard input has one line
-//! with a [`Launch`]. The end of that input, by the worker's choice or death, terminates the command. The [`Exit`] goes to standard output
-//! for the worker, and to standard error, a locked file, for the worker's successor.
+//! The guard is a Linux subreaper, so no descendant escapes through a new process group, a new session or a double
+//! fork. It communicates over its standard streams:
+//!
+//! - Standard input carries one line with a [`Launch`]. When the worker closes this pipe or dies, the guard terminates
+//!   the command.
+//! - Standard output carries the [`Exit`] back to the worker.
+//! - Standard error is a locked file that gets a copy of the [`Exit`], for a restarted worker to read.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -24,11 +29,13 @@ use crate::worker::config::DEFAULT_SHELL;
 use crate::worker::logs::LogFile;
 use crate::worker::output::Tail;
 
-/// Under this name, the program is a guard.
+/// The `argv[0]` that makes the xcron binary act as a guard process.
 pub(crate) const NAME: &str = "xcron-guard";
-/// How long output may follow the command's exit, as that of a `tee` does. A background process may keep the pipe for ever.
+/// How long to keep reading output after the command exits, for example from a `tee`. A limit is needed because a
+/// background process may keep the pipe open forever.
 const LATE_OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
-/// SIGKILL is repeated for processes that were forked meanwhile. It never ends those of another user.
+/// Interval at which SIGKILL is repeated, to catch newly forked processes. The repeats stop at `KILLS_MAX`, because
+/// processes of another user cannot be killed.
 const KILL_INTERVAL: Duration = Duration::from_millis(250);
 const KILLS_MAX: usize = 40;
 
@@ -41,14 +48,14 @@ pub(super) struct Launch {
     pub(super) log: OsString,
 }
 
-/// How a command has ended. A later release may read it: a new field needs a default.
+/// How a command ended. A worker of a later release may read this JSON, so a new field needs a serde default.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Exit {
-    /// As `wait` returns it. `None` if the command has not started, or is among the survivors.
+    /// The raw status from `wait`. `None` if the command never started or could not be killed.
     pub(super) status: Option<i32>,
     pub(super) was_terminated: bool,
     pub(super) has_survivors: bool,
-    /// The end of its standard output and standard error, or why it has not started.
+    /// The tail of the command's standard output and standard error, or the reason why it could not start.
     pub(super) output: String,
     pub(super) log_error: Option<String>,
 }
@@ -64,11 +71,12 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails only before the command has started.
+/// Runs the command and publishes its exit. Returns an error only if the command has not been started.
 async fn guard() -> io::Result<()> {
     setsid()?;
     rustix::process::set_child_subreaper(Some(getpid()))?;
-    // These are for the worker. Their handlers stay installed, and the command does not inherit them.
+    // Ignore signals meant for the worker. The handlers stay installed after the drop, and the command does not inherit
+    // them.
     for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()] {
         drop(signal(kind)?);
     }
@@ -91,7 +99,7 @@ async fn guard() -> io::Result<()> {
         exit = family.finish(stop) => exit,
         never = reading => never,
     };
-    // However slow this machine is, what the command itself wrote is read.
+    // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
     let written = rustix::io::ioctl_fionread(&output).unwrap_or(0);
     read_all((&mut output).take(written), &mut keep).await;
     drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut output, &mut keep)).await);
@@ -100,7 +108,7 @@ async fn guard() -> io::Result<()> {
         log_error: log.close().err().map(|cause| cause.to_string()),
         ..exit
     });
-    // A closed pipe would kill a background process that still has it.
+    // Keep draining the pipe. Closing it would kill a background process that still writes to it.
     tokio::select! {
         () = read_all(&mut output, |_| {}) => {}
         () = family.until(|_| false) => {}
@@ -108,7 +116,8 @@ async fn guard() -> io::Result<()> {
     Ok(())
 }
 
-/// Either way may fail: the disk may be full, or the worker dead.
+/// Writes the exit to the lock file (standard error), unlocks it, and sends the exit to the worker (standard output).
+/// Errors are ignored, because the disk may be full or the worker dead.
 fn publish(exit: &Exit) {
     let line = format!("{}\n", serde_json::json!(exit));
     drop(io::stderr().write_all(line.as_bytes()));
@@ -123,7 +132,7 @@ async fn read_all(mut pipe: impl AsyncRead + Unpin, mut keep: impl FnMut(&[u8]))
     }
 }
 
-/// The command and its descendants.
+/// The command's process and all its descendants.
 struct Family {
     command: Pid,
     status: Option<i32>,
@@ -139,9 +148,10 @@ impl Family {
             pipe::Receiver::from_owned_fd(output.into())?,
             signal(SignalKind::child())?,
         );
-        // A command need not read its input.
+        // Write the input on a separate thread, because the write can block if the command never reads it.
         std::thread::Builder::new().spawn(move || input.write_all(&launch.input))?;
-        // The shell explains a missing program, and runs a script without `#!`. The arguments stay words.
+        // Going through the shell gives a clear error for a missing program, and runs scripts without `#!`. `"$@"`
+        // passes the arguments on without interpreting them.
         let child = Command::new(DEFAULT_SHELL)
             .args(["-c", r#"exec "$@""#, "xcron"])
             .args(launch.argv)
@@ -162,7 +172,10 @@ impl Family {
         Ok((family, output))
     }
 
-    /// As under cron, what a successful command leaves in the background goes on. Any other may be run again, so nothing of it stays.
+    /// Waits for the command to exit, or terminates it when `stop` completes.
+    ///
+    /// As under cron, the background processes of a successful command keep running. After any other exit they are
+    /// terminated, because the command may be run again.
     async fn finish(&mut self, stop: impl Future) -> Exit {
         tokio::select! {
             () = self.until(|family| family.status.is_some()) => {}
@@ -182,9 +195,9 @@ impl Family {
         }
     }
 
-    /// Returns whether every process has ended.
+    /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether every process has ended.
     async fn terminate(&mut self) -> bool {
-        // A stopped process handles no signal until it continues.
+        // SIGCONT is needed because a stopped process does not handle SIGTERM until it continues.
         self.signal(&[Signal::TERM, Signal::CONT]);
         let mut patience = self.kill_after;
         for _ in 0..KILLS_MAX {
@@ -198,7 +211,7 @@ impl Family {
     }
 
     fn signal(&self, signals: &[Signal]) {
-        // Once the command is reaped, its id may be reused.
+        // Use the command's process id only until the command is reaped; after that, the id may be reused.
         signal_descendants(getpid(), self.status.is_none().then_some(self.command), signals);
     }
 
@@ -214,7 +227,8 @@ impl Family {
         }
     }
 
-    /// Orphans become the guard's children, so without children it has no descendants.
+    /// Reaps the children that have exited, and sets `is_gone` if none is left. Orphans are reparented to the guard, so
+    /// a guard without children has no descendants.
     fn reap(&mut self) {
         self.is_gone = loop {
             match wait(WaitOptions::NOHANG) {
@@ -229,9 +243,11 @@ impl Family {
     }
 }
 
-/// Signals the process group `first`, and those of all that descend from `guard` or are in its session.
+/// Signals the process group `first`, and then the group of every process that descends from `guard` or is in its
+/// session.
 ///
-/// A signal to a group misses no concurrent fork. Parents come first, so that no script goes on after the death of its child.
+/// Signalling whole groups also reaches processes that are being forked. Parents are signalled first, so that a script
+/// does not continue with its next line when its child dies.
 pub(super) fn signal_descendants(guard: Pid, first: Option<Pid>, signals: &[Signal]) {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut others: Vec<_> = entries.filter_map(|entry| ids(entry.file_name().to_str()?)).collect();
@@ -249,17 +265,17 @@ pub(super) fn signal_descendants(guard: Pid, first: Option<Pid>, signals: &[Sign
     }
     for signal in signals {
         for group in &groups {
-            // It may have ended since.
+            // Ignore errors: the group may have exited since `/proc` was read.
             let _ = kill_process_group(*group, *signal);
         }
     }
 }
 
-/// The ids of a process, its parent, its group and its session.
+/// Reads the process, parent, process group and session ids from `/proc/<name>/stat`. `None` if they cannot be read.
 fn ids(name: &str) -> Option<[Pid; 4]> {
     let parse = |text: &str| Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?);
     let (pid, stat) = (parse(name)?, std::fs::read(format!("/proc/{name}/stat")).ok()?);
-    // The program's name, in parentheses, may have any bytes.
+    // The program name in parentheses can contain any bytes, so parse from the last `)`.
     let stat = String::from_utf8_lossy(&stat);
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(1).map(parse);
     Some([pid, fields.next()??, fields.next()??, fields.next()??])

@@ -1,7 +1,20 @@
-//! The runs that a worker knows, by `webhook-id`, and what a request for one of them leads to.
+//! The worker's persistent record of its runs, keyed by `webhook-id`. The record keeps a duplicate request from running
+//! a command twice, even across restarts.
 //!
-//! Each run is a file in the state directory, which is replaced atomically and synced. One worker at a time holds the directory's
-//! lock. Every method may block on the disk.
+//! | State | Entered by | A request for this run is |
+//! |---|---|---|
+//! | unknown | `forget`, after a lost claim or on expiry | started |
+//! | claiming | `begin` | refused with 503 |
+//! | running | `confirm`, when xcron grants the claim | acknowledged with 202 |
+//! | succeeded | `end` | acknowledged with 200 |
+//! | failed, not yet reported | `end` | acknowledged with 202 |
+//! | failed and reported | `settle` | started if its timestamp is newer, or else refused with 409 |
+//!
+//! For example, a request with timestamp 100 starts a command, which fails. Once the failure is reported, xcron's retry
+//! with timestamp 130 starts the command again, whereas a replay of the first request does not.
+//!
+//! Each run is a file in the state directory, which is replaced atomically and synced. One worker at a time holds the
+//! directory's lock. Every method may block on the disk.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -16,29 +29,30 @@ use tracing::warn;
 use xcron_types::jobs::ClaimedReport;
 use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS, WORKER_REPORT_URLS_MAX, WORKER_RUNS_MAX};
 
-/// A signature is fresh for five minutes either side of its timestamp. A run that is forgotten sooner could be replayed.
+/// Minimum time for which a finished run is remembered. A signature is valid for five minutes either side of its
+/// timestamp, so a replayed request could restart a run that was forgotten sooner.
 const REPLAYABLE_MS: u64 = 10 * 60_000;
 
-/// One run. Stored as JSON: a new field needs a default.
+/// The stored state of one run. Earlier releases have written these as JSON, so a new field needs a serde default.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) job: String,
-    /// The newest `webhook-timestamp` of its requests. It is signed, so a replay cannot have a newer one.
+    /// The newest `webhook-timestamp` among this run's requests. The header is signed, so a replay cannot raise it.
     pub(super) sent_secs: u64,
-    /// The paths to report to, oldest first.
+    /// The URL paths to which this run's heartbeats and result are sent, oldest first. A repeated request can add one.
     pub(super) reports: Vec<String>,
     /// The time between two heartbeats.
     pub(super) heartbeat_ms: u64,
     pub(super) ended: Option<Ending>,
-    /// The final report, until a node has accepted it or none ever will.
+    /// The final report while it still has to be sent. Cleared once a node accepts it or the worker gives up.
     pub(super) unreported: Option<ClaimedReport>,
-    /// `None` if a release without claims has started the run.
+    /// The id under which this worker claims the run. `None` if the run was started by a release that made no claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) claimant: Option<String>,
-    /// No node has confirmed the claim, so the command has not started.
+    /// True until a node confirms this worker's claim on the run. The command does not start before that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_unconfirmed: bool,
-    /// The host and the path of the command's log.
+    /// Location of the command's log file, as `host:path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) log: Option<String>,
 }
@@ -49,17 +63,17 @@ pub(super) struct Ending {
     pub(super) has_succeeded: bool,
 }
 
-/// What an authentic request means for its run.
+/// The state of a run as it applies to a correctly signed request, which decides the worker's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// The run is unknown, or xcron knows that it failed and has sent it again.
+    /// The command may start: the run is unknown, or xcron knows that it failed and is retrying it.
     Startable,
-    /// Its claim has no response yet.
+    /// The worker has claimed the run, and is waiting for xcron to grant or deny the claim.
     Claiming,
-    /// The command runs, or xcron has not heard of its failure yet.
+    /// The command is running, or it has failed and the failure is not reported yet.
     Running,
     Succeeded,
-    /// The run failed, and the request is no newer than those that led to that.
+    /// The run has failed, and this request is no newer than the earlier ones, so it is a replay and not a retry.
     Replayed,
 }
 
@@ -87,7 +101,8 @@ impl Ledger {
             Err(TryLockError::WouldBlock) => bail!("another worker is using {name}; stop it, or set `state`"),
             Err(TryLockError::Error(cause)) => return Err(cause).context(format!("cannot lock {name}")),
         }
-        // A new directory must outlive a power cut too. Its parent need not be readable.
+        // Sync the parents, so that new directories survive a power cut. The outer parent may be unreadable, which is
+        // not an error.
         File::open(state)?.sync_all()?;
         drop(File::open(state.join("..")).and_then(|parent| parent.sync_all()));
         let mut records = BTreeMap::new();
@@ -118,18 +133,18 @@ impl Ledger {
         self.records.get(id)
     }
 
-    /// A file that belongs to a run.
+    /// The path of the run's file with this extension: `json`, `guard` or `progress`.
     pub(super) fn path(&self, id: &str, extension: &str) -> PathBuf {
         self.directory.join(format!("{id}.{extension}"))
     }
 
-    /// The number of running commands: all, or those of one job.
+    /// Counts the runs of `job` that have not ended, or those of all jobs for `None`.
     pub(super) fn running(&self, job: Option<&str>) -> usize {
         let running = self.records.values().filter(|record| record.ended.is_none());
         running.filter(|record| job.is_none_or(|job| job == record.job)).count()
     }
 
-    /// The runs that are running, or whose result is not reported yet.
+    /// The ids of the runs that are still running, or whose result is not reported yet.
     pub(super) fn unsettled(&self) -> impl Iterator<Item = &str> {
         let unsettled = self.records.iter().filter(|(_, record)| !record.is_settled());
         unsettled.map(|(id, _)| id.as_str())
@@ -146,7 +161,8 @@ impl Ledger {
         }
     }
 
-    /// Forgets what it must and may for one more run. The error says which limit remains.
+    /// Makes room for one more run: deletes expired records and, at the limit, the oldest one that can no longer be
+    /// replayed. If there is still no room, the error names the limit.
     pub(super) fn make_room(&mut self, now_ms: u64) -> Result<(), String> {
         if self.unsettled().count() >= WORKER_RUNS_MAX {
             return Err(format!(
@@ -162,23 +178,24 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records a run before its claim. After an error it must not be claimed.
+    /// Saves a run before the worker claims it. If this fails, the run must not be claimed.
     pub(super) fn begin(&mut self, id: &str, record: Record) -> io::Result<()> {
-        // A crash may have left those of an earlier attempt.
+        // A crash may have left the guard and progress files of an earlier attempt.
         self.remove_command_files(id);
         self.save(id, &record)?;
         self.records.insert(id.to_owned(), record);
         Ok(())
     }
 
-    /// Records that the claim has won. After an error the command must not start.
+    /// Records that xcron has granted the claim. If this fails, the command must not start.
     pub(super) fn confirm(&mut self, id: &str) -> io::Result<()> {
         let mut record = self.records.get(id).cloned().ok_or(io::ErrorKind::NotFound)?;
         record.is_unconfirmed = false;
         self.begin(id, record)
     }
 
-    /// Notes a repeated request for a run that is claiming or running. A replay changes nothing.
+    /// Adds the timestamp and report path of a repeated request to a run in progress. A request that is not newer than
+    /// the earlier ones may be a replay, and changes nothing.
     pub(super) fn repeat(&mut self, id: &str, sent_secs: u64, report: &str) {
         if self.records.get(id).is_none_or(|record| sent_secs <= record.sent_secs) {
             return;
@@ -202,13 +219,13 @@ impl Ledger {
 
     fn remove_command_files(&self, id: &str) {
         for extension in ["guard", "progress"] {
-            // Most commands write no progress.
+            // Ignore errors: most commands never create a progress file.
             drop(fs::remove_file(self.path(id, extension)));
         }
     }
 
-    /// Notes that the final report needs no further try at the paths in `reports`. Returns `false` if a request has brought
-    /// another path since.
+    /// Marks the final report as done after it was sent to the paths in `reports`. Returns `false` and changes nothing
+    /// if a request has added another path meanwhile; the caller must then send the report again.
     pub(super) fn settle(&mut self, id: &str, reports: &[String]) -> bool {
         if self.records.get(id).is_some_and(|record| record.reports != reports) {
             return false;
@@ -217,7 +234,8 @@ impl Ledger {
         true
     }
 
-    /// A full disk must not keep a result from being reported, so memory changes in any case.
+    /// Changes a record and tries to save it. The change stays in memory even if saving fails, because a full disk must
+    /// not keep a result from being reported.
     fn update(&mut self, id: &str, change: impl FnOnce(&mut Record)) {
         let Some(record) = self.records.get_mut(id) else { return };
         change(record);
@@ -283,7 +301,7 @@ mod tests {
         }
     }
 
-    /// A ledger in which the run `a` is running.
+    /// A store in which the run `a` is running.
     fn ledger() -> (Ledger, tempfile::TempDir) {
         let state = tempfile::tempdir().expect("a temporary directory");
         let mut ledger = Ledger::open(state.path(), 0).expect("writable");

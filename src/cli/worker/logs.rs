@@ -1,4 +1,4 @@
-//! The log file of each attempt, and the bounds on one file and on all of them.
+//! Writes each attempt's output to a log file, and limits the size of each file and of all files together.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -10,24 +10,25 @@ use tracing::warn;
 use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// A full file keeps this much of its start, and as much of its end.
+/// When a log file reaches its size limit, the middle is cut out, leaving this many bytes at each end.
 const KEPT_BYTES: usize = 1 << 20;
 const TOTAL_BYTES_MAX: u64 = 256 << 20;
 const CUT: &[u8] = b"\n[output omitted]\n";
 const DIRECTORY: &str = "logs";
 
-/// The file for the request with this `webhook-timestamp` and `webhook-id`.
+/// The path of the log file for the request with this `webhook-timestamp` and `webhook-id`.
 pub(super) fn path(state: &Path, sent_secs: u64, id: &str) -> PathBuf {
     state.join(DIRECTORY).join(format!("{sent_secs}-{id}.log"))
 }
 
-/// Where a person finds the file, as `scp` takes it.
+/// Formats a log file's location as `host:path`, ready to pass to `scp`.
 pub(super) fn location(path: &Path) -> String {
     let host = fs::read_to_string("/proc/sys/kernel/hostname");
     format!("{}:{}", host.as_deref().map_or("unknown", str::trim), path.display())
 }
 
-/// A full disk must not stop a command, so the first error only ends its log.
+/// An open log file, or the first I/O error. An error only stops the logging, because a full disk must not stop the
+/// command.
 pub(super) struct LogFile(io::Result<File>);
 
 impl LogFile {
@@ -71,7 +72,8 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)
 }
 
-/// Deletes the oldest files beyond the limits on age, number and bytes, except those of the runs in `open`.
+/// Deletes the oldest log files that exceed the limits on age, count or total size. `open` has the ids of the runs
+/// whose logs must stay.
 pub(super) fn prune(state: &Path, now_ms: u64, open: &[String]) {
     let entries = fs::read_dir(state.join(DIRECTORY)).into_iter().flatten().flatten();
     let closed = entries.filter_map(|entry| {

@@ -1,4 +1,4 @@
-//! What a command has to say, as it goes into reports: the tail of its output, and its progress file.
+//! Prepares the tail of a command's output, and the content of its progress file, for the reports to xcron.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -27,7 +27,8 @@ impl Tail {
         self.is_cut |= excess > 0;
     }
 
-    /// Text that fits a report. Each invalid byte becomes a replacement character, which is longer.
+    /// Returns the kept output as text within a report's size limit. Invalid bytes grow into replacement characters, so
+    /// the start may have to be cut again.
     pub(super) fn text(mut self) -> String {
         let text = String::from_utf8_lossy(self.bytes.make_contiguous());
         if !self.is_cut && text.len() <= JOB_OUTPUT_BYTES_MAX {
@@ -38,21 +39,21 @@ impl Tail {
     }
 }
 
-/// The start of `text` that fits a report's message.
+/// Truncates `text` to the size limit of a report's message.
 pub(super) fn message(text: &str) -> String {
     text[..text.floor_char_boundary(JOB_MESSAGE_BYTES_MAX)].to_owned()
 }
 
-/// A report's message: as much of `text` as fits before the location of the log.
+/// Builds a report's message from `text` and the log's location, truncating `text` so that both fit.
 pub(super) fn message_with_log(text: &str, log: Option<&str>) -> String {
     let log = log.map(|log| format!("; log: {log}")).unwrap_or_default();
     let room = JOB_MESSAGE_BYTES_MAX.saturating_sub(log.len());
     message(&format!("{}{log}", &text[..text.floor_char_boundary(room)]))
 }
 
-/// A heartbeat with the last line of a progress file, if the command has written one.
+/// Builds a heartbeat from the last line of a progress file. `None` if the file is missing, unreadable or empty.
 pub(super) fn read_progress(path: &Path) -> Option<ReportRequest> {
-    // Opening a named pipe would block.
+    // Accept only a regular file, because opening a named pipe would block.
     let length = path.metadata().ok().filter(std::fs::Metadata::is_file)?.len();
     let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
     file.seek(SeekFrom::Start(length.saturating_sub(PROGRESS_BYTES_MAX)))
@@ -61,7 +62,7 @@ pub(super) fn read_progress(path: &Path) -> Option<ReportRequest> {
     String::from_utf8_lossy(&bytes).trim().lines().next_back().map(progress)
 }
 
-/// A line such as `40% copying`. Either part may be missing.
+/// Parses a progress line such as `40% copying` into a heartbeat. The percentage and the message are both optional.
 fn progress(line: &str) -> ReportRequest {
     let percent = line.split_once('%').and_then(|(number, rest)| {
         let percent = number.trim().parse::<f64>().ok()?;

@@ -1,4 +1,5 @@
-//! A job's parameters: the members of a request's body that become variables if they match their patterns.
+//! Job parameters: fields of the request's JSON body that are checked against a pattern and passed to the command as
+//! environment variables.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -12,10 +13,10 @@ use serde_json::value::RawValue;
 
 pub(super) const PARAMETERS_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 4 << 10;
-/// The most memory for each step of compiling a pattern.
+/// Memory limit for each stage of compiling a regular expression.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-/// A regular expression that a whole value must match. That takes linear time.
+/// A regular expression that must match a parameter's whole value. Matching takes linear time.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     text: String,
@@ -37,7 +38,7 @@ impl Pattern {
         let built = dense::Builder::new()
             .configure(longest.dfa_size_limit(limit).determinize_size_limit(limit))
             .thompson(thompson::Config::new().utf8(false).nfa_size_limit(limit))
-            // Whoever writes `\d` does not expect the digits of other scripts.
+            // Default to ASCII classes, because users do not expect `\d` to match the digits of other scripts.
             .syntax(syntax::Config::new().unicode(false).utf8(false))
             .build(text);
         let automaton = built.map_err(|error| {
@@ -54,7 +55,7 @@ impl Pattern {
 
     fn check(&self, member: Option<&RawValue>) -> Result<String, String> {
         let json = member.ok_or("is missing from the body")?.get();
-        // A number keeps its digits.
+        // Pass numbers and booleans on as written, so that no digit is lost to rounding.
         let is_bare = !json.starts_with(['"', '[', '{', 'n']);
         let value = if is_bare {
             Ok(json.to_owned())
@@ -75,7 +76,8 @@ impl Pattern {
     }
 }
 
-/// The variables for a request's body. An error quotes no value, which may be a secret.
+/// Extracts the declared parameters from a request body, as names and values of environment variables. Errors never
+/// quote a value, which may be a secret.
 pub(super) fn variables(parameters: &BTreeMap<String, Pattern>, body: &[u8]) -> Result<Vec<(String, String)>, String> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).unwrap_or_default();
     let variable = |(name, pattern): (&String, &Pattern)| match pattern.check(members.get(name).copied()) {

@@ -1,6 +1,7 @@
-//! Checks a request to the worker, and extracts what a run needs. No I/O.
+//! Verifies a request to the worker, and extracts the data needed to run its job. No I/O.
 //!
-//! The signature covers the id, the timestamp and the body. So the body chooses the job, and the id is the run's only identity.
+//! The signature covers only `webhook-id`, `webhook-timestamp` and the body. The job is therefore named in the body,
+//! and a run is identified by its `webhook-id` alone.
 
 use std::fmt::Display;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,7 +15,8 @@ use xcron_types::id::FireId;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
 
-/// The headers that become variables. The list is fixed: a header such as `xcron-api` must not steer a command that calls xcron.
+/// The request headers that are passed to the command as environment variables. The list is fixed, so that an injected
+/// header such as `xcron-api` cannot redirect a command that calls xcron.
 const PASSED: [&str; 9] = [
     webhook::ID,
     webhook::TASK_ID,
@@ -27,7 +29,7 @@ const PASSED: [&str; 9] = [
     webhook::GENERATION,
 ];
 
-/// A request with a valid, fresh signature.
+/// A parsed request whose signature is valid and recent.
 #[derive(Debug)]
 pub(super) struct RunRequest {
     /// The `webhook-id`, which is safe as a file name.
@@ -40,7 +42,7 @@ pub(super) struct RunRequest {
     pub(super) body: Bytes,
 }
 
-/// A response that starts nothing. xcron shows its text in the task's history.
+/// The status and body of a response that refuses a request. xcron shows the body in the task's history.
 #[derive(Debug)]
 pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
 
@@ -76,7 +78,7 @@ impl RunRequest {
         })
     }
 
-    /// Adds a variable for the command.
+    /// Adds an environment variable for the command.
     pub(super) fn set(&mut self, name: &str, value: impl Display) {
         self.variables.push((name.to_owned(), format!("{value}")));
     }
@@ -105,7 +107,7 @@ mod tests {
     const ID: &str = "0123456789abcdef0123456789abcdef";
     const BODY: &str = r#"{"job":"a","n":1}"#;
 
-    /// A request that was signed with `secret` at second 1000, as a worker with the secrets `old` and `new` sees it.
+    /// Signs a request with `secret` at second 1000, and parses it as a worker with the secrets `old` and `new`.
     fn parse(secret: &str, id: &str, body: &'static str, now_secs: u64) -> Result<RunRequest, Refusal> {
         let signature = SigningSecret::new(secret.as_bytes()).sign(id, "1000", body.as_bytes());
         let headers = [

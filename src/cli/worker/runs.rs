@@ -1,4 +1,11 @@
-//! The life of a run in the worker: its claim, its heartbeats, and its final report.
+//! Drives each run in the worker through three stages:
+//!
+//! 1. Claim: ask xcron for the sole right to execute the run. If the claim is lost or refused, forget the run.
+//! 2. Run: execute the command and send heartbeats, until it exits, times out or is cancelled.
+//! 3. Report: send the result until a node accepts it, or until retrying is pointless.
+//!
+//! A restarted worker resumes from the stored state. For example, after a crash in stage 2, it waits for the guard
+//! process to terminate the command, and then reports how the command ended.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,30 +32,34 @@ use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportReques
 use xcron_types::json;
 use xcron_types::limits::WORKER_REMEMBERED_MS;
 
-/// The least and the most time between heartbeats. The response to one is how a cancel arrives, so they are sent in any case.
+/// Minimum and maximum interval between heartbeats. Heartbeats are sent even if the task does not require them, because
+/// the worker learns of a cancellation from their responses.
 const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(10));
-/// How often the progress file is read, and a heartbeat that failed is repeated.
+/// Interval for reading the progress file, and for retrying a failed heartbeat.
 const TICK: Duration = Duration::from_secs(1);
-/// The first and the longest time between tries of a claim or a final report. A new leader counts on one in five seconds.
+/// Initial and maximum delay between retries of a claim or a final report. A newly elected leader relies on a retry
+/// arriving within five seconds.
 const REPORT_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
-/// However short a task's timeout is, its claim outlasts a change of leader.
+/// Minimum time for which a claim is retried, even if the task's timeout is shorter, so that it outlasts a leader
+/// election.
 const CLAIM_TIMEOUT_MIN: Duration = Duration::from_mins(1);
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
-/// Added to the task's timeout, so that the run's reason is xcron's `job_timeout`.
+/// The worker waits this much longer than the task's timeout, so that xcron times out first and records `job_timeout`.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The resolution of `webhook-timestamp`.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 
-/// How a claim has ended. A win is saved first, so that a repeated request or a restart cannot contradict "started".
+/// The result of asking xcron for the sole right to execute a run. `Won` is saved to disk first, so that a repeated
+/// request or a restart cannot contradict the response "started".
 #[derive(Clone)]
 pub(super) enum Claimed {
     Won {
         fence: Option<u64>,
     },
-    /// It has won, but the ledger cannot record that, so the run fails.
+    /// xcron granted the claim, but the worker could not save that, so the run fails without starting. Holds the error.
     Unsaved(String),
     Lost,
-    /// Every node refuses it.
+    /// Every node rejected the claim with a permanent error. Holds the error messages.
     Refused(String),
 }
 
@@ -61,7 +72,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Resumes what an earlier worker has left unfinished.
+    /// Creates the worker, and resumes the runs that the previous worker process left unfinished or unreported.
     pub(super) fn start(config: Config, ledger: Ledger, clock: Arc<dyn Clock>) -> Arc<Self> {
         let unsettled: Vec<String> = ledger.unsettled().map(str::to_owned).collect();
         let worker = Arc::new(Self {
@@ -83,7 +94,7 @@ impl Worker {
         self.config.lock().clone()
     }
 
-    /// Running commands keep their jobs as they were.
+    /// Uses `config` from now on. Commands that are already running keep their old job definition.
     pub(super) fn replace_config(&self, config: Config) {
         *self.config.lock() = Arc::new(config);
     }
@@ -106,12 +117,13 @@ impl Worker {
         }
     }
 
-    /// The lock is held while the disk syncs.
+    /// Calls `work` with the run store locked. Uses `block_in_place`, because the lock is held during disk syncs.
     pub(super) fn ledger<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
         block_in_place(|| work(&mut self.ledger.lock()))
     }
 
-    /// Records a run, and then claims it and runs it in the background.
+    /// Saves a new run, and then claims and executes it in the background. The returned channel gets the claim's
+    /// result.
     pub(super) fn begin(
         self: &Arc<Self>,
         ledger: &mut Ledger,
@@ -151,7 +163,7 @@ impl Worker {
     }
 }
 
-/// A run that the ledger has as unsettled. Exactly one of these exists for it.
+/// Drives a run that is unfinished or whose result is not reported yet. Each such run has exactly one `Run`.
 struct Run {
     worker: Arc<Worker>,
     id: String,
@@ -168,7 +180,8 @@ impl Run {
     }
 
     async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<Claimed>) {
-        // A failure is reported no sooner, so that a retry has a later timestamp, which tells it from a replay.
+        // Report a failure only after this delay. The retry then has a later `webhook-timestamp`, which distinguishes
+        // it from a replay.
         let next_second = sleep(TIMESTAMP_STEP);
         let (limit, never) = (
             request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN),
@@ -176,7 +189,7 @@ impl Run {
         );
         let report = tokio::select! {
             claimed = self.claim() => {
-                // The request may have stopped waiting.
+                // Ignore errors: the request handler may have stopped waiting for the claim.
                 drop(respond.send(claimed.clone()));
                 match claimed {
                     Claimed::Won { fence } => self.run_command(job, request, fence).await,
@@ -184,7 +197,7 @@ impl Run {
                     Claimed::Lost | Claimed::Refused(_) => return,
                 }
             }
-            // The claim may have won, and then xcron waits for a result.
+            // Report a failure, because xcron may have granted the claim and would then wait for a result.
             why = self.reason_to_stop(Some((limit, limit)), &never) => {
                 failure(format!("{why}; the command has not started, because no node confirmed its claim"))
             }
@@ -197,7 +210,7 @@ impl Run {
         self.report().await;
     }
 
-    /// Repeats the claim until it is decided. Records a win, and otherwise forgets the run.
+    /// Retries the claim until xcron decides it. Saves a granted claim, and deletes the run's record otherwise.
     async fn claim(&self) -> Claimed {
         let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
         claim.message = Some("started".to_owned());
@@ -261,7 +274,8 @@ impl Run {
         self.report().await;
     }
 
-    /// `timeout` is how long to wait, and the limit to name.
+    /// Waits until the run times out, xcron cancels it or the worker stops, and returns that reason as text. `timeout`
+    /// is the time to wait, followed by the configured limit to quote in the text.
     async fn reason_to_stop(&self, timeout: Option<(Duration, Duration)>, cancelled: &Notify) -> String {
         let (wait, limit) = timeout.unwrap_or((Duration::MAX, Duration::MAX));
         let mut must_terminate = self.worker.must_terminate.subscribe();
@@ -280,19 +294,20 @@ impl Run {
         }
     }
 
-    /// They go on after a cancel: xcron holds back the next run until this one has ended.
+    /// Sends heartbeats until dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats continue after
+    /// that, because xcron holds back the next run until this one has ended.
     async fn send_heartbeats(&self, progress: &Path, cancelled: &Notify) -> std::convert::Infallible {
         let clock = &self.worker.clock;
         let (mut report, mut next, mut is_failing) = (ReportRequest::new(ReportStatus::Running), Duration::ZERO, false);
         let (interval, mut claimed) = (Duration::from_millis(self.record().heartbeat_ms), Vec::new());
-        // So soon after the claim, a heartbeat would not be stored.
+        // Delay the first heartbeat, because xcron would not store one that arrives right after the claim.
         sleep(interval.min(TICK)).await;
         loop {
             let record = self.record();
             if let Some(new) = read_progress(progress).filter(|new| *new != report) {
                 (report, next) = (new, Duration::ZERO);
             }
-            // A rerun reopens the claim, at a new URL.
+            // A rerun has a new report URL and must be claimed again, so a new URL gets a heartbeat at once.
             if clock.monotonic() >= next || record.reports != claimed {
                 let sent = clock.monotonic();
                 next = sent + interval;
@@ -321,7 +336,8 @@ impl Run {
         }
     }
 
-    /// Sends a report to each of the run's URLs, with its claimant and the location of its log.
+    /// Adds the claimant id and the log's location to a report, and sends it to each of the run's report URLs. Returns
+    /// one result per URL, oldest URL first.
     async fn send(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
         let never_started = record.is_unconfirmed && record.ended.is_some();
         let log = record.log.as_deref().filter(|_| !never_started);
@@ -349,7 +365,7 @@ impl Run {
         (self.worker).ledger(|ledger| ledger.end(&self.id, Ending { at_ms, has_succeeded }, report));
     }
 
-    /// Sends the final report until a node accepts it, or none ever will.
+    /// Retries the final report until a node accepts it, all report URLs fail permanently, or the run's record expires.
     async fn report(&self) {
         let mut pause = REPORT_BACKOFF.0;
         loop {
@@ -382,7 +398,8 @@ impl Run {
     }
 }
 
-/// The result at the newest valid URL, which is that of the attempt that xcron is waiting for.
+/// Picks the response that counts: the one from the newest report URL without a permanent error, which belongs to the
+/// attempt that xcron is waiting for. `None` if all URLs have failed permanently.
 fn decisive(results: &[Result<ClaimResponse, Error>]) -> Option<&Result<ClaimResponse, Error>> {
     results
         .iter()
@@ -393,7 +410,7 @@ fn is_cancelled(results: &[Result<ClaimResponse, Error>]) -> bool {
     matches!(decisive(results), Some(Ok(response)) if response.cancel)
 }
 
-/// The errors for the log, without the secret part of their URLs.
+/// Joins the errors into one log message, with the secret part of each report URL removed.
 fn causes(results: &[Result<ClaimResponse, Error>]) -> String {
     let errors = results.iter().filter_map(|result| result.as_ref().err());
     let chains =

@@ -1,4 +1,4 @@
-//! The receivers of the sample tasks. Each has its own port, so that it is a target of its own.
+//! The callback receivers of the demo tasks. Each has its own port, so that xcron treats it as a separate target.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -21,14 +21,15 @@ use xcron_types::jobs::{ReportRequest, ReportStatus};
 use xcron_types::limits::BATCHED_BYTES_MAX;
 use xcron_types::webhook::TRIGGER;
 
-/// A clearing that the schedule or a person starts has so many steps, of this length. It begins a third of the way in.
+/// Number of progress steps, of `BATCH_TIME` each, in a scheduled or manual clearing job. The job skips the first
+/// third.
 const BATCHES: u32 = 120;
 const BATCH_TIME: Duration = Duration::from_secs(5);
-/// A day of the backfill takes this long, and this one of them fails.
+/// Duration of one backfilled clearing job. The job with the number `FAILING_DAY` fails.
 const PAST_DAY_TIME: Duration = Duration::from_millis(300);
 const FAILING_DAY: u32 = 6;
 
-/// Their origins.
+/// The base URLs of the demo's three receivers.
 pub(super) struct Services {
     pub(super) ledger: String,
     pub(super) shop: String,
@@ -129,7 +130,8 @@ impl Service {
         self.keep_busy(trigger != "backfill").await;
     }
 
-    /// Starts a clearing once the backfill is done, and another after each, so that a job is always running.
+    /// Starts a clearing job once the backfill is done, and another after each, so that the demo always has a running
+    /// job. `was_own` is false if the job that just ended belonged to the backfill.
     async fn keep_busy(&self, was_own: bool) {
         let Ok(task) = self.client.get_task("clearing").await else {
             return;

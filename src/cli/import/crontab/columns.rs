@@ -2,13 +2,13 @@
 
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
-/// What the user has said of the columns.
+/// The column layout of a crontab as the flags give it, and lookups for guessing whether it has a user column.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::import) struct Columns {
     pub(in crate::import) has_users: Option<bool>,
-    /// A line with six time fields begins with the second.
+    /// Whether lines may have six time fields, of which the first is the seconds (`--seconds`).
     pub(in crate::import) has_seconds: bool,
-    /// What this machine knows of a word.
+    /// Tests whether a word is a user account on this machine.
     pub(in crate::import) is_account: fn(&str) -> bool,
     pub(in crate::import) is_program: fn(&str) -> bool,
 }
@@ -24,8 +24,8 @@ impl Columns {
         is_name(word) && (self.is_account)(word) && !(self.is_program)(word)
     }
 
-    /// The same with a column of users, if nothing was said, every line could have one, and some line has an account
-    /// there that is no program.
+    /// Detects a user column, and returns this layout with `has_users` set. Returns `None` unless the flags leave it
+    /// open, every line could have a user, and some line names an account that is not also a program.
     pub(super) fn recognise_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
         let words: Vec<_> = lines.map(|line| first_word(time_fields(line).1)).collect();
         let could_all = words
@@ -88,7 +88,7 @@ impl Columns {
         })
     }
 
-    /// A note if the command may begin with a user.
+    /// Returns a note for the operator if the first word of the command might really be a user name.
     pub(super) fn doubt(self, line: &Line<'_>) -> Option<String> {
         let (word, rest) = first_word(line.command);
         let is_command = rest.starts_with(['/', '[']) || (self.is_program)(first_word(rest).0);
@@ -100,7 +100,8 @@ impl Columns {
     }
 }
 
-/// A macro, or five fields and any that follow. Also returns the rest of the line.
+/// Splits a line into its schedule fields and the rest. The schedule is a macro such as `@daily`, or five fields plus
+/// any further words that look like time fields.
 fn time_fields(line: &str) -> (Vec<&str>, &str) {
     let (mut fields, mut rest) = (Vec::new(), line);
     let least = if line.starts_with('@') { 1 } else { 5 };
@@ -119,7 +120,7 @@ fn first_word(text: &str) -> (&str, &str) {
     (word, rest.trim_start())
 }
 
-/// Whether it could be a day of the week or a year.
+/// Whether a word could be a cron expression's day-of-week or year field.
 fn is_time_field(word: &str) -> bool {
     word.split([',', '-', '/', '#']).all(|part| {
         let value = part.strip_suffix('L').unwrap_or(part);

@@ -10,11 +10,11 @@ use xcron_types::task::{Schedule, ScheduleEntry};
 /// The options of `--reset` that change the schedule.
 pub(super) const RESETS: [Reset; 2] = [Reset::Calendar, Reset::Any];
 
-/// What else the result depends on.
+/// The inputs for completing a schedule update, besides the new and the stored schedule.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Circumstances<'a> {
     pub(super) next_due_at: Option<Timestamp>,
-    /// Placeholders use the zone of any kind of schedule.
+    /// Whether the callback has placeholders. They use the time zone, so it must be kept for every kind of schedule.
     pub(super) is_template: bool,
     pub(super) resets: &'a [Reset],
 }
@@ -79,7 +79,8 @@ pub(super) fn completed(
     Ok(new)
 }
 
-/// What the stored schedule has, and a new one of another kind cannot take over.
+/// Names the parts of the stored schedule, such as its calendar, that are lost by switching to another kind of
+/// schedule.
 pub(super) fn dropped(stored: &Schedule, new: &Schedule, resets: &[Reset]) -> Vec<&'static str> {
     let parts = |schedule: &Schedule| {
         [
@@ -116,11 +117,11 @@ fn keep_kind(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestam
     (new.cron, new.any, new.every) = (stored.cron.clone(), stored.any.clone(), stored.every);
     (new.at, new.after, new.manual) = (stored.at, stored.after, stored.manual);
     new.anchor = new.anchor.or(stored.anchor);
-    // Sending `after` again would restart its countdown.
+    // Convert `after` to the current due time, because sending `after` again would restart its countdown.
     if let Some(due_at) = next_due_at.filter(|_| new.after.is_some()) {
         (new.at, new.after) = (Some(due_at.into()), None);
     }
-    // A zone in the expression would override the new one.
+    // Remove a `TZ=` prefix from each cron expression, because it would override the new time zone.
     if new.timezone.is_some() {
         let entries = new.any.iter_mut().flatten().map(|entry| &mut entry.cron);
         for cron in entries.chain([&mut new.cron]).flatten() {
@@ -129,7 +130,8 @@ fn keep_kind(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestam
     }
 }
 
-/// The new cron expressions take the places of the stored ones, in order. No entry of `any` is dropped unasked.
+/// Replaces the cron expressions in the stored `any` list with the new ones, in order, and keeps its other entries.
+/// Fails if too few expressions are given, so that none is dropped silently.
 fn keep_other_entries(new: &mut Schedule, stored: &[ScheduleEntry]) -> anyhow::Result<()> {
     if stored.is_empty() {
         return Ok(());
