@@ -12,7 +12,7 @@ use xcron_types::namespaces::{NamespaceStatus, Quota};
 use xcron_types::query;
 use xcron_types::tokens::{Scope, Token};
 
-/// Entries of the audit log on the page. The search finds older ones.
+/// Maximum number of audit log entries on the page. Older ones can be found with the search field.
 const AUDIT_ROWS_MAX: usize = 100;
 
 #[derive(Template)]
@@ -20,9 +20,9 @@ const AUDIT_ROWS_MAX: usize = 100;
 struct Tokens<'a> {
     v: &'a Visit,
     list: Vec<Token>,
-    /// A new token. It appears only in this response, and in no URL.
+    /// The secret of a token that was just created. It is shown only in this response, and never put into a URL.
     created: Option<String>,
-    /// The signing secrets that were requested.
+    /// The values of the callback signing secret that the visitor asked to see.
     secrets: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn change_token(v: Arc<Visit>) -> PageResult {
     let (created, secrets) = if let Some(name) = v.fields.given("sign_with") {
         (None, v.scoped(v.api.get_secret(name)).await?.secrets)
     } else {
-        // The field `namespace` is that of the page, not that of the token.
+        // The token's namespace is in the form field `only`, because `namespace` already selects the page's namespace.
         let mut pairs = v.fields.among(&["name", "scope", "expires_in"]);
         pairs.extend(v.fields.given("only").map(|only| ("namespace", only)));
         let token = fields::parse(&pairs)?;
@@ -65,7 +65,7 @@ pub(crate) async fn change_token(v: Arc<Visit>) -> PageResult {
 struct Namespaces<'a> {
     v: &'a Visit,
     list: Vec<NamespaceStatus>,
-    /// `None` for a visitor who may not see the cluster.
+    /// The default quota for namespaces. `None` if the visitor's token is limited to one namespace.
     default: Option<Quota>,
 }
 
@@ -80,7 +80,7 @@ fn columns(quota: &Quota) -> [Option<u64>; 5] {
     ]
 }
 
-/// The page whose form is filled in with this namespace and quota.
+/// The URL of the namespaces page, with its form prefilled to edit this namespace's quota.
 fn edit_path(namespace: &str, quota: &Quota) -> String {
     let path = format!("/namespaces?name={namespace}&{}", query::encode(quota));
     path.trim_end_matches('&').to_owned()

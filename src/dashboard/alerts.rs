@@ -16,7 +16,7 @@ use xcron_types::tokens::Scope;
 
 pub(crate) mod forms;
 
-/// The rules whose messages are read, unless the visitor has chosen one.
+/// Maximum number of alert rules whose messages the page fetches.
 const RULES_READ: usize = 10;
 const MESSAGES_SHOWN: usize = 20;
 
@@ -26,7 +26,7 @@ struct Alerts<'a> {
     v: &'a Visit,
     channels: Vec<Channel>,
     rules: Vec<AlertRule>,
-    /// `None` if they could not be read.
+    /// The latest alert messages, newest first. `None` if they could not be fetched.
     messages: Option<Vec<ListedMessage>>,
     tested: Option<ChannelTest>,
 }
@@ -115,7 +115,7 @@ impl Alerts<'_> {
         all.into_iter().flatten().collect()
     }
 
-    /// A kind of event, with its number.
+    /// The badge for one kind of alert event, with the count if there are several, as in "Failed × 3".
     fn event(&self, kind: &str, count: impl Arg<u64>) -> Badge {
         let (v, count) = (self.v, count.value());
         let (tone, text) = match kind {

@@ -1,4 +1,5 @@
-//! Arguments of the functions that templates call. Askama passes a value behind any number of references.
+//! Lets functions that templates call accept `T`, `&T` or `&&T` alike, because Askama passes arguments behind a varying
+//! number of references.
 
 use jiff::civil::{Date, Weekday};
 

@@ -1,4 +1,5 @@
-//! Words the server's health report for the overview, and links each finding to the page that fixes it. Nothing is judged here.
+//! Turns the server's health report into rows for the overview, each with a link to the page where the problem can be
+//! fixed. The server alone decides what counts as a problem.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,11 @@ use xcron_types::json::Date;
 use xcron_types::language::Phrase;
 use xcron_types::runs::Run;
 
-/// The rows for each namespace and kind of finding. Further tasks share the last row.
+/// Maximum number of rows per namespace and kind of finding. The last row summarises any further tasks.
 const ROWS_MAX: usize = 5;
 
-/// `runs` are recent runs of the visitor's namespace, for what their receivers said.
+/// Builds the overview's rows from a health report. `runs` are recent runs in the visitor's namespace, from which the
+/// receivers' responses are quoted.
 pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
     // A failed period is both an open failure and overdue, but needs only one row.
     let is_repeated = |own: &HealthFinding| {
@@ -40,7 +42,7 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
     }
     let mut rows = Vec::new();
     for ((is_one_shot, ..), findings) in groups {
-        // Timers usually fail together and for one reason, so those with one cause share a row.
+        // One-shot tasks usually fail in large numbers for one reason, so all with the same cause share one row.
         let last = if is_one_shot && findings[0].count > 0 {
             0
         } else {
@@ -54,7 +56,8 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
     rows
 }
 
-/// The cause by which timers share a row. The count of unnamed timers joins the row of the oldest named one.
+/// The cause and reason by which findings about one-shot tasks are grouped into rows. `None` for a recurring task. A
+/// finding that only counts further tasks joins the row of the oldest named task.
 fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<[&'r Option<String>; 2]> {
     let mut timers = report
         .findings
@@ -68,7 +71,7 @@ fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Opt
     (!finding.recurring).then_some([&named.cause, &named.reason])
 }
 
-/// `further` is the number of runs of other tasks that the row also stands for.
+/// Builds the overview row for a finding. `further` is the number of other tasks' runs that the row also summarises.
 fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Finding {
     let severity = match (finding.severity, finding.kind) {
         (FindingSeverity::Critical, _) => Severity::Critical,
@@ -102,7 +105,8 @@ fn row(v: &Visit, finding: &HealthFinding, further: u64, runs: &[Run]) -> Findin
     }
 }
 
-/// The text of a row, and its action. `foreign` is the finding's namespace, unless that is the visitor's.
+/// Returns a finding's description, the label of its suggested action, and that action. `foreign` is the finding's
+/// namespace if it differs from the visitor's.
 fn wording(
     v: &Visit,
     finding: &HealthFinding,

@@ -1,4 +1,5 @@
-//! One action on all tasks of a list: the dry run, the confirmation, and the progress at `/operations/{id}`.
+//! Bulk actions on all tasks that match a list's filters: the preview, the confirmation, and the progress page
+//! `/operations/{id}`.
 
 use std::sync::Arc;
 
@@ -29,12 +30,12 @@ struct Progress<'a> {
     operation: Operation,
 }
 
-/// `POST /tasks`.
+/// Handles `POST /tasks`: shows the preview of a bulk action, or starts the action once it is confirmed.
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     let action = v.fields.get("action").parse().map_err(|_| v.unknown_action())?;
     let mut bulk = BulkRequest::new(tasks::filter(&v.fields.among(FILTERS))?, action);
     if bulk.filter.order.take() == Some(ListOrder::Due) {
-        // This order leaves out the tasks without a next run, so the action must leave them out too.
+        // A list ordered by due time omits tasks without a next run, so the bulk action must omit them too.
         bulk.filter.due_after.get_or_insert(Timestamp::from_millis(0));
     }
     if action == BulkAction::Pause {

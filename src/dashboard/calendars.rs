@@ -1,4 +1,5 @@
-//! `/calendars`: the calendars of a namespace, and one year of each to click days in. A change is reviewed with the runs that it moves.
+//! `/calendars`: lists a namespace's calendars, and shows a year of one with days that can be toggled. Before a change
+//! is saved, the visitor reviews the runs that it would move.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use xcron_types::json;
 use xcron_types::tokens::Scope;
 
 const CHANGES_SHOWN: usize = 30;
-/// The years that a calendar can have dates in.
+/// The first and last year in which a calendar can have dates.
 const YEARS: (i16, i16) = (1970, 2199);
 
 #[derive(Template)]
@@ -34,7 +35,7 @@ struct Calendars<'a> {
 struct CalendarPage<'a> {
     v: &'a Visit,
     stored: Calendar,
-    /// With the visitor's changes.
+    /// The calendar with the visitor's unsaved changes.
     draft: CalendarDefinition,
     year: i16,
     effect: Option<CalendarEffect>,
@@ -110,17 +111,17 @@ impl<'a> CalendarPage<'a> {
         jiff::civil::date(self.year, 1, 1).series(1.month()).take(12)
     }
 
-    /// Changes whenever somebody saves the calendar.
+    /// The calendar's last modification time. The form sends it back, to detect that somebody else has saved meanwhile.
     fn version(&self) -> String {
         self.stored.updated_at.unwrap_or_default().to_string()
     }
 
-    /// Only a reviewed change is saved.
+    /// A checksum of the draft. The form sends it back, so that only the exact change that was reviewed is saved.
     fn checksum(&self) -> String {
         crc32fast::hash(format!("{:?}", self.draft).as_bytes()).to_string()
     }
 
-    /// The days of this year that become days off, or business days.
+    /// The dates of the displayed year that the draft turns into days off (`to_off`), or else into business days.
     fn changed_days(&self, to_off: bool) -> Vec<String> {
         let is_changed =
             |day: &Date| is_day_off(&self.draft, day) == to_off && is_day_off(&self.stored.definition, day) != to_off;
@@ -141,7 +142,8 @@ fn days_of(year: i16) -> impl Iterator<Item = Date> {
         .take_while(move |day| day.year() == year)
 }
 
-/// Gives the draft each day of the year that the visitor has clicked. All other dates stay as they are listed.
+/// Updates `draft` for each day of `year` on which the form (`is_off`) differs from the stored calendar. All other
+/// dates are left unchanged.
 fn toggle(draft: &mut CalendarDefinition, stored: &CalendarDefinition, year: i16, is_off: impl Fn(Date) -> bool) {
     for day in days_of(year).filter(|day| is_off(*day) != is_day_off(stored, day)) {
         draft.holidays.retain(|other| other.0 != day);

@@ -8,17 +8,17 @@ use crate::visit::Visit;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::{Stats, StatsBucket};
 
-/// The plot's top and bottom, in pixels.
+/// The y coordinate of the plot's top edge, in pixels.
 const TOP: u64 = 20;
 const BOTTOM: u64 = 124;
-/// One failure stays visible beside a million deliveries.
+/// Minimum height of a bar segment in pixels, so that one failure stays visible beside a million successes.
 const HEIGHT_MIN: u64 = 3;
 const TICKS_MAX: usize = 8;
 
-/// The runs of one period.
+/// One stacked bar, which shows the runs of one time interval.
 pub(crate) struct Bar {
     pub(crate) at: Timestamp,
-    /// A tone and a value for each part, from the bottom up.
+    /// The colour class and the value of each segment, from the bottom up.
     pub(crate) parts: Vec<(&'static str, u64)>,
     pub(crate) title: String,
     pub(crate) link: String,
@@ -28,9 +28,9 @@ pub(crate) struct Bar {
 #[template(path = "chart.html")]
 pub(crate) struct Chart {
     bars: Vec<Bar>,
-    /// The value at the top of the axis.
+    /// The value at the top of the y axis.
     top: u64,
-    /// The number of a bar, and its label.
+    /// The labels of the time axis, each with the index of its bar.
     ticks: Vec<(usize, String)>,
 }
 
@@ -43,7 +43,7 @@ impl Bar {
 }
 
 impl Chart {
-    /// The bars are of equal length, and in order.
+    /// Creates a chart and its axes. The bars must be in time order, and cover intervals of equal length.
     pub(crate) fn new(v: &Visit, bars: Vec<Bar>) -> Self {
         let span_ms = bars
             .first()
@@ -71,7 +71,7 @@ impl Chart {
         }
     }
 
-    /// Finished runs by verdict. Each bar leads to its runs.
+    /// Charts the finished runs by result. Each bar links to the list of its runs.
     pub(crate) fn of_stats(v: &Visit, stats: &Stats) -> Self {
         let bar = |StatsBucket { at, counts }: &StatsBucket| {
             let step_ms = stats.step.as_millis();
@@ -105,7 +105,7 @@ impl Chart {
         share(3, 4 * self.bars.len() as u64)
     }
 
-    /// The tone, the top and the height of each part that is not empty.
+    /// The colour class, top y coordinate and height of each non-empty segment of the bar.
     fn rectangles(&self, bar: &Bar) -> Vec<(&'static str, u64, u64)> {
         let mut y = BOTTOM;
         let rectangle = |&(tone, value): &(&'static str, u64)| {
@@ -121,7 +121,7 @@ impl Chart {
     }
 }
 
-/// The lowest of 4, 6, 10, 20, 40 and so on that is not below the value.
+/// Rounds the axis maximum up to the next of 4, 6, 10, 20, 40, 60 and so on.
 fn round_up(value: u64) -> u64 {
     let power = 10_u64.pow(value.max(1).ilog10());
     let mut steps = [1, 2, 4, 6, 10].into_iter().map(|factor| power.saturating_mul(factor));

@@ -1,6 +1,8 @@
-//! `/confirm`: the question before an action, which names its effect. The script shows it as a dialog, and without script it is a page.
+//! `/confirm`: asks the visitor to confirm an action, and explains its effect. With JavaScript it appears as a dialog,
+//! and otherwise as a page.
 //!
-//! `what` is the action and the name of its object, separated by a space, so that one button can carry both.
+//! The parameter `what` holds the action and its object, as in `delete clearing`, so that one button's value can carry
+//! both.
 
 use std::sync::Arc;
 
@@ -23,20 +25,21 @@ struct Question<'a> {
     effect: Phrase<'a>,
     button: Phrase<'a>,
     is_destructive: bool,
-    /// Where the form goes, and its hidden fields.
+    /// The URL to which the confirmation form is posted, with `fields` as its hidden inputs.
     action: String,
     fields: Vec<(&'a str, &'a str)>,
-    /// Where the visitor goes after the action.
+    /// The page to show after the action. `None` leaves the choice to the action's handler.
     then: Option<String>,
     run: Option<ManualRun>,
 }
 
-/// What "Run now" would send, and the open failure that it would not repeat.
+/// Details for confirming "Run now": the request that would be sent, and any unresolved failure, which a manual run
+/// does not retry.
 struct ManualRun {
     method: Method,
     is_beside_job: bool,
     request: Option<RenderedRequest>,
-    /// Its due time and its page.
+    /// The formatted due time and the page URL of the task's latest open failure, if it has one.
     open: Option<(String, String)>,
 }
 
@@ -104,7 +107,7 @@ async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Qu
     })
 }
 
-/// The title, the effect and the button.
+/// The texts for confirming the task action `what`: the title, the description of its effect, and the button's label.
 fn wording<'a>(v: &'a Visit, what: &str, task: &TaskInfo) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
     let (schedule, callback) = (&task.definition.schedule, &task.definition.callback);
     let next = task

@@ -20,7 +20,8 @@ use xcron_types::tasks::{Filter, TaskInfo};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::tokens::Scope;
 
-/// A second with this many tasks is crowded: the last of them starts some milliseconds late.
+/// The preview warns if this many tasks are due in the same second, because the last of them starts some milliseconds
+/// late.
 const CROWD: usize = 100;
 
 #[derive(Template)]
@@ -28,24 +29,25 @@ const CROWD: usize = 100;
 pub(crate) struct FormPage<'a> {
     v: &'a Visit,
     form: Form,
-    /// The task that is edited.
+    /// The task being edited. `None` for a new task.
     stored: Option<&'a TaskInfo>,
-    /// The schedule's preview, and whether its first second is crowded.
+    /// The schedule's upcoming runs, and whether many other tasks are due in the same second as the first. `None` until
+    /// a schedule is entered.
     preview: Option<Result<(Preview, bool), PageError>>,
     pub(crate) tested: Option<TestCallResult>,
     pub(crate) review: Option<Review>,
 }
 
-/// What an edit would change.
+/// The changes that a task edit would make, shown for review before saving.
 pub(crate) struct Review {
     pub(crate) differences: Vec<Difference>,
-    /// The task as it would be.
+    /// The server's explanation of the task as it would be after the edit.
     pub(crate) explanation: Explanation,
-    /// Only a reviewed change is saved.
+    /// A checksum of the edit. The form sends it back, so that only the exact change that was reviewed is saved.
     pub(crate) checksum: String,
 }
 
-/// An empty form. `own` is the calendar of an edited task.
+/// Builds an empty task form. `own` is the task being edited, if any; its calendar is always among the choices.
 pub(crate) async fn empty_form(v: &Visit, own: Option<&TaskInfo>) -> Form {
     let list = v.scoped(v.api.list_calendars()).await.unwrap_or_default();
     let named = own.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
@@ -56,7 +58,8 @@ pub(crate) async fn empty_form(v: &Visit, own: Option<&TaskInfo>) -> Form {
     task_form::form(v, &names, own.is_none())
 }
 
-/// The query string may fill in the fields. In it, `value` stands for the field that `kind` names.
+/// Builds the task form from the submitted fields or the query string. `kind=cron&value=X` is shorthand for setting the
+/// field `cron` to X.
 async fn typed_form(v: &Visit) -> Form {
     let (mut form, value) = (empty_form(v, None).await, v.fields.get("value"));
     form.read(v);
@@ -94,13 +97,13 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     ))
 }
 
-/// Adds the task's id to a request.
+/// Sets `id` in a JSON request body.
 fn with_id(json: &str, id: Option<&str>) -> String {
     xcron_types::json::merge::merge(json, &serde_json::json!({ "id": id }).to_string())
 }
 
 pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<TestCallResult, PageError> {
-    // Only placeholders need the schedule, which may not be typed yet.
+    // Send the schedule only if placeholders need it, because the visitor may not have entered one yet.
     let has_placeholders = !form.get("template").is_empty();
     let is_wanted = |path: &str| {
         path.starts_with("callback.")
@@ -152,7 +155,7 @@ impl<'a> FormPage<'a> {
         }
     }
 
-    /// The clocks of the typed time zone.
+    /// A time formatter for the time zone entered in the form, or for UTC if that is empty or unknown.
     fn task_times(&self) -> Times {
         self.v
             .times
@@ -163,7 +166,7 @@ impl<'a> FormPage<'a> {
         self.form.get("kind") == "at" && preview.next.iter().all(|run| run.at < self.v.times.now())
     }
 
-    /// The form, filled in with these fields and the browser's time zone.
+    /// A link to this form, prefilled from the query string `fields` and with the browser's time zone.
     fn example(&self, fields: &str) -> String {
         self.v.to(format!(
             "/new?{fields}&timezone={}",

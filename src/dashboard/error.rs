@@ -1,4 +1,4 @@
-//! Why a form was rejected, or a page cannot be shown.
+//! The error that the dashboard shows when a form is rejected or a page cannot be loaded.
 
 use std::fmt::Display;
 

@@ -1,4 +1,5 @@
-//! `/failed`: the failed runs that nobody has retried, by target and reason. The page of the runs begins with the same groups.
+//! `/failed`: the failed runs that nobody has retried, grouped by target and reason. `/runs` shows the same groups at
+//! its top.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ use xcron_types::runs::{Run, RunFilter};
 use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
 
-/// The failed runs that a page reads. It shows a few of each group, and a few groups.
+/// Maximum number of failed runs that a page fetches. It displays up to `GROUPS_SHOWN` groups of `ROWS_SHOWN` rows.
 pub(crate) const READ_MAX: usize = 500;
 pub(crate) const GROUPS_SHOWN: usize = 6;
 pub(crate) const ROWS_SHOWN: usize = 10;
@@ -32,7 +33,7 @@ type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) list: List<FailedFire>,
-    /// The latest failed runs, which have what the receivers said.
+    /// The most recent failed runs, fetched for their excerpts of the receivers' responses.
     latest: Vec<Run>,
 }
 
@@ -40,7 +41,7 @@ pub(crate) struct Failures {
 pub(crate) struct Group<'f> {
     pub(crate) target: &'f str,
     pub(crate) reason: &'f str,
-    /// The latest first.
+    /// The group's failed runs, latest first.
     pub(crate) fires: Vec<&'f FailedFire>,
     pub(crate) quote: String,
 }
@@ -49,11 +50,13 @@ pub(crate) struct Group<'f> {
 #[template(path = "failed.html")]
 struct Failed<'a> {
     v: &'a Visit,
-    /// `None` if the list failed: the filters stay, so that they can be corrected.
+    /// The failed runs. `None` if fetching them failed; the page still shows the filters, so that they can be
+    /// corrected.
     failures: Option<Failures>,
 }
 
-/// Its form names each run, so one that fails after the visitor has seen the count is not retried.
+/// The confirmation page for retrying all failed runs. Its form lists each run, so that one which fails after the page
+/// was shown is not retried unseen.
 #[derive(Template)]
 #[template(path = "redrive.html")]
 struct Confirm<'a> {
@@ -78,13 +81,13 @@ impl Failures {
                 target: filter.target.clone(),
                 ..RunFilter::default()
             };
-            // The failures are worth showing without their quotes.
+            // Ignore errors: the failures are still worth showing without response excerpts.
             latest = v.scoped(v.api.list_runs(&filter)).await.unwrap_or_default().runs;
         }
         Ok(Self { list, latest })
     }
 
-    /// Those that the filters of this page select.
+    /// Fetches one page of `count` open failures that match the visitor's filters.
     pub(crate) async fn matching(v: &Visit, count: usize) -> Result<Self, PageError> {
         let (is_own, period) = (v.section() == "/failed", TimeRange::of(v)?);
         let filter = FailedFilter {
@@ -103,7 +106,7 @@ impl Failures {
         Ok(failures)
     }
 
-    /// What the receiver said in the latest of these runs.
+    /// An excerpt of the receiver's response in the latest run that matches `is_wanted`. Empty if there is none.
     pub(crate) fn quote(&self, is_wanted: impl Fn(&Run) -> bool) -> String {
         let run = self.latest.iter().find(|run| is_wanted(run));
         run.and_then(|run| run.excerpt.as_ref())
@@ -115,7 +118,7 @@ impl Failures {
         self.groups(|_| true)
     }
 
-    /// The group with the latest failure comes first.
+    /// Groups the matching failures by target and reason. The group with the latest failure comes first.
     pub(crate) fn groups(&self, is_wanted: impl Fn(&FailedFire) -> bool) -> Vec<Group<'_>> {
         let mut groups: BTreeMap<(&str, &str), Vec<&FailedFire>> = BTreeMap::new();
         for fire in self.list.entries.iter().rev().filter(|fire| is_wanted(fire)) {
@@ -136,7 +139,7 @@ impl Failures {
 }
 
 impl Group<'_> {
-    /// Its value in the form.
+    /// The value that identifies this group in the retry form.
     pub(crate) fn key(&self) -> String {
         format!("{} {}", self.target, self.reason)
     }
@@ -151,11 +154,13 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(v.show_in("/runs", v.t("Failed runs"), &Failed { v: &v, failures }))
 }
 
-/// Retries each selected `fire`, and of each selected `group` the runs that had failed when the page was `shown`.
+/// Retries the runs selected in the form fields `fire` and `group`. A group includes only the runs that had already
+/// failed when the page was rendered, at the time in `shown`.
 pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     if v.fields.is("do", "all") {
         let mut dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
-        // A run in doubt must be chosen by itself, because its work may be done. A waiting period starts without a retry.
+        // Leave out runs in doubt, whose work may be done, so they must be selected individually. Also leave out
+        // periods that wait for another task, because they start without a retry.
         dry_run
             .entries
             .retain(|fire| !fire.outcome.in_doubt && fire.outcome.reason != "waiting_for_parent");
@@ -202,12 +207,12 @@ pub(crate) async fn of_task(v: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, 
     Ok(page.fires.into_iter().map(|fire| fire.outcome).collect())
 }
 
-/// Whether it only counts failures that are too old to retry.
+/// Whether this entry is only a count of failures that are too old to retry, rather than a single run.
 pub(crate) fn is_count(failure: &TrackedOutcome) -> bool {
     failure.verdict == Verdict::Failed && failure.attempts == 0 && failure.period.is_none()
 }
 
-/// Fails with the reason if a run was refused.
+/// Turns the first refusal, if any, into a page error.
 pub(crate) fn accepted(refused: &[RefusedFire]) -> Result<(), PageError> {
     refused.first().map_or(Ok(()), |refused| {
         let status = StatusCode::from_u16(refused.code.status()).unwrap_or(StatusCode::CONFLICT);
@@ -215,7 +220,7 @@ pub(crate) fn accepted(refused: &[RefusedFire]) -> Result<(), PageError> {
     })
 }
 
-/// Each run is a task's id and a `webhook-id`.
+/// Builds the request to retry these runs, each given as a task id and a `webhook-id`.
 pub(crate) fn request(runs: &[(&str, &str)]) -> RedriveRequest {
     let fire = |&(task, fire_id): &(&str, &str)| FireRef {
         task: task.to_owned(),

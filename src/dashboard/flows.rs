@@ -13,7 +13,7 @@ use crate::visit::{PageResult, Visit};
 use xcron_types::flows::Flow;
 use xcron_types::tokens::Scope;
 
-/// Further flows are found by their names.
+/// Maximum number of flows on the page. The others can be found by searching for their name.
 const ROWS_MAX: usize = 50;
 
 #[derive(Template)]
@@ -36,7 +36,7 @@ impl Flows<'_> {
     }
 }
 
-/// The flows with their activity. Those that need attention come first.
+/// Fetches the flows with their current activity, sorted with paused and failing ones first.
 pub(crate) async fn list(v: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
     let mut flows = v
         .scoped(v.api.list_flows().decode_as::<MeasuredFlows>())

@@ -1,5 +1,5 @@
-//! `/forecast`: the next 24 hours as bars, and the targets of a part of them. The overview loads the bars from here, so that
-//! it need not wait for the count.
+//! `/forecast`: a bar chart of the runs due in the next 24 hours, and the busiest targets in a selected interval. The
+//! overview loads its chart from here separately, so that it need not wait for the forecast.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use xcron_types::instant::instant_ms;
 use xcron_types::json::Timestamp;
 
 const MINUTE_MS: u64 = 60_000;
-/// The time that one bar stands for.
+/// The length of the time interval that one bar covers.
 const BAR_MS: u64 = 15 * MINUTE_MS;
 const BARS: u64 = 96;
 
@@ -24,7 +24,7 @@ const BARS: u64 = 96;
 struct ForecastPage<'a> {
     v: &'a Visit,
     forecast: Forecast,
-    /// The bar that was clicked, or all of them.
+    /// The selected time range in Unix milliseconds: that of the clicked bar, or else all 24 hours.
     chosen: Range<u64>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     ))
 }
 
-/// The runs of each minute in a span of time. `minutes` has a count for each minute of the forecast.
+/// Selects the run counts within `span_ms` from `minutes`, which has one count per minute of the forecast.
 fn within<'m>(
     forecast: &Forecast,
     minutes: &'m [u64],
@@ -57,8 +57,8 @@ fn within<'m>(
 }
 
 impl ForecastPage<'_> {
-    /// A bar is as high as its busiest minute, so that a burst stands out from a steady flow. Bars begin at quarters of an hour, so
-    /// their URLs are stable.
+    /// Builds the forecast chart. A bar's height is its busiest minute, so that a burst stands out from a steady load.
+    /// Bars start on the quarter hour, so their links stay the same between page loads.
     fn chart(&self) -> Chart {
         let (v, forecast) = (self.v, &self.forecast);
         let bar = |number| {
@@ -87,7 +87,7 @@ impl ForecastPage<'_> {
         [self.chosen.start, self.chosen.end].map(Timestamp::from_millis).into()
     }
 
-    /// The targets with runs in the chosen time, the busiest first.
+    /// The targets that have runs in the selected time range, each with its run count, busiest first.
     fn busiest(&self) -> Vec<(&TargetForecast, u64)> {
         let targets = self.forecast.targets.iter();
         let counted = targets.map(|target| (target, within(&self.forecast, &target.minutes, &self.chosen).sum()));

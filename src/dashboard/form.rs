@@ -1,4 +1,5 @@
-//! A form whose fields stand for the values of a JSON object. It is filled from the object, and makes one from what was typed.
+//! HTML forms whose fields map to paths in a JSON object. A form can be filled from such an object, and can build one
+//! from the visitor's input.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::language::Phrase;
 use xcron_types::text::escaped_except;
 
-/// The choice that stands for an object, whose values other fields have.
+/// The option that means "not a preset": the JSON value is then an object built from other fields, as in a custom retry
+/// policy.
 pub(crate) const CUSTOM: &str = "custom";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,41 +25,41 @@ pub(crate) enum Kind {
     Number,
     Flag,
     Json,
-    /// One of the options.
+    /// A selection of exactly one option.
     Choice,
-    /// The same, and its value decides which other fields apply.
+    /// Like `Choice`, but the selected value also decides which other fields apply (see `Field::only`).
     Switch,
-    /// Any of the options, as an array.
+    /// A selection of any number of options, sent as a JSON array.
     Choices,
-    /// Words, separated by commas.
+    /// A text field of comma-separated words, sent as a JSON array.
     List,
-    /// A name and a value on each line.
+    /// A text area with a name and a value on each line, separated by this character. Sent as a JSON object.
     Pairs(char),
-    /// Not shown, and `true` whenever it applies.
+    /// A field with no visible input, which is sent as `true` whenever its `only` condition holds.
     Implied,
 }
 
 pub(crate) struct Field {
     pub(crate) name: &'static str,
-    /// Of its value in the object, such as `callback.url`. Empty if it has none.
+    /// The path of this field's value in the JSON object, such as `callback.url`. Empty if the value is not sent.
     path: &'static str,
     pub(crate) kind: Kind,
     pub(crate) label: Phrase<'static>,
     pub(crate) example: &'static str,
     pub(crate) help: String,
-    /// Values and their labels.
+    /// The selectable options, as pairs of value and label.
     pub(crate) options: Vec<(String, String)>,
-    /// It applies only while a switch has one of these values, separated by spaces. Empty: always.
+    /// The field applies only while a `Switch` field has one of these space-separated values. Empty means always.
     pub(crate) only: &'static str,
     pub(crate) is_wide: bool,
     pub(crate) value: String,
-    /// Why its value was rejected.
+    /// The validation error to show for this field.
     pub(crate) error: Option<String>,
 }
 
 pub(crate) struct Section {
     pub(crate) title: Phrase<'static>,
-    /// It starts closed, unless a field has a value.
+    /// Whether the section starts collapsed. It still opens if one of its fields has a value or an error.
     pub(crate) is_optional: bool,
     pub(crate) fields: Vec<Field>,
 }
@@ -108,7 +110,7 @@ impl Field {
         self
     }
 
-    /// Options that are their own labels.
+    /// Adds options whose labels are the same as their values.
     pub(crate) fn options<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Self {
         names.into_iter().fold(self, |field, name| field.option(name, name))
     }
@@ -147,16 +149,17 @@ impl Field {
                 .map_or_else(|_| string(&value), |at| times.typed(at)),
             _ => string(&value),
         };
-        // As the browser will send it back.
+        // Normalise the text to the form in which the browser will send it back.
         let kept: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
         self.value = escaped_except(text.replace("\r\n", "\n").replace('\r', "\n").trim(), kept).into_owned();
-        // A default has the empty option.
+        // In a selection, `example` holds the default value, which the option with the empty value represents.
         if !self.options.is_empty() && self.value == self.example {
             self.value.clear();
         }
     }
 
-    /// The value as JSON; `None` if it is absent. The API reports what else is wrong with it.
+    /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
+    /// API.
     fn json(&self, v: &Visit) -> Result<Option<String>, PageError> {
         let string = || Value::from(self.value.as_str()).to_string();
         Ok(Some(match self.kind {
@@ -164,7 +167,7 @@ impl Field {
             _ if self.value.is_empty() => return Ok(None),
             Kind::Switch if self.value == CUSTOM => return Ok(None),
             Kind::Flag => "true".to_owned(),
-            // A choice between yes, no and a default.
+            // A choice between default, true and false is sent as a boolean, not as a string.
             Kind::Choice if self.options.iter().map(|(value, _)| value).eq(["", "true", "false"]) => {
                 (self.value == "true").to_string()
             }
@@ -237,7 +240,7 @@ impl Form {
             .map_or("", |field| &field.value)
     }
 
-    /// Gives a field this value, unless it has one.
+    /// Sets the named field to `value` if the field is empty.
     pub(crate) fn suggest(&mut self, name: &str, value: &str) {
         if let Some(field) = self
             .fields_mut()
@@ -247,7 +250,7 @@ impl Form {
         }
     }
 
-    /// Takes the values of a stored object. Times are shown in the zone of `times`.
+    /// Fills the fields from a stored JSON object. Timestamps are shown in the time zone of `times`.
     pub(crate) fn fill(&mut self, json: &str, times: &Times) {
         for field in self.fields_mut() {
             if let Some(value) = value_at(json, field.path) {
@@ -256,7 +259,7 @@ impl Form {
         }
     }
 
-    /// Takes what the visitor has sent, in place of all values.
+    /// Replaces all field values with the visitor's input, and attaches any validation error to its field.
     pub(crate) fn read(&mut self, v: &Visit) {
         for field in self.fields_mut() {
             field.value = match field.kind {
@@ -269,7 +272,7 @@ impl Form {
         }
     }
 
-    /// The object of the fields that apply, and whose paths are wanted.
+    /// Builds the JSON object from the fields whose `only` condition holds and whose path passes `is_wanted`.
     pub(crate) fn json(&self, v: &Visit, is_wanted: impl Fn(&str) -> bool) -> Result<String, PageError> {
         let is_chosen = |value| {
             self.fields()

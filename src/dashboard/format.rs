@@ -1,4 +1,4 @@
-//! How pages show numbers, durations, ids, and what other programs have written.
+//! Formats numbers, durations, ids and untrusted text for the dashboard's pages.
 
 use std::fmt::Display;
 
@@ -27,22 +27,22 @@ pub(crate) fn tenths(number: impl Arg<u64>, unit: u64) -> String {
     format!("{}.{}", grouped(tenths / 10), tenths % 10)
 }
 
-/// The filter that finds the tasks of a target or a flow.
+/// The task list's filter parameter for this name: `target` for a URL, and `flow` otherwise.
 pub(crate) fn filter_of(name: &str) -> &'static str {
     if name.contains("://") { "target" } else { "flow" }
 }
 
-/// The start of a node id.
+/// Shortens a node id for display.
 pub(crate) fn short(id: &str) -> &str {
     id.get(..ID_DIGITS).unwrap_or(id)
 }
 
-/// What people call a task.
+/// A task's display name: its `name`, or else its id.
 pub(crate) fn title_of(task: &TaskInfo) -> &str {
     task.definition.name.as_deref().unwrap_or(&task.id)
 }
 
-/// A length of time, as exact as matters at its size.
+/// Formats a duration with a precision that suits its length: `12 ms`, `7.3 s` or `1m30s`.
 pub(crate) fn elapsed(ms: impl Arg<u64>) -> String {
     match ms.value() {
         ms @ ..1_000 => format!("{ms} ms"),
@@ -51,19 +51,19 @@ pub(crate) fn elapsed(ms: impl Arg<u64>) -> String {
     }
 }
 
-/// The time from a run's due time to `at`.
+/// Formats the signed time from a run's due time to `at`, such as `+12 ms`.
 pub(crate) fn offset(due_at: impl Arg<Timestamp>, at: impl Arg<Timestamp>) -> String {
     let (due_at, at) = (due_at.value(), at.value());
     let sign = if at < due_at { '−' } else { '+' };
     format!("{sign}{}", elapsed(at.as_millis().abs_diff(due_at.as_millis())))
 }
 
-/// Text with its lines and tabs, and without other control characters. The templates escape markup.
+/// Escapes control characters except line feeds and tabs. HTML escaping is left to the templates.
 pub(crate) fn lines(text: &str) -> String {
     escaped_except(&text.replace("\r\n", "\n"), &['\n', '\t']).into_owned()
 }
 
-/// The start of a text, on one line.
+/// Collapses a text to one line, truncates it, and escapes control characters.
 pub(crate) fn excerpt(text: impl AsRef<str>) -> String {
     let line = text.as_ref().split_whitespace().collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(EXCERPT_CHARS_MAX) {
@@ -76,7 +76,7 @@ pub(crate) fn percent(progress: impl Arg<f64>) -> String {
     format!("{:.0}%", (progress.value() * 100.0).round())
 }
 
-/// A part of a whole, as a percentage for SVG.
+/// Formats `part / whole` as a percentage for an SVG attribute.
 pub(crate) fn share(part: u64, whole: u64) -> String {
     let hundredths = u128::from(part) * 10_000 / u128::from(whole.max(1));
     format!("{}.{:02}%", hundredths / 100, hundredths % 100)

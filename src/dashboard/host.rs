@@ -1,4 +1,4 @@
-//! What the dashboard needs from the server that it runs in.
+//! The interface that the server implements to host the dashboard.
 
 use axum::body::Bytes;
 use axum::extract::Request;
@@ -7,13 +7,14 @@ use futures_util::future::BoxFuture;
 
 use xcron_client::Client;
 
-/// The `cache-control` of a read whose response may be two seconds old, and shared among visitors with the same permissions.
+/// The `cache-control` value with which an API read accepts a cached response. That response may be two seconds old,
+/// and shared among visitors with the same permissions.
 pub const ACCEPTS_RECENT: &str = "max-age=2";
 
-/// The server's side of one request for a page.
+/// The services that the server provides to the dashboard for one page request.
 ///
-/// The server authenticates the visitor and rejects cross-site requests before the dashboard is called. Errors are messages for
-/// the visitor.
+/// The server authenticates the visitor and rejects cross-site requests before the dashboard is called. Error strings
+/// are shown to the visitor.
 pub trait Host: Send + Sync + 'static {
     /// A client whose requests are authorized and audited as the visitor's.
     fn client(&self) -> Client;
@@ -27,7 +28,7 @@ pub trait Host: Send + Sync + 'static {
     /// The node's time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// Reads a form within the server's limits on size, time and memory.
+    /// Reads the body of a submitted form, within the server's limits on size, time and memory.
     fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>>;
 
     /// Counts a page against the visitor's share of response memory until the browser has read it.

@@ -1,5 +1,5 @@
-//! The dashboard's translations. `zh.tsv` has a line for each text of the pages, and `problems.zh.tsv` for each clause of the
-//! cluster's problems.
+//! The dashboard's translations. `zh.tsv` has one line per text on the pages, and `problems.zh.tsv` one per clause of
+//! the cluster's problem messages.
 
 use std::sync::LazyLock;
 
@@ -8,7 +8,7 @@ use xcron_types::language::{Catalog, Language, Phrase};
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| Catalog::parse(include_str!("zh.tsv")));
 static PROBLEMS: LazyLock<Catalog> = LazyLock::new(|| Catalog::parse(include_str!("problems.zh.tsv")));
 
-/// The visitor's language. [`Language::t`] knows only the texts of the API.
+/// The visitor's language, for translating the dashboard's texts. [`Language::t`] translates only the API's texts.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Locale(pub(crate) Language);
 
@@ -17,7 +17,7 @@ impl Locale {
         CATALOG.translate(self.0, english)
     }
 
-    /// Translates a problem of the cluster, which the API has in English only, clause by clause.
+    /// Translates a cluster problem message clause by clause, because the API returns these only in English.
     pub(crate) fn problem(self, english: &str) -> String {
         if self.0 == Language::English {
             return english.to_owned();

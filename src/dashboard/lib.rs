@@ -67,7 +67,8 @@ pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) 
     pages(Arc::new(move |request| Box::new(host_of(request))))
 }
 
-/// Not generic, so that the pages are compiled here and not in the server.
+/// Builds the router. This function is not generic, so that the pages are compiled in this crate and not in the
+/// server's.
 fn pages(host_of: HostOf) -> Router {
     Router::new()
         .route("/forecast", plain(forecast::page))
@@ -104,7 +105,7 @@ fn pages(host_of: HostOf) -> Router {
         .with_state(host_of)
 }
 
-/// The overview at `/`. The host routes this path itself, because only browsers get a page there.
+/// Renders the overview at `/`. The server routes this path itself, because only browsers get HTML there.
 pub async fn home(host: impl Host, request: Request) -> Response {
     boxed_home(Box::new(host), request).await
 }
@@ -119,7 +120,8 @@ fn plain<P: Future<Output = PageResult> + Send + 'static>(page: fn(Arc<Visit>) -
     })
 }
 
-/// If the form is rejected, the page is shown again with the error and with the visitor's input.
+/// Routes GET to `page` and POST to `submit`. If `submit` fails, the page is shown again with the error and the
+/// visitor's input.
 fn with_form<P, S>(page: fn(Arc<Visit>) -> P, submit: fn(Arc<Visit>) -> S) -> MethodRouter<HostOf>
 where
     P: Future<Output = PageResult> + Send + 'static,

@@ -1,4 +1,5 @@
-//! Joins pages of a list. One page can be empty although there are more: the API scans a limited number of entries for each.
+//! Combines several pages of an API list. A page can be empty although more entries follow, because the API scans a
+//! limited number of entries per request.
 
 use std::convert::identity;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use xcron_types::common::{MissingGroup, Page};
 use xcron_types::task::Callback;
 use xcron_types::tasks::{TaskInfo, TaskInfoPage};
 
-/// The limits on reading more pages after the first.
+/// Maximum number of API pages fetched after the first. `PAGES_TIMEOUT` limits the total time for them.
 const PAGES_MAX: usize = 40;
 const PAGES_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -19,7 +20,7 @@ const PAGES_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct List<T> {
     pub(crate) entries: Vec<T>,
     pub(crate) next_page_token: Option<String>,
-    /// The groups that did not respond.
+    /// The Raft groups that did not respond, so their entries are missing.
     pub(crate) incomplete: Vec<MissingGroup>,
 }
 
@@ -65,7 +66,8 @@ pub(crate) async fn read<P: Page + Send + 'static>(
     read_with(request, token, count, identity).await
 }
 
-/// Like [`read`], but keeps only the URL of each callback. Lists show no bodies, which would take most of their memory.
+/// Like [`read`] for tasks, but keeps only the URL of each callback. Lists do not show callback bodies, which would
+/// take most of the memory.
 pub(crate) async fn tasks(
     request: Request<TaskInfoPage>,
     token: Option<&str>,

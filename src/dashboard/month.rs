@@ -1,4 +1,5 @@
-//! One month of a task's runs, past and coming, with the holidays of its calendar. Days are those of the task's time zone.
+//! The month view on a task's page, with past and upcoming runs and the holidays of the task's calendar. Dates are in
+//! the task's time zone.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +20,10 @@ use xcron_types::problem::Code;
 use xcron_types::task::{Schedule, Trigger, Verdict};
 use xcron_types::tasks::TaskInfo;
 
-/// The runs that are read at once. A day that has more shows a lower bound.
+/// Number of upcoming runs fetched per preview request. For a day with more runs, the count shown is a lower bound.
 const PREVIEW_RUNS: u64 = 100;
 const HISTORY_RUNS: usize = 200;
-/// Each preview covers at least a day, or the rest of one.
+/// Maximum number of preview requests for one month. Each request covers at least a day, or the rest of one.
 const PREVIEWS_MAX: usize = 64;
 /// The names of the days of the week in the API.
 pub(crate) const WEEK: [(&str, Weekday); 7] = [
@@ -38,13 +39,13 @@ pub(crate) const WEEK: [(&str, Weekday); 7] = [
 pub(crate) struct Month {
     pub(crate) times: Times,
     pub(crate) first: Date,
-    /// The day that the visitor has asked about.
+    /// The date in the parameter `day`, for which the visitor wants to know whether the task runs.
     pub(crate) asked: Option<Date>,
     pub(crate) calendar: Option<Calendar>,
     days: BTreeMap<Date, Day>,
-    /// The first run after the month, or none.
+    /// The due time of the first run after this month, if there is one.
     later: Option<Timestamp>,
-    /// Why some runs may be missing.
+    /// The error, if any, that kept some of the month's runs from being loaded.
     pub(crate) error: Option<String>,
 }
 
@@ -52,22 +53,22 @@ pub(crate) struct Month {
 pub(crate) struct Day {
     pub(crate) past: Vec<PastRuns>,
     pub(crate) coming: Vec<Timestamp>,
-    /// It has more runs than were read, past or coming.
+    /// Whether the day may have more past runs than were fetched. `has_later` means the same for upcoming runs.
     pub(crate) has_earlier: bool,
     pub(crate) has_later: bool,
 }
 
-/// The runs of a day with one verdict.
+/// A summary of one day's finished runs that have the same result.
 #[derive(Clone)]
 pub(crate) struct PastRuns {
     pub(crate) verdict: Verdict,
     pub(crate) count: u64,
-    /// Of the latest.
+    /// The due time of the latest of these runs.
     pub(crate) due_at: Timestamp,
     pub(crate) link: String,
 }
 
-/// The rows of a month's table, from Monday to Sunday.
+/// Lays out the month that starts on `first` as weeks from Monday to Sunday. Cells outside the month are `None`.
 pub(crate) fn weeks(first: impl Arg<Date>) -> Vec<Vec<Option<Date>>> {
     let first = first.value();
     let mut cells = vec![None; first.weekday().to_monday_zero_offset().unsigned_abs().into()];
@@ -92,7 +93,7 @@ pub(crate) fn is_day_off(calendar: &CalendarDefinition, date: impl Arg<Date>) ->
 }
 
 impl Month {
-    /// The month of the parameter `day` or `month`, or else the current one.
+    /// Loads the task's runs for the month selected by the parameter `day` or `month`, or else for the current month.
     pub(crate) async fn read(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let date = |name| {
             let read = v.fields.given(name).map(read_date).transpose();
@@ -127,7 +128,7 @@ impl Month {
         let history = list::read(v.scoped(v.api.list_fires(&task.id)).page_size(HISTORY_RUNS), None, 1).await?;
         let (mut seen, mut oldest) = (Vec::new(), None);
         for outcome in history.entries.iter().map(|fire| &fire.outcome) {
-            // A manual retry comes first, and stands for the run.
+            // Count each run once. The history is newest first, so a manual retry's result replaces the original one.
             if outcome.trigger == Trigger::Result || (outcome.fire_id.is_some() && seen.contains(&&outcome.fire_id)) {
                 continue;
             }
@@ -150,14 +151,15 @@ impl Month {
         Ok(())
     }
 
-    /// The next run may have been moved by hand, so the schedule counts only after it.
+    /// Adds the upcoming runs: the task's stored next run, which a user may have moved, and then the scheduled runs
+    /// after it.
     async fn add_coming(&mut self, v: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         let Some(next) = task.next_due_at else { return Ok(()) };
         let (schedule, end) = (&task.definition.schedule, self.times.start_of(self.shifted(1)));
         self.add(next, end);
         let used = task.counts.delivered + task.counts.failed + 1;
         let mut left = schedule.max_runs.map(|most| u64::from(most).saturating_sub(used));
-        // A limited number of runs must be counted from the next one on.
+        // With `max_runs`, start at the next run, because runs before this month also use up the limit.
         let start = if left.is_some() {
             next
         } else {
@@ -201,7 +203,7 @@ impl Month {
         }
     }
 
-    /// The first day of another month.
+    /// The first day of the month that is `months` away from the displayed one.
     pub(crate) fn shifted(&self, months: i8) -> Date {
         self.first.saturating_add(Span::new().months(months))
     }
@@ -219,7 +221,8 @@ impl Month {
         (self.calendar.as_ref()).is_some_and(|calendar| calendar.definition.holidays.contains(&date))
     }
 
-    /// Whether the task runs on the day that was asked about, with a tone. Nothing if that is unknown.
+    /// A colour class and a sentence that says whether the task runs on the date in `asked`. `None` if no date was
+    /// asked about, or the runs could not be loaded.
     pub(crate) fn answer(&self, v: &Visit) -> Option<(&'static str, String)> {
         let date = self.asked.filter(|_| self.error.is_none())?;
         let (day, name) = (self.day(date), self.times.date(date));
@@ -266,14 +269,14 @@ impl Month {
         Some(("off", format!("{why} {}", next.unwrap_or_default())))
     }
 
-    /// The last day for which the calendar has holidays, if the month goes beyond it.
+    /// The calendar's `valid_until` date, if the displayed month extends beyond it.
     pub(crate) fn expired(&self) -> Option<Date> {
         let last_day = self.calendar.as_ref()?.definition.valid_until?.0;
         (last_day < self.first.last_of_month()).then_some(last_day)
     }
 }
 
-/// The due times of the task's schedule from this time on.
+/// Fetches up to `count` due times of the task's schedule, starting at `from`.
 async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Result<Vec<Timestamp>, PageError> {
     let mut schedule: Schedule = task.definition.schedule.clone();
     let has_ended = schedule
@@ -283,7 +286,7 @@ async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Res
     if has_ended || !schedule.is_recurring() || schedule.manual {
         return Ok(Vec::new());
     }
-    // A preview counts an interval from now.
+    // Anchor intervals at the task's creation, because a preview would count them from now.
     let created = task.created_at.into();
     if schedule.every.is_some() {
         schedule.anchor.get_or_insert(created);
@@ -300,7 +303,7 @@ async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Res
     };
     match v.scoped(v.api.preview_schedule(&request)).await {
         Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
-        // The stored schedule is valid, so this one has no runs left.
+        // The stored schedule is valid, so this error means that it has no runs after `from`.
         Err(error)
             if error
                 .problem()

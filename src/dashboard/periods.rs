@@ -1,4 +1,5 @@
-//! The periods on a task's page: those that are not closed, a month of them, and the same month of the whole pipeline.
+//! The periods section of a task's page: the unfinished periods, and a month's grid for the task and for the tasks
+//! connected to it through `needs` (its pipeline).
 
 use futures_util::future::try_join_all;
 use jiff::civil::Date;
@@ -11,24 +12,24 @@ use crate::visit::Visit;
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodUnit};
 use xcron_types::tasks::{Filter, TaskInfo};
 
-/// The tasks that are searched for children, and the rows of a pipeline.
+/// Maximum number of tasks that are fetched to find those connected through `needs`.
 const TASKS_READ: usize = 250;
 const PIPELINE_ROWS: usize = 16;
 pub(crate) const UNCLOSED_ROWS: usize = 10;
 
 pub(crate) struct Periods {
-    /// Open ones first, then the oldest.
+    /// The task's unfinished periods. Open failures come first, and within each part the oldest period.
     pub(crate) unclosed: Vec<PeriodStatus>,
     /// The first day of the month that is shown.
     pub(crate) month: Date,
-    /// Parents before their children.
+    /// One row per task in the pipeline, with each task after those that it needs.
     pub(crate) rows: Vec<PeriodRow>,
 }
 
 pub(crate) struct PeriodRow {
     pub(crate) task: String,
     unit: PeriodUnit,
-    /// Up to the end of the month, newest first.
+    /// The task's latest periods up to the end of the displayed month, newest first.
     pub(crate) list: PeriodList,
 }
 
@@ -90,7 +91,7 @@ impl Periods {
             .collect()
     }
 
-    /// The row's periods in this month, each with its number of days.
+    /// The row's cells for the displayed month: each cell's width in days, and its period if the task has one there.
     pub(crate) fn cells<'r>(&self, row: &'r PeriodRow) -> Vec<(usize, Option<&'r PeriodStatus>)> {
         self.days()
             .chunk_by(|one, next| row.label(*one) == row.label(*next))
@@ -115,7 +116,7 @@ impl PeriodRow {
     }
 }
 
-/// The task, and those that `needs` connects with it.
+/// Returns the task and those connected to it through `needs` in either direction, with parents before their children.
 async fn pipeline(v: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
     let list = v
         .scoped(v.api.list_task_infos(&Filter::default()))
@@ -160,7 +161,8 @@ impl Visit {
         }
     }
 
-    /// The page of its runs, or else its task's.
+    /// The link for a period: its run's page if it has succeeded or failed, and otherwise the periods section of the
+    /// task's page.
     pub(crate) fn period_page(&self, task: &str, period: &PeriodStatus) -> String {
         match (&period.fire_id, period.state) {
             (Some(id), PeriodState::Succeeded | PeriodState::Failed) => self.task(task, &format!("/runs/{id}")),

@@ -23,10 +23,10 @@ use xcron_types::task::{Delivery, Trigger, Verdict};
 use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
-/// The history is searched in pages of this size, up to the most that a task can keep.
+/// Page size for searching a task's history. `PAGES_MAX` such pages cover the largest history that a task can keep.
 const PAGE_SIZE: usize = 250;
 const PAGES_MAX: usize = 40;
-/// A run that was retried by hand again and again has more.
+/// Maximum number of attempts shown; older ones are omitted. A run can exceed it through repeated manual retries.
 const ATTEMPTS_SHOWN: usize = 20;
 
 #[derive(Template)]
@@ -38,11 +38,12 @@ struct RunPage<'a> {
     due_at: Timestamp,
     trigger: Trigger,
     found: Found,
-    /// With its placeholders replaced, if their values are still known.
+    /// The run's callback request with its placeholders filled in. `None` without a template, or if the values are no
+    /// longer known.
     request: Option<RenderedRequest>,
 }
 
-/// A run whose task or history is gone. The list of runs still has it.
+/// The reduced page for a run whose task or history is gone, built from its entry in the list of all runs.
 #[derive(Template)]
 #[template(path = "listed_run.html")]
 struct ListedRun<'a> {
@@ -50,15 +51,16 @@ struct ListedRun<'a> {
     run: Run,
 }
 
-/// A manual retry keeps the id, so a run can have several entries in the history.
+/// Everything that a task's history has about one run. There can be several entries, because a manual retry keeps the
+/// run's id.
 #[derive(Default)]
 struct Found {
     open: Option<FireInProgress>,
-    /// The latest.
+    /// The outcome of the run's latest history entry.
     outcome: Option<TrackedOutcome>,
-    /// Of all entries, oldest first.
+    /// The run's attempts, including those of manual retries, oldest first.
     attempts: Vec<Attempt>,
-    /// The start of the latest entry's first attempt.
+    /// When the latest manual retry made its first attempt, or the original run if there was no retry.
     started_at: Option<Timestamp>,
 }
 
@@ -89,7 +91,7 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
         let mut is_whole = found.open.as_ref().is_some_and(|open| open.trigger != Trigger::Redrive);
         for fire in response.value.fires {
             if fire.outcome.trigger == Trigger::Redrive && fire.outcome.fire_id.is_none() {
-                // A retry that ended before its first attempt has no id.
+                // A retry that ended before its first attempt has no id, so it is matched by due time below.
                 unsent_retries.push(fire.outcome.clone());
             }
             if !is_whole && is_named(v, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
@@ -102,7 +104,7 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
         }
         next = response.next.filter(|_| !is_whole);
     }
-    // It may be older than the history.
+    // Also search the open failures, which can be older than the retained history.
     let open = failed::of_task(v, &v.id)
         .await?
         .into_iter()
@@ -183,7 +185,7 @@ pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
 }
 
 impl RunPage<'_> {
-    /// A manual retry that has had no attempt yet.
+    /// Whether a manual retry of this run is queued and has made no attempt yet.
     fn is_queued(&self) -> bool {
         let is_own = |due_at| self.found.open.is_none() && due_at == self.due_at;
         self.task
@@ -192,7 +194,7 @@ impl RunPage<'_> {
             .any(|queued| queued.trigger == Trigger::Redrive && is_own(queued.due_at))
     }
 
-    /// `None` while the run is in progress.
+    /// The run's final outcome. `None` while the run is in progress or queued for a retry.
     fn outcome(&self) -> Option<&TrackedOutcome> {
         (self.found.outcome.as_ref()).filter(|_| self.found.open.is_none() && !self.is_queued())
     }
@@ -243,13 +245,14 @@ impl RunPage<'_> {
         }
     }
 
-    /// A retry could repeat what the receiver has done.
+    /// Whether an at-most-once run has already been sent, so that a retry could repeat the receiver's work.
     fn is_risky(&self) -> bool {
         self.task.definition.delivery == Some(Delivery::AtMostOnce)
             && self.outcome().is_some_and(|outcome| outcome.sent)
     }
 
-    /// Whether the task's callback is the one that this run has sent. A run in progress and a retry send the current one.
+    /// Whether the task's current callback is the one that this run sent, so that the page may show it. Runs in
+    /// progress and retries always send the current one.
     fn has_request(&self) -> bool {
         self.trigger != Trigger::Result
             && self
@@ -267,7 +270,7 @@ impl RunPage<'_> {
                 .is_some_and(|open| open.status == RunStatus::Running)
     }
 
-    /// Until the end of its job, if it has one.
+    /// The duration of an attempt, including the long job that it started, if any.
     fn took_ms(&self, attempt: &Attempt) -> u64 {
         let end = if self.is_running(attempt) {
             Some(self.times.now())
@@ -278,7 +281,7 @@ impl RunPage<'_> {
         job_ms.max(attempt.took_ms)
     }
 
-    /// The start of the first attempt, and the time from there to the end of the last.
+    /// The timeline's start and length in milliseconds, from the start of the first attempt to the end of the last.
     fn axis(&self) -> (u64, u64) {
         let attempts = self.found.attempts.iter();
         let start_ms = attempts
@@ -292,13 +295,13 @@ impl RunPage<'_> {
         (start_ms, end_ms.unwrap_or(0) - start_ms)
     }
 
-    /// Without the wait for a manual retry, and the attempts before it.
+    /// The run's duration. After a manual retry, only that retry counts. `None` if there was no attempt.
     fn duration_ms(&self) -> Option<u64> {
         let (start_ms, length_ms) = self.axis();
         Some((start_ms + length_ms).saturating_sub(self.found.started_at?.as_millis()))
     }
 
-    /// Where an attempt begins on the axis, and its width. Even an instant is a hundredth of the axis.
+    /// An attempt's offset and width on the timeline, as percentages. The width is at least 1%, to keep it visible.
     fn extent(&self, attempt: &Attempt) -> (String, String) {
         let (start_ms, length_ms) = self.axis();
         let (at, whole) = ((attempt.started_at.as_millis() - start_ms) * 99, length_ms.max(1) * 100);

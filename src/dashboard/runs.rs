@@ -1,4 +1,4 @@
-//! `/runs`: the runs of a period, the latest first, after the failures that wait for a retry.
+//! `/runs`: the failures that await a retry, followed by the runs of a time range, latest first.
 
 use std::sync::Arc;
 
@@ -18,18 +18,20 @@ use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
 
 const ROWS: usize = 40;
-/// Runs in progress of each kind that come before the finished ones.
+/// At most this many running runs, and as many retrying runs, are listed before the finished ones.
 const OPEN_ROWS: usize = 5;
 
 #[derive(Template)]
 #[template(path = "runs.html")]
 struct Runs<'a> {
     v: &'a Visit,
-    /// `None` if the list failed: the filters stay, so that they can be corrected.
+    /// The runs to list. `None` if fetching them failed; the page still shows the filters, so that they can be
+    /// corrected.
     page: Option<List<Run>>,
-    /// The start of the period. A page token is valid only with the same one.
+    /// The start of the time range. Paging links must repeat it, because a page token is valid only with the same
+    /// `since`.
     since: String,
-    /// The counts are those of the whole namespace, so there are none beside a filter.
+    /// Run counts for the chart. They cover the whole namespace, so this is `None` with a task, label or target filter.
     stats: Option<Stats>,
     failures: Option<Failures>,
 }
@@ -80,7 +82,7 @@ impl Runs<'_> {
             v.scoped(v.api.stats(&period.stats(v.times.now()))).await.ok()
         };
         let failures = async {
-            // The script leaves the selection alone.
+            // Skip the failures on a live refresh, which leaves that section alone to preserve the visitor's selection.
             let is_shown = is_first
                 && !v.is_refresh
                 && given.status.is_none()

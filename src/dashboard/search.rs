@@ -17,8 +17,10 @@ use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
 const ROWS: usize = 10;
-/// Where to look for a timer by its name, which is the key of a transactional timer. Stuck timers have indexes, so they are found
-/// among millions. The last scope reads only as many of the SDKs' other timers as fit into the time for one list.
+/// The filters within which one-shot tasks are searched by name, which for a transactional timer is its key.
+///
+/// The first three are indexed, so a stuck timer is found even among millions. The last scans the SDKs' other timers
+/// only as far as the time limit of one list allows.
 const KEY_SCOPES: [(&str, &str); 4] = [
     ("health", "retrying"),
     ("failed", "true"),
@@ -52,7 +54,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let (is_exact, schedules, timers, by_key) = join4(
         async { is_id && v.scoped(v.api.read_task(text)).await.is_ok() },
         rows(&v, &by_name, None, ROWS),
-        // Names have no index, and there may be millions of timers.
+        // Search all one-shot tasks by id prefix only: names are not indexed, and there may be millions of tasks.
         async {
             if is_id {
                 rows(&v, &by_id, None, ROWS).await

@@ -1,4 +1,4 @@
-//! The words and tones for health, verdicts and reasons. A tone is a colour and a shape.
+//! The labels and visual styles for task health, run results and failure reasons. A *tone* is a colour with an icon.
 
 use crate::arg::Arg;
 use crate::format::grouped;
@@ -8,7 +8,7 @@ use xcron_types::task::{Outcome, Trigger, Verdict};
 use xcron_types::tasks::{Health, TaskInfo};
 
 pub(crate) struct Badge {
-    /// A class of the style sheet, and an icon: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
+    /// The CSS class and icon name: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
     pub(crate) tone: &'static str,
     pub(crate) text: String,
 }
@@ -28,7 +28,8 @@ pub(crate) fn tone(verdict: impl Arg<Verdict>) -> &'static str {
     }
 }
 
-/// Neither an `on_result` notification, nor a due time that an update has replaced before it came.
+/// Whether a history entry is a real run, and not an `on_result` notification or a future due time that an update
+/// cancelled.
 pub(crate) fn is_run(outcome: &Outcome) -> bool {
     let is_replaced = outcome.verdict == Verdict::Cancelled && outcome.due_at > outcome.at;
     outcome.trigger != Trigger::Result && !is_replaced
@@ -81,7 +82,7 @@ impl Visit {
         (run.verdict).map_or_else(|| self.in_progress(run.status), |verdict| self.verdict(verdict))
     }
 
-    /// `None` for the schedule, which goes without saying.
+    /// The label for what started a run. `None` for an ordinary scheduled run, which needs no label.
     pub(crate) fn trigger(&self, trigger: impl Arg<Trigger>) -> Option<String> {
         let text = match trigger.value() {
             Trigger::Schedule | Trigger::Unknown => return None,
@@ -93,7 +94,7 @@ impl Visit {
         Some(text.into())
     }
 
-    /// What the dots of a task's latest runs show.
+    /// A text summary of the dots that show a task's latest runs, such as "Last 5 runs: 4 succeeded, 1 failed".
     pub(crate) fn tally(&self, task: &TaskInfo) -> String {
         let runs = runs_of(task);
         let count = |verdict| grouped(runs.iter().filter(|run| run.verdict == verdict).count());
@@ -101,7 +102,7 @@ impl Visit {
         text.with(count(Verdict::Delivered)).with(count(Verdict::Failed)).into()
     }
 
-    /// A reason of the API in words. One of a later release stays as it is.
+    /// Translates an API reason code into a readable label. An unknown code from a later release is returned unchanged.
     pub(crate) fn reason(&self, reason: &str) -> String {
         if let Some(status) = reason.strip_prefix("http_") {
             return format!("HTTP {status}");

@@ -39,12 +39,13 @@ struct TaskDetails<'a> {
     definition: DefinitionText,
     task: TaskInfo,
     periods: Option<Periods>,
-    /// `None` if the task is a stale read, because its group has no leader.
+    /// The server's explanation of the task. `None` if the page fell back to a stale read because the task's Raft group
+    /// has no leader.
     explanation: Option<Explanation>,
     in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
     open: Vec<TrackedOutcome>,
-    /// Only for a recurring task.
+    /// The month view of the task's runs. Only recurring tasks without periods have one.
     month: Option<Month>,
 }
 
@@ -60,7 +61,8 @@ impl TaskDetails<'_> {
         self.task.definition.callback.template != Some(true) && self.definition.as_str().contains("{{due")
     }
 
-    /// The time on the task's clocks, if they differ from the viewer's.
+    /// Formats `at` as a time of day in the task's own time zone. `None` if the task has no zone, or its offset equals
+    /// the viewer's.
     fn at_home(&self, at: impl Arg<Timestamp>) -> Option<String> {
         let at = at.value();
         let own = self.times.in_zone(zone_of(&self.task.definition.schedule));
@@ -70,7 +72,7 @@ impl TaskDetails<'_> {
     }
 }
 
-/// From the start of the first attempt to the verdict.
+/// A run's duration, from the start of its first attempt to its outcome. `None` if it had no attempt.
 fn took_ms(fire: &Fire) -> Option<u64> {
     Some(
         fire.outcome
@@ -84,7 +86,7 @@ fn quote(log: &[Attempt]) -> String {
     excerpt(log.last().map(Attempt::summary).unwrap_or_default())
 }
 
-/// The list that has this task.
+/// The path of the navigation section that lists this task.
 pub(crate) fn section_of(task: &TaskInfo) -> &'static str {
     if task.definition.schedule.is_recurring() {
         "/schedules"
@@ -134,7 +136,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let reading =
         (task.definition.period.is_some() && explanation.is_some()).then(|| Box::pin(Periods::read(&v, &task)));
     let periods = optional(&v, reading).await;
-    // The script leaves the month alone.
+    // Skip the month view on a live refresh, which does not update it.
     let has_month =
         periods.is_none() && schedule.is_recurring() && !schedule.manual && explanation.is_some() && !v.is_refresh;
     let month = optional(&v, has_month.then(|| Month::read(&v, &task))).await;
@@ -158,12 +160,14 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(v.show_in(section_of(&page.task), title_of(&page.task), &page))
 }
 
-/// The page is worth showing without this part.
+/// Loads an optional part of the page. On failure, records the error and returns `None`, so that the rest is still
+/// shown.
 async fn optional<T>(v: &Visit, part: Option<impl Future<Output = Result<T, PageError>>>) -> Option<T> {
     part?.await.map_err(|error| v.fail(error)).ok()
 }
 
-/// What stands in the place of a deleted task.
+/// Builds the 404 message for a deleted task, which says when it was deleted and whether its callback was sent. `None`
+/// if no deletion is known.
 async fn deleted(v: &Visit) -> Option<PageError> {
     let deletion = v.scoped(v.api.get_deletion(&v.id)).await.ok()?;
     let text = match deletion.fired {
@@ -177,7 +181,7 @@ async fn deleted(v: &Visit) -> Option<PageError> {
     ))
 }
 
-/// Handles the buttons of the page, and those in the rows of lists.
+/// Handles the action buttons on a task's page and in the rows of task lists.
 pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
     let action = v.fields.get("do");
     match action {

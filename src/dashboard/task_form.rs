@@ -7,7 +7,7 @@ use xcron_types::task::Schedule;
 const RECURRING: &str = "cron every any";
 const BY_CRON: &str = "cron any";
 
-/// `calendars` are the names to choose from.
+/// Builds the empty task form. `calendars` are the calendar names to offer.
 pub(crate) fn form(v: &Visit, calendars: &[&str], is_new: bool) -> Form {
     let mut task = vec![Field::new("name", "name", Kind::Text, v.t("Name"))];
     let mut more = organization(v);
@@ -34,7 +34,7 @@ pub(crate) fn form(v: &Visit, calendars: &[&str], is_new: bool) -> Form {
     ])
 }
 
-/// The value of the switch `kind`.
+/// The value of the form's schedule type selector, `kind`, for this schedule.
 pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
     let kinds = [
         ("cron", schedule.cron.is_some()),

@@ -18,7 +18,7 @@ use xcron_types::query;
 use xcron_types::tasks::{Filter, Health, TaskCounts, TaskInfo};
 use xcron_types::tokens::Scope;
 
-/// The parameters of `GET /v1/tasks` that these pages pass on. They ignore others.
+/// The query parameters that the task lists forward to `GET /v1/tasks`. All others are ignored.
 pub(crate) const FILTERS: &[&str] = &[
     "status",
     "health",
@@ -37,7 +37,7 @@ pub(crate) const FILTERS: &[&str] = &[
 /// The filters that the tabs set.
 const TABS: &[&str] = &["status", "health", "failed"];
 const ROWS: usize = 30;
-/// A tab of the timers counts so many, since there may be millions.
+/// The count on each tab of `/timers` stops at this number, because there may be millions of timers.
 const TIMERS_COUNTED: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ enum View {
     Timers,
 }
 
-/// One filter, with the number of its tasks if that is known.
+/// A tab above a task list: its label, the filter that it applies, and the number of matching tasks if known.
 struct Tab {
     text: Phrase<'static>,
     filter: &'static str,
@@ -61,20 +61,22 @@ struct Tasks<'a> {
     v: &'a Visit,
     view: View,
     tabs: Vec<Tab>,
-    /// Those of the URL and of the view.
+    /// The active filters as names and values: those in the URL, plus those that the view implies.
     filters: Vec<(&'a str, &'a str)>,
-    /// `None` if the list failed: the filters stay, so that they can be corrected.
+    /// The tasks to list. `None` if fetching them failed; the page still shows the filters, so that they can be
+    /// corrected.
     page: Option<List<TaskInfo>>,
-    /// There are too many schedules to sort.
+    /// True if the list is not sorted by name, because there are too many recurring tasks to sort.
     is_unsorted: bool,
 }
 
-/// As strict as the API: a repeated filter is an error, so that a bulk operation never ignores one.
+/// Parses task filters as strictly as the API does. A repeated filter is an error, so that a bulk action never ignores
+/// one.
 pub(crate) fn filter(pairs: &[(&str, &str)]) -> Result<Filter, PageError> {
     query::parse(&encode(pairs)).map_err(PageError::bad_request)
 }
 
-/// A page of tasks, with what their rows show.
+/// Fetches a page of tasks, including the recent outcomes and the schedule descriptions that the list shows.
 pub(crate) async fn rows(
     v: &Visit,
     pairs: &[(&str, &str)],
@@ -137,7 +139,8 @@ pub(crate) async fn schedules(v: Arc<Visit>) -> PageResult {
 pub(crate) async fn timers(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
     let mut filters = of_kind(&v, "one_shot");
-    // The order by due time reads all timers in turn, so a rare filter is better served by its own index.
+    // Order by due time only without other filters. That order scans all timers, whereas a filter can use its own
+    // index.
     if filters.len() == 1 {
         filters.push(("order", "due"));
     }
@@ -181,7 +184,7 @@ fn of_kind<'v>(v: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
     filters
 }
 
-/// Counts with the filter of one tab, or of none, instead of that of the current tab.
+/// Counts the tasks that match `filters`, with the current tab's filter replaced by `tab`. `None` if the request fails.
 async fn count(
     v: &Visit,
     filters: &[(&str, &str)],
@@ -243,7 +246,7 @@ impl<'a> Tasks<'a> {
         !self.v.fields.among(FILTERS).is_empty() || self.v.fields.given("page_token").is_some()
     }
 
-    /// The filters of the URL for which the form has no field.
+    /// The filters in the URL that have no input in this view's filter form.
     fn other_filters(&self) -> Vec<(&str, &str)> {
         let own: &[&str] = match self.view {
             View::All => &["id_prefix", "search", "label", "target", "status", "health", "order"],

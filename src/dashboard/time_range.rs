@@ -1,4 +1,4 @@
-//! The time range of a list of runs: a preset in `last`, or `since` and `until`.
+//! The time range of a list of runs, from the query parameter `last` (such as `24h`), or from `since` and `until`.
 
 use crate::error::PageError;
 use crate::visit::Visit;
@@ -6,12 +6,12 @@ use xcron_types::json::{Duration, Timestamp};
 use xcron_types::runs::StatsQuery;
 
 const MINUTE_MS: u64 = 60_000;
-/// A chart has at most about so many bars.
+/// Approximate maximum number of bars in a chart, which determines the interval per bar.
 const BARS_MAX: u64 = 64;
 
 pub(crate) struct TimeRange {
     pub(crate) since: Timestamp,
-    /// `None`: now.
+    /// The end of the range. `None` means now.
     pub(crate) until: Option<Timestamp>,
 }
 

@@ -1,4 +1,4 @@
-//! Times as the viewer reads them: relative first, and then on the clocks of the chosen zone.
+//! Formats timestamps for the viewer, as relative times ("5 minutes ago") and as local times in the selected time zone.
 
 use askama::filters::Safe;
 use axum::http::HeaderMap;
@@ -14,9 +14,9 @@ use xcron_types::json::Timestamp;
 use xcron_types::language::{Language, Phrase};
 use xcron_types::task::Schedule;
 
-/// The viewer's choice: `browser`, `task`, or the name of a zone.
+/// The cookie with the viewer's time zone preference: `browser`, `task`, or the name of a zone.
 pub(crate) const TIMES_COOKIE: &str = "xcron_times";
-/// The browser's zone, which `zone.js` sets.
+/// The cookie in which `zone.js` stores the browser's time zone.
 const ZONE_COOKIE: &str = "xcron_zone";
 /// The length of a timestamp in the API's texts, such as `2027-01-01T00:00:00.000Z`.
 const TIMESTAMP_BYTES: usize = 24;
@@ -24,7 +24,7 @@ const TIMESTAMP_BYTES: usize = 24;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimesIn {
     Browser,
-    /// The zone of each task, and the browser's where there is no task.
+    /// Show each task's times in its own time zone, and all other times in the browser's.
     Task,
     Chosen,
 }
@@ -49,7 +49,7 @@ pub(crate) fn name_of(zone: &TimeZone) -> &str {
     zone.iana_name().unwrap_or("UTC")
 }
 
-/// The zone in which a schedule's days and hours count.
+/// The time zone in which a schedule is evaluated. A `TZ=` prefix in the cron expression wins, and the default is UTC.
 pub(crate) fn zone_of(schedule: &Schedule) -> TimeZone {
     let first = schedule.any.iter().flatten().next();
     let cron = schedule
@@ -89,7 +89,7 @@ impl Times {
         }
     }
 
-    /// The times of a task with this schedule.
+    /// The formatter for a task with this schedule. It uses the schedule's time zone if the viewer prefers task zones.
     pub(crate) fn of(&self, schedule: &Schedule) -> Self {
         match self.choice {
             TimesIn::Task => Self {
@@ -120,7 +120,8 @@ impl Times {
         Timestamp::from_millis(self.now_ms)
     }
 
-    /// So long ago, rounded down to a minute: viewers then send the same requests, and can share the responses.
+    /// The time `ms` ago, rounded down to a minute, so that viewers send identical requests and can share cached
+    /// responses.
     pub(crate) fn ago(&self, ms: u64) -> Timestamp {
         Timestamp::from_millis(self.now_ms.saturating_sub(ms) / 60_000 * 60_000)
     }
@@ -164,7 +165,7 @@ impl Times {
         }
     }
 
-    /// Such as `Mon 28 Dec`, with the year unless it is this one.
+    /// Formats a date like `Mon 28 Dec`, adding the year unless it is the current one.
     pub(crate) fn date(&self, date: impl Arg<Date>) -> String {
         let (date, is_this_year) = (date.value(), date.value().year() == self.today().year());
         let weekday = self.weekday(date.weekday());
@@ -176,7 +177,7 @@ impl Times {
         }
     }
 
-    /// Such as `October 2027`.
+    /// Formats a month like `October 2027`.
     pub(crate) fn month(&self, date: impl Arg<Date>) -> String {
         let date = date.value();
         match self.locale.0 {
@@ -185,12 +186,12 @@ impl Times {
         }
     }
 
-    /// Such as `08:00`.
+    /// Formats a time of day like `08:00`.
     pub(crate) fn clock(&self, at: impl Arg<Timestamp>) -> String {
         self.zoned(at).strftime("%H:%M").to_string()
     }
 
-    /// Such as `Mon 28 Dec 01:00:00`. It names its offset if the times of a page may be in several zones.
+    /// Formats a timestamp like `Mon 28 Dec 01:00:00`. Adds the UTC offset if the page can mix several time zones.
     pub(crate) fn absolute(&self, at: impl Arg<Timestamp>) -> String {
         let zoned = self.zoned(at);
         let text = format!("{} {}", self.date(zoned.date()), zoned.strftime("%H:%M:%S"));
@@ -202,12 +203,13 @@ impl Times {
         }
     }
 
-    /// As a field of a form has it, with its offset.
+    /// Formats a timestamp for a form field, with its UTC offset, so that it parses back to the same instant.
     pub(crate) fn typed(&self, at: impl Arg<Timestamp>) -> String {
         self.zoned(at).strftime("%Y-%m-%d %H:%M:%S%.f%:z").to_string()
     }
 
-    /// Has the words and the rounding of the script, which keeps it up to date.
+    /// Formats a relative time like "in 5 minutes". The wording and rounding must match the browser script that keeps
+    /// it up to date.
     fn relative(&self, at: Timestamp) -> Phrase<'static> {
         let (t, secs) = (self.locale, (at.as_millis().abs_diff(self.now_ms) + 500) / 1_000);
         let (unit, ahead, past) = match secs {
@@ -221,7 +223,7 @@ impl Times {
         if at.as_millis() > self.now_ms { ahead } else { past }.with((secs + unit / 2) / unit)
     }
 
-    /// The relative time, with the absolute one as its tooltip.
+    /// HTML for the relative time, with the absolute time as its tooltip.
     pub(crate) fn short(&self, at: impl Arg<Timestamp>) -> Safe<String> {
         let at = at.value();
         let (absolute, relative) = (self.absolute(at), self.relative(at));
@@ -230,7 +232,7 @@ impl Times {
         ))
     }
 
-    /// The relative time, and the absolute one after it.
+    /// HTML for the relative time, followed by the absolute time.
     pub(crate) fn when(&self, at: impl Arg<Timestamp>) -> Safe<String> {
         let at = at.value();
         let (absolute, relative) = (self.absolute(at), self.relative(at));
@@ -239,7 +241,7 @@ impl Times {
         ))
     }
 
-    /// Rewrites the timestamps in a sentence of the API.
+    /// Replaces the RFC 3339 timestamps in a message from the API with the viewer's local times.
     pub(crate) fn in_text(&self, text: &str) -> String {
         let (mut rewritten, mut done) = (String::new(), 0);
         for (last, _) in text.match_indices('Z') {

@@ -29,26 +29,27 @@ pub(crate) type PageResult = Result<Response, PageError>;
 
 pub(crate) struct Visit {
     pub(crate) host: Box<dyn Host>,
-    /// Has no namespace: see [`Self::scoped`].
+    /// An API client with the visitor's permissions. It selects no namespace, so pass requests through
+    /// [`Self::scoped`].
     pub(crate) api: Client,
     pub(crate) locale: Locale,
     pub(crate) times: Times,
     pub(crate) who: Result<Identity, PageError>,
-    /// `None` for a visitor who may not see the cluster.
+    /// The cluster's current activity. `None` if the visitor is limited to one namespace, or the request failed.
     pub(crate) activity: Option<Activity>,
-    /// Those of the query string, then those of the form.
+    /// The query parameters, followed by the fields of a submitted form.
     pub(crate) fields: Fields,
-    /// The `{id}` of the path.
+    /// The `{id}` segment of the URL path. Empty if the route has none.
     pub(crate) id: String,
-    /// The `{run}` of the path.
+    /// The `{run}` segment of the URL path. Empty if the route has none.
     pub(crate) run: String,
-    /// Path and query string.
+    /// The path and query string of the current page.
     pub(crate) here: String,
-    /// Scheme, host and port, as the browser knows them.
+    /// The dashboard's scheme, host and port, as the browser sees them.
     pub(crate) origin: String,
-    /// The request came through the proxy of `xcron dev`, which adds its own buttons.
+    /// Whether the request came through the proxy of `xcron dev`, which adds its own buttons.
     pub(crate) is_dev: bool,
-    /// The page's script has sent the request, to renew the parts that move.
+    /// Whether this is a background request from the page's script, to refresh the live parts of the page.
     pub(crate) is_refresh: bool,
     pub(crate) is_post: bool,
     error: OnceLock<PageError>,
@@ -66,9 +67,9 @@ struct ErrorPage<'a> {
 struct Frame<'a> {
     v: &'a Visit,
     title: &'a dyn Display,
-    /// The entry of the navigation that is highlighted.
+    /// The path of the navigation entry to highlight.
     section: &'a str,
-    /// A template, which has escaped its values.
+    /// The page's main content: a template whose output is already HTML-escaped.
     main: &'a dyn Display,
 }
 
@@ -119,7 +120,7 @@ impl Visit {
         self.locale.t(english)
     }
 
-    /// Whether to show controls that need this scope. Only the API enforces it.
+    /// Whether the visitor has this scope, for deciding which controls to show. The API does the actual enforcement.
     pub(crate) fn may(&self, scope: Scope) -> bool {
         self.who.as_ref().is_ok_and(|who| who.has(scope))
     }
@@ -133,9 +134,10 @@ impl Visit {
         self.fields.given("namespace").or_else(own).unwrap_or(DEFAULT)
     }
 
-    /// Puts a request into the namespace of this visit. The API validates the name, and the visitor's access to it.
+    /// Adds the page's namespace to an API request. The API validates the name, and the visitor's access to it.
     pub(crate) fn scoped<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
-        // Many people watch these, and no form leads to them, so they need not show a change at once.
+        // Allow cached responses for the overview and for live refreshes. Many people watch them, and no form redirects
+        // to them, so they need not show a change at once.
         let request = if self.is_refresh || self.section() == "/" {
             request.header("cache-control", ACCEPTS_RECENT)
         } else {
@@ -155,17 +157,18 @@ impl Visit {
         }
     }
 
-    /// The path of a page, in the namespace of this visit.
+    /// Builds a link to `path` that stays in the current namespace.
     pub(crate) fn to(&self, path: impl Display) -> String {
         let path = path.to_string();
-        // Even `default` is passed on: for a token of another namespace it is not the same as none.
+        // Keep even `namespace=default`: without it, a token bound to another namespace would get its own.
         match self.fields.given("namespace") {
             None => path,
             Some(name) => with_parameter(&path, "namespace", name),
         }
     }
 
-    /// The same for the navigation, which must lead out of a namespace that is invalid or forbidden.
+    /// Like [`Self::to`], but drops a namespace that is invalid or may be forbidden, so that navigation links lead to
+    /// working pages.
     pub(crate) fn away_to(&self, path: &str) -> String {
         if self.sees_cluster() && Namespace::parse(self.namespace()).is_ok() {
             self.to(path)
@@ -174,18 +177,18 @@ impl Visit {
         }
     }
 
-    /// The page of a task. `rest` follows its id.
+    /// The link to a task's page, with `rest` appended after the task id.
     pub(crate) fn task(&self, id: &str, rest: &str) -> String {
         self.to(format!("/tasks/{}{rest}", encoded(id)))
     }
 
-    /// The page of a run. One without an attempt has no id, and goes by its due time.
+    /// The link to a run's page. A run without an attempt has no id, so its due time identifies it.
     pub(crate) fn run_page(&self, task: &str, fire_id: Option<&str>, due_at: impl Arg<Timestamp>) -> String {
         let run = fire_id.map_or_else(|| due_at.value().as_millis().to_string(), encoded);
         self.task(task, &format!("/runs/{run}"))
     }
 
-    /// This page without these parameters, and without the result of a form.
+    /// The current page's URL without the parameters `names`, and without those that show a form's result message.
     pub(crate) fn here_without(&self, names: &[&str]) -> String {
         let (path, query) = self.here.split_once('?').unwrap_or((&self.here, ""));
         let is_kept = |pair: &&str| {
@@ -198,7 +201,8 @@ impl Visit {
         }
     }
 
-    /// The first page of this list with another value of a parameter. It replaces the `others` too.
+    /// The URL of the current list's first page, with the parameter `name` set to `value` and the parameters `others`
+    /// removed. An empty value removes `name` too.
     pub(crate) fn here_with(&self, name: &str, value: impl Display, others: &[&str]) -> String {
         let path = self.here_without(&[&[name, "page_token"], others].concat());
         match value.to_string() {
@@ -207,17 +211,18 @@ impl Visit {
         }
     }
 
-    /// The page that had the form, if it has named itself.
+    /// The page to return to after a form, from its `back` field. `None` unless that is a path on this site.
     pub(crate) fn back(&self) -> Option<&str> {
         self.fields.given("back").filter(|path| is_own(path))
     }
 
-    /// Sends the browser back, or else to `path`, which then says what was done.
+    /// Redirects after a successful action to the form's `back` page, or else to `path`. `what` selects the success
+    /// message.
     pub(crate) fn done(&self, what: &str, path: &str) -> Response {
         redirect(&with_parameter(self.back().unwrap_or(path), "done", what))
     }
 
-    /// Reads a field with a time. One without an offset is in the viewer's zone.
+    /// Parses the named field as a timestamp. A time without an offset is in the viewer's time zone.
     pub(crate) fn instant(&self, name: &str) -> Result<Option<Timestamp>, PageError> {
         let read = self.fields.given(name).map(|text| self.times.read(text)).transpose();
         read.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
@@ -229,17 +234,17 @@ impl Visit {
         name.filter(|name| *name != "anybody")
     }
 
-    /// The page of the tasks that one filter finds.
+    /// The link to the task list with one filter applied.
     pub(crate) fn tasks(&self, filter: &str, value: impl Display) -> String {
         self.to(format!("/tasks?{filter}={}", encoded(&value.to_string())))
     }
 
-    /// The flag that points a command at this node.
+    /// The `--api` flag that points an example CLI command at this node.
     pub(crate) fn api_flag(&self) -> String {
         flag("api", &self.origin).trim_start().to_owned()
     }
 
-    /// The same with the namespace.
+    /// Like [`Self::api_flag`], plus `--namespace` unless the current namespace is the default one.
     pub(crate) fn flags(&self) -> String {
         match self.namespace() {
             DEFAULT => self.api_flag(),
@@ -251,20 +256,21 @@ impl Visit {
         self.here.split('?').next().unwrap_or_default()
     }
 
-    /// The first part of the path.
+    /// The first segment of the URL path, such as `/tasks`.
     pub(crate) fn section(&self) -> &str {
         let end = self.here.match_indices(['/', '?']).nth(1);
         end.map_or(&self.here, |(end, _)| &self.here[..end])
     }
 
-    /// The idempotency key of a form: submitting it twice has the effect of once.
+    /// The idempotency key to embed in a form, so that submitting it twice takes effect only once.
     pub(crate) fn key(&self) -> String {
         self.fields
             .given("key")
             .map_or_else(|| self.host.request_id(), str::to_owned)
     }
 
-    /// The first error wins: that of a form says whether anything has changed.
+    /// Records an error to show on the page. Only the first is kept, so that a form's error, which says whether
+    /// anything changed, is not hidden by a later one.
     pub(crate) fn fail(&self, error: PageError) {
         self.error.get_or_init(|| error);
     }
@@ -290,7 +296,7 @@ impl Visit {
         self.show_in(self.section(), title, main)
     }
 
-    /// The same for a page that belongs to another section than its path says.
+    /// Renders a page like [`Self::show`], but highlights `section` in the navigation instead of the URL's section.
     pub(crate) fn show_in(&self, section: &str, title: impl Display, main: &impl Template) -> Response {
         let page = Frame {
             v: self,

@@ -1,4 +1,5 @@
-//! `/alerts/channel` and `/alerts/rule`: the forms for a new one, or with `edit` for an existing one.
+//! `/alerts/channel` and `/alerts/rule`: the forms that create a channel or an alert rule, or change the one named by
+//! the parameter `edit`.
 
 use std::sync::Arc;
 
@@ -51,7 +52,8 @@ fn channel_fields(v: &Visit) -> Vec<Field> {
     ]
 }
 
-/// The field for the name of something new. It has no place in the definition.
+/// Prepends a name field to `fields`, unless an existing item is being edited. The name is not part of the JSON
+/// definition.
 fn named(v: &Visit, field: &'static str, mut fields: Vec<Field>) -> Vec<Field> {
     if v.fields.given("edit").is_none() || field != "name" {
         fields.insert(
@@ -142,7 +144,8 @@ pub(crate) async fn channel(v: Arc<Visit>) -> PageResult {
     Ok(show(&v, v.t("New channel"), form))
 }
 
-/// Refuses a missing name, and one that something else has: saving would replace that.
+/// Returns the name typed into `field`. Fails if it is empty or in `taken`, because saving would overwrite the existing
+/// item.
 fn free_name<'v>(v: &'v Visit, field: &str, mut taken: impl Iterator<Item = String>) -> Result<&'v str, PageError> {
     let name = v
         .fields
@@ -180,7 +183,7 @@ pub(crate) async fn save_channel(v: Arc<Visit>) -> PageResult {
     Ok(v.go("/alerts?done=edit"))
 }
 
-/// The first rule of a namespace also asks for a channel, so that one form is enough.
+/// Shows the alert rule form. If the namespace has no channel yet, the form also has the fields to create one.
 pub(crate) async fn rule(v: Arc<Visit>) -> PageResult {
     let channels = channel_names(&v).await?;
     let mut form = Form(rule_sections(
@@ -252,7 +255,7 @@ pub(crate) async fn save_rule(v: Arc<Visit>) -> PageResult {
         .put_alert(name, &AlertDefinition::default())
         .json(form.json(&v, |_| true)?);
     let saved = v.scoped(request).await?;
-    // A rule may be older than its task, so an unknown id is no error.
+    // An unknown task id only causes a warning, because a rule may be created before its task.
     for id in saved.definition.matches.tasks.iter().flatten() {
         let status = v
             .scoped(v.api.get_task(id))
