@@ -80,7 +80,7 @@ pub(super) enum Command {
         /// The file, or '-' for standard input
         file: PathBuf,
         #[command(flatten)]
-        reading: entry::Reading,
+        reading: entry::ImportFlags,
     },
     /// Delete a calendar that no pending task uses
     Delete {
@@ -152,7 +152,7 @@ pub fn is_calendar_file(bytes: &[u8]) -> bool {
         valid_until: "2030-12-31".parse().ok(),
         ..CalendarDefinition::default()
     };
-    import::parse(bytes, &entry::Reading::default(), &given)
+    import::parse(bytes, &entry::ImportFlags::default(), &given)
         .map(|dates| dates.applied_to(&given))
         .is_ok()
 }
@@ -224,7 +224,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-fn read(file: &Path, reading: &entry::Reading, given: &CalendarDefinition) -> Result<Dates, String> {
+fn read(file: &Path, reading: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
     let bytes = if file == Path::new("-") {
         text_file::bytes_of(io::stdin())
     } else {

@@ -116,7 +116,7 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         if let Some(location) = &args.backup {
             prepare_backup(location, &node, &mut cluster).await?;
         }
-        node.found(&mut cluster).await?;
+        node.initialise_cluster(&mut cluster).await?;
         let file = node
             .files
             .write("join.json", Readers::Operator, &cluster.sealed_text()?)?;

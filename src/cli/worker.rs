@@ -12,11 +12,11 @@ mod admission;
 mod command;
 pub(super) mod config;
 pub(super) mod guard;
-mod ledger;
 mod logs;
 mod output;
 mod parameters;
 mod request;
+mod run_store;
 mod runs;
 
 use std::convert::Infallible;
@@ -37,7 +37,7 @@ use tracing::{error, info, warn};
 
 use crate::{logging, print, systemd};
 use config::Config;
-use ledger::Ledger;
+use run_store::RunStore;
 use runs::Worker;
 use xcron_bench::receiver::accept_up_to;
 use xcron_runtime::clock::Clock;
@@ -84,7 +84,7 @@ pub(super) struct Args {
 /// Runs the worker until SIGTERM or SIGINT. With `--check`, only validates the configuration file.
 pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
     let config = Config::load(&args.config)?;
-    for note in unreplaced(&config) {
+    for note in placeholder_notes(&config) {
         crate::complain(&format!("note: {note}"));
     }
     if args.check {
@@ -108,7 +108,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     result.map(|()| ExitCode::SUCCESS)
 }
 
-fn unreplaced(config: &Config) -> impl Iterator<Item = String> {
+fn placeholder_notes(config: &Config) -> impl Iterator<Item = String> {
     let has_one = |job: &config::Job| {
         job.argv
             .iter()
@@ -124,7 +124,7 @@ fn unreplaced(config: &Config) -> impl Iterator<Item = String> {
 async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let mut stop_signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     let mut hangup = signal(SignalKind::hangup())?;
-    let (address, ledger) = (config.listen, Ledger::open(&config.state, clock.wall_ms())?);
+    let (address, run_store) = (config.listen, RunStore::open(&config.state, clock.wall_ms())?);
     let listener = xcron_server::node::listen(address);
     let listener = listener.with_context(|| format!("cannot listen on {address}; set `listen` to another address"))?;
     let jobs = counted(config.jobs.len() as u64, "job");
@@ -132,7 +132,7 @@ async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Re
         "listening on http://{}/ with {jobs}\n",
         listener.local_addr()?
     ))?;
-    let worker = Worker::start(config, ledger, clock);
+    let worker = Worker::start(config, run_store, clock);
     let serving = worker.clone();
     tokio::spawn(accept_up_to(WORKER_CONNECTIONS_MAX, listener, move |stream| {
         serve_connection(stream, serving.clone())
@@ -172,7 +172,7 @@ fn reload(path: &Path, worker: &Worker) {
     });
     match loaded {
         Ok(config) => {
-            for note in unreplaced(&config) {
+            for note in placeholder_notes(&config) {
                 warn!("{note}");
             }
             let jobs = config.jobs.len();
@@ -186,8 +186,8 @@ fn reload(path: &Path, worker: &Worker) {
 async fn stop(worker: &Worker, signals: &mut [Signal; 2]) {
     worker.refuse_new_runs();
     systemd::notify(&[NotifyState::Stopping, NotifyState::Status("waiting for running jobs")]);
-    let patience = worker.config().stop_timeout;
-    info!("stopping: waiting up to {patience:?} for running jobs; another signal terminates them");
+    let grace_period = worker.config().stop_timeout;
+    info!("stopping: waiting up to {grace_period:?} for running jobs; another signal terminates them");
     let signalled_again = async {
         let ignored = async {
             loop {
@@ -198,13 +198,13 @@ async fn stop(worker: &Worker, signals: &mut [Signal; 2]) {
         next_of(signals).await;
     };
     tokio::select! {
-        () = worker.until(|ledger| ledger.running(None) == 0) => {}
-        () = sleep(patience) => {}
+        () = worker.until(|run_store| run_store.running(None) == 0) => {}
+        () = sleep(grace_period) => {}
         () = signalled_again => {}
     }
     worker.terminate_commands();
-    worker.until(|ledger| ledger.running(None) == 0).await;
-    let reported = worker.until(|ledger| ledger.unsettled().next().is_none());
+    worker.until(|run_store| run_store.running(None) == 0).await;
+    let reported = worker.until(|run_store| run_store.unsettled().next().is_none());
     if timeout(LAST_REPORTS_TIMEOUT, reported).await.is_err() {
         warn!("some results are not reported yet; they will be sent after the next start");
     }

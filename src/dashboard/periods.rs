@@ -18,7 +18,7 @@ const PIPELINE_ROWS: usize = 16;
 pub(crate) const UNCLOSED_ROWS: usize = 10;
 
 pub(crate) struct Periods {
-    /// The task's unfinished periods. Open failures come first, and within each part the oldest period.
+    /// The task's unfinished periods: failed and missed ones before the others, and oldest first within each.
     pub(crate) unclosed: Vec<PeriodStatus>,
     /// The first day of the month that is shown.
     pub(crate) month: Date,

@@ -32,7 +32,7 @@ pub(super) enum Value {
 }
 
 /// A parse error: the line number and the message.
-pub(super) type Mistake = (usize, String);
+pub(super) type ParseError = (usize, String);
 
 impl Node {
     pub(super) fn get(&self, name: &str) -> Option<&Self> {
@@ -80,14 +80,14 @@ impl Lines {
     }
 }
 
-fn check_depth(line: usize, depth: usize) -> Result<(), Mistake> {
+fn check_depth(line: usize, depth: usize) -> Result<(), ParseError> {
     if depth > DEPTH_MAX {
         return Err((line, format!("it is nested deeper than {DEPTH_MAX} levels")));
     }
     Ok(())
 }
 
-fn map(members: Vec<(String, Node)>) -> Result<Value, Mistake> {
+fn map(members: Vec<(String, Node)>) -> Result<Value, ParseError> {
     let mut lines = BTreeMap::new();
     for (name, node) in &members {
         if let Some(first) = lines.insert(name, node.line) {
@@ -97,8 +97,8 @@ fn map(members: Vec<(String, Node)>) -> Result<Value, Mistake> {
     Ok(Value::Map(members))
 }
 
-pub(super) fn of_json(text: &str) -> Result<Node, Mistake> {
-    fn convert(raw: &RawValue, (text, lines): (&str, &Lines), depth: usize) -> Result<Node, Mistake> {
+pub(super) fn of_json(text: &str) -> Result<Node, ParseError> {
+    fn convert(raw: &RawValue, (text, lines): (&str, &Lines), depth: usize) -> Result<Node, ParseError> {
         let (json, line) = (raw.get(), lines.at(raw.get().as_ptr().addr() - text.as_ptr().addr()));
         check_depth(line, depth)?;
         let wrong = |error: serde_json::Error| (line, error.to_string());
@@ -127,8 +127,8 @@ pub(super) fn of_json(text: &str) -> Result<Node, Mistake> {
     convert(raw, (text, &Lines::of(text)), 0)
 }
 
-pub(super) fn of_toml(text: &str) -> Result<Node, Mistake> {
-    fn convert(value: &DeValue<'_>, line: usize, lines: &Lines) -> Result<Node, Mistake> {
+pub(super) fn of_toml(text: &str) -> Result<Node, ParseError> {
+    fn convert(value: &DeValue<'_>, line: usize, lines: &Lines) -> Result<Node, ParseError> {
         let value = match value {
             DeValue::String(text) => Value::Text(text.to_string()),
             DeValue::Datetime(time) => Value::Text(time.to_string()),
@@ -176,7 +176,7 @@ fn literal(text: &str) -> Option<Value> {
 }
 
 /// Parses a YAML stream into one tree per document.
-pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
+pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
     check_aliases(text)?;
     let events = Parser::new_from_str(text).map(|event| match event {
         Ok((event, span)) => Ok((event, span.start.line())),
@@ -206,7 +206,7 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
 
 /// Fails if expanding the YAML aliases would need too much memory, without expanding them. Syntax errors are ignored
 /// here, because `of_yaml` reports them.
-fn check_aliases(text: &str) -> Result<(), Mistake> {
+fn check_aliases(text: &str) -> Result<(), ParseError> {
     let (mut sizes, mut open, mut read, mut copied) = (BTreeMap::new(), Vec::new(), 0, 0);
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         let (ended, bytes) = match event {
@@ -269,9 +269,9 @@ struct Yaml<I> {
     is_plain: bool,
 }
 
-impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
+impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> Yaml<I> {
     /// Reads the next value with all its children. Returns `None` at the end of the enclosing list or map.
-    fn node(&mut self, depth: usize) -> Result<Option<Node>, Mistake> {
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, ParseError> {
         let Some((event, line)) = self.events.next().transpose()? else {
             return Ok(None);
         };
@@ -313,7 +313,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
 
     /// Reads the members of a map. The merge key `<<` adds the members of other maps, without overriding this map's
     /// own.
-    fn members(&mut self, depth: usize) -> Result<Value, Mistake> {
+    fn members(&mut self, depth: usize) -> Result<Value, ParseError> {
         let (mut members, mut merged) = (Vec::new(), Vec::new());
         while let Some(Node { line, value: key }) = self.node(depth)? {
             let (Value::Text(name) | Value::Literal(name)) = key else {

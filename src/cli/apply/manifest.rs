@@ -12,7 +12,7 @@ use schemars::generate::SchemaSettings;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::apply::document::{self, Mistake, Node, Value};
+use crate::apply::document::{self, Node, ParseError, Value};
 use crate::exit::usage;
 use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
@@ -189,7 +189,7 @@ pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Resu
     }
 }
 
-fn entries(text: &str, file: &str, variables: Variables<'_>, pins: &mut Pins) -> Result<Vec<(Kind, Node)>, Mistake> {
+fn entries(text: &str, file: &str, variables: Variables<'_>, pins: &mut Pins) -> Result<Vec<(Kind, Node)>, ParseError> {
     let documents = match file.to_ascii_lowercase().rsplit('.').next() {
         Some("json") => vec![document::of_json(text)?],
         Some("toml") => vec![document::of_toml(text)?],
@@ -323,7 +323,7 @@ fn substitute(
     field: &str,
     variables: Variables<'_>,
     hidden: &mut BTreeMap<String, String>,
-) -> Result<(), Mistake> {
+) -> Result<(), ParseError> {
     let inner = |name: &str| {
         if field.is_empty() {
             name.to_owned()

@@ -25,7 +25,7 @@ pub(super) const AT_ONCE: usize = 32;
 /// long.
 const PREVIEWS_AT_ONCE: usize = 4;
 /// Maximum number of tasks for which a plan lists the affected runs.
-const RUNS_OF_MAX: usize = 200;
+const PREVIEWED_TASKS_MAX: usize = 200;
 pub(super) const SKIPPED: &str = "skipped: its time has passed, and its schedule has no future run";
 
 #[derive(Clone, Copy)]
@@ -180,7 +180,7 @@ pub(super) async fn plan(
         let changes = changes
             .into_iter()
             .flatten()
-            .map(|change| without_variables(change, item))
+            .map(|change| mask_secrets(change, item))
             .collect();
         plan.steps.push(Step {
             action,
@@ -208,7 +208,7 @@ pub(super) async fn plan(
 
 /// Masks possible secrets in a change before it is shown: values that come from variables, and all strings of the
 /// stored callback request, which may have come from variables in an earlier apply.
-fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
+fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
     let field = change.field.to_lowercase();
     let is_request = ["url", "headers", "body", "on_result"]
         .iter()
@@ -449,13 +449,13 @@ impl Planner<'_> {
     /// Dry-runs the write of a task, and repeats it without `needs` if the node refuses that field. The parents may be
     /// created by this same apply, and `needs.rs` has already checked them.
     async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
-        let first = self.rehearse(id, task).await?;
+        let first = self.dry_run_with_pause(id, task).await?;
         if !first.as_ref().is_err_and(|error| error.code() == Some(&Code::BadNeeds)) {
             return Ok(first);
         }
         let mut alone = task.clone();
         let needs = alone.needs.take();
-        let mut second = self.rehearse(id, &alone).await?;
+        let mut second = self.dry_run_with_pause(id, &alone).await?;
         if let Ok(Explanation { diff: Some(diff), .. }) = &mut second {
             let from = diff
                 .changes
@@ -472,7 +472,7 @@ impl Planner<'_> {
     }
 
     /// Dry-runs the write without `paused`, and again with it if the task is new: `paused` applies only on creation.
-    async fn rehearse(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
+    async fn dry_run_with_pause(&self, id: &str, task: &TaskSpec) -> serde_json::Result<Result<Explanation, Error>> {
         let first = put(self.client, id, task, false, self.knows_periods)?
             .revive()
             .dry_run()
@@ -550,7 +550,7 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
     let calendars = plan.steps.iter().filter(|step| step.kind.word() == "calendar");
     let calendars: BTreeSet<String> = calendars.map(|step| step.name.clone()).collect();
     let mut steps = plan.steps.iter_mut().filter(moves_runs);
-    let listed = stream::iter(steps.by_ref().take(RUNS_OF_MAX)).map(async |step| {
+    let listed = stream::iter(steps.by_ref().take(PREVIEWED_TASKS_MAX)).map(async |step| {
         let old = step.revision.map(|_| client.read_task(&step.name).into_future());
         let old = OptionFuture::from(old).await.transpose()?;
         let new = if let Some(Body::Task(task)) = &step.body {
@@ -576,7 +576,7 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
     plan.notes.extend(
         steps
             .next()
-            .map(|_| format!("runs are listed for the first {RUNS_OF_MAX} tasks only")),
+            .map(|_| format!("runs are listed for the first {PREVIEWED_TASKS_MAX} tasks only")),
     );
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_types::json::Date;
 
-use crate::calendar::entry::{Reading, assigned, question, read_date};
+use crate::calendar::entry::{ImportFlags, assigned, question, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
 /// A table row: its position in the file, such as `line 5`, and the heading and text of each non-empty cell.
@@ -42,7 +42,7 @@ pub(super) fn is_meant_as_date(cell: &str) -> bool {
 
 /// Returns `--date-format`, or else the only format that fits all cells. `None` if no cell needs a format. Fails if the
 /// format is ambiguous.
-pub(super) fn date_format<'r>(rows: &[Row], reading: &'r Reading) -> Result<Option<&'r str>, String> {
+pub(super) fn date_format<'r>(rows: &[Row], reading: &'r ImportFlags) -> Result<Option<&'r str>, String> {
     if reading.date_format.is_some() {
         return Ok(reading.date_format.as_deref());
     }
@@ -118,7 +118,7 @@ fn has_dates(cells: &[Cell<'_>], format: Option<&str>) -> bool {
 
 pub(super) fn roles<'r>(
     rows: &'r [Row],
-    reading: &Reading,
+    reading: &ImportFlags,
     format: Option<&str>,
 ) -> Result<BTreeMap<&'r str, Column>, String> {
     let columns = by_heading(rows, format);

@@ -8,7 +8,7 @@ use xcron_types::json::Date;
 use crate::calendar::words::{self, Column, Mark};
 
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct Reading {
+pub(crate) struct ImportFlags {
     /// What the dates are that the file does not mark; also accepts an unusual number of holidays
     #[arg(long = "as", value_name = "KIND")]
     pub(super) meaning: Option<Meaning>,
@@ -164,7 +164,7 @@ pub(super) struct Entry {
 
 impl Entry {
     /// Flags the row as ambiguous, with `kind` as the label to use in `--kind`. Later calls keep the first label.
-    pub(super) fn doubt(&mut self, kind: &str) {
+    pub(super) fn mark_unclear(&mut self, kind: &str) {
         if !std::mem::replace(&mut self.is_unclear, true) {
             self.kind = Some(kind.chars().take(60).collect::<String>().trim().to_owned());
         }
@@ -229,7 +229,7 @@ impl Entry {
                 .find(|name| words::is_doubtful(name, is_weekend))
                 .cloned()
         {
-            self.doubt(&name);
+            self.mark_unclear(&name);
         }
         // In a name such as "Short day (New Year)", either part may give the kind of day, in any language.
         if let Some((before, within)) = self
@@ -249,7 +249,7 @@ impl Entry {
             self.unread
                 .extend(parts.map(|(field, text)| (Field::Prose(field.to_owned()), text.trim().to_owned())));
             if is_remark && self.mark.is_none() && !words::is_in(words::NEUTRAL, &remark) {
-                self.doubt(&remark);
+                self.mark_unclear(&remark);
             }
         }
     }

@@ -273,7 +273,7 @@ impl Event {
         .into_iter()
         .find(|words| description.to_lowercase().contains(words));
         if let Some(words) = restriction.filter(|_| mark.is_none()) {
-            entry.doubt(words);
+            entry.mark_unclear(words);
         }
         entry
     }
@@ -293,7 +293,7 @@ impl Event {
             )
         {
             entry.mark = Some(Mark::Ordinary);
-            entry.doubt(TIMED);
+            entry.mark_unclear(TIMED);
         }
         if self.get("RECURRENCE-ID").is_some() {
             return Err("it changes one date of a series (RECURRENCE-ID): list the dates as single events".to_owned());

@@ -12,7 +12,7 @@ use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
 use xcron_types::text_file::{self, Comments};
 
 use crate::calendar::dates::{Dates, Kind, between, weekend_of};
-use crate::calendar::entry::{Entry, Meaning, Reading, question};
+use crate::calendar::entry::{Entry, ImportFlags, Meaning, question};
 use crate::calendar::words::Mark;
 use crate::calendar::{icalendar, json, kinds, spreadsheet, table};
 
@@ -26,7 +26,7 @@ const EXPANDED_MAX: usize = 1 << 20;
 
 /// Parses an iCalendar, JSON or CSV file, detecting the format from its content. `given` supplies the weekend days, and
 /// the `valid_until` at which endlessly repeating events stop.
-pub(super) fn parse(bytes: &[u8], reading: &Reading, given: &CalendarDefinition) -> Result<Dates, String> {
+pub(super) fn parse(bytes: &[u8], reading: &ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
     let (text, mut dates) = (decode(bytes, reading.encoding.as_deref())?, Dates::default());
     let mut entries = match text.trim_start() {
         start if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) => {

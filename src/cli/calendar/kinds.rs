@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::civil::Weekday;
 
-use crate::calendar::entry::{Entry, Field, Reading, assigned, question};
+use crate::calendar::entry::{Entry, Field, ImportFlags, assigned, question};
 use crate::calendar::words::{self, Mark, NEUTRAL, normal};
 use xcron_types::text::{counted, escaped};
 
@@ -64,7 +64,7 @@ pub(super) fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Res
         if !entry.regions.is_empty() {
             (entry.mark, entry.is_typed) = (Some(Mark::Off), false);
         } else if wanted != Some("none") {
-            entry.doubt(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
+            entry.mark_unclear(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
         }
     }
     Ok(before - entries.len())
@@ -156,7 +156,7 @@ pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
             _ if is_unmarked && (marks_holidays || !fields.is_empty()) => "unmarked".to_owned(),
             _ => continue,
         };
-        entry.doubt(&kind);
+        entry.mark_unclear(&kind);
     }
 }
 
@@ -179,7 +179,7 @@ fn weekend_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>
 }
 
 /// Applies `--kind` and `--as` to the entries. Fails with a list of the kinds of rows that are still ambiguous.
-pub(super) fn settle(entries: &mut [Entry], reading: &Reading) -> Result<(), String> {
+pub(super) fn settle(entries: &mut [Entry], reading: &ImportFlags) -> Result<(), String> {
     let (mut unclear, mut used) = (
         BTreeMap::<String, (u64, String)>::new(),
         BTreeSet::from(["*".to_owned()]),

@@ -1,10 +1,10 @@
 //! Finds the headings and the rows of a CSV file. No I/O.
 
 use crate::calendar::columns::{Row, is_meant_as_date};
-use crate::calendar::entry::{Reading, read_date};
+use crate::calendar::entry::{ImportFlags, read_date};
 use crate::calendar::words::{self, Column};
 
-pub(super) fn read(text: &str, reading: &Reading, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
+pub(super) fn read(text: &str, reading: &ImportFlags, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
     let delimiter = [b'\t', b';', b',']
         .into_iter()
         .max_by_key(|mark| text.lines().filter(|line| line.as_bytes().contains(mark)).count());

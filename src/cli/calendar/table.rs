@@ -4,7 +4,7 @@ use jiff::ToSpan;
 use xcron_types::json::Date;
 
 use crate::calendar::columns::{self, Row, is_meant_as_date};
-use crate::calendar::entry::{End, Entry, Field, Reading, end_question, question, read_date};
+use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, question, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
 /// Longest cell that can be a category label. A longer one is treated as free text, whatever its heading.
@@ -12,7 +12,7 @@ const LABEL_BYTES_MAX: usize = 80;
 /// Maximum number of dates in one row. This bounds memory use, because each date gets a copy of the row.
 const DATES_PER_ROW_MAX: usize = 31;
 
-pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String> {
+pub(super) fn read(rows: &[Row], reading: &ImportFlags) -> Result<Vec<Entry>, String> {
     let format = columns::date_format(rows, reading)?;
     let roles = columns::roles(rows, reading, format)?;
     // Find a column that marks holidays. A row that leaves this column empty may not be a holiday.
@@ -41,7 +41,7 @@ pub(super) fn read(rows: &[Row], reading: &Reading) -> Result<Vec<Entry>, String
         if let Some((heading, _)) = marking
             .filter(|(heading, _)| row.flag.or(row.kind).is_none() && cells.iter().all(|(own, _)| own != heading))
         {
-            row.entry.doubt(&format!("no {heading}"));
+            row.entry.mark_unclear(&format!("no {heading}"));
         }
         read.push(row);
     }
@@ -140,7 +140,7 @@ impl Cells {
             }
             (Column::Observed, ..) if cell.contains(char::is_numeric) => return Err(unreadable()),
             (Column::Length, ..) if cell.contains(char::is_numeric) => match columns::length(cell) {
-                None => self.entry.doubt(&labelled),
+                None => self.entry.mark_unclear(&labelled),
                 length => self.length = length,
             },
             (Column::IsNational, _, Some(false)) => self.add_mark(Mark::Regional, &labelled),
@@ -168,7 +168,7 @@ impl Cells {
             (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
                 if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
             {
-                self.entry.doubt(&labelled);
+                self.entry.mark_unclear(&labelled);
             }
             _ => self.add_text(column, heading, cell),
         }
@@ -187,7 +187,7 @@ impl Cells {
                 self.entry.is_typed |= column != Column::Remark;
                 self.add_mark(mark, cell);
             }
-            (Column::Kind, None) => self.entry.doubt(cell),
+            (Column::Kind, None) => self.entry.mark_unclear(cell),
             _ if column == Column::Remark || cell.len() > LABEL_BYTES_MAX => self
                 .entry
                 .unread

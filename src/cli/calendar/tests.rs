@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::calendar::dates::{Dates, between};
-use crate::calendar::entry::{Meaning, Reading};
+use crate::calendar::entry::{ImportFlags, Meaning};
 use crate::calendar::import;
 
 fn parse(bytes: &[u8], valid_until: Option<Date>) -> Result<Dates, String> {
     import::parse(
         bytes,
-        &Reading::default(),
+        &ImportFlags::default(),
         &CalendarDefinition {
             valid_until,
             ..CalendarDefinition::default()
@@ -224,9 +224,9 @@ fn trading_days() -> String {
 fn the_gaps_in_a_list_of_trading_days_are_its_holidays() {
     assert_eq!(days(format!("trade_date\n{}", trading_days())), "2027-01-01 2027-10-01");
     let (reading, empty) = (
-        Reading {
+        ImportFlags {
             meaning: Some(Meaning::BusinessDays),
-            ..Reading::default()
+            ..ImportFlags::default()
         },
         CalendarDefinition::default(),
     );
@@ -271,11 +271,11 @@ fn a_legacy_encoding_is_known_by_its_words() {
 #[test]
 fn flags_choose_the_region_the_order_of_a_date_and_the_encoding() {
     let [region, date_format, encoding] = ["by", "dmy", "latin1"].map(|flag| Some(flag.to_owned()));
-    let reading = Reading {
+    let reading = ImportFlags {
         region,
         date_format,
         encoding,
-        ..Reading::default()
+        ..ImportFlags::default()
     };
     let dates = import::parse(
         b"Datum;Name;Bundesland\n6.1.2027;K\xf6nige;BW,BY\n8.3.2027;Frauentag;BE",
@@ -301,7 +301,7 @@ fn with_flag(file: &str, flag: &str) -> Result<Dates, String> {
     #[derive(clap::Parser)]
     struct Flags {
         #[command(flatten)]
-        reading: Reading,
+        reading: ImportFlags,
     }
     let (name, value) = flag.split_once(' ').expect("a flag and its value");
     let flags = <Flags as clap::Parser>::try_parse_from(["import", name, value.trim_matches('\'')]);

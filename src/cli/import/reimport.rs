@@ -113,7 +113,7 @@ impl Existing {
 }
 
 /// A rule that tests whether an existing task corresponds to a crontab job.
-type Sign<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
+type MatchRule<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
 
 /// Gives each crontab job the id of its existing task, if any, and returns the updates to make. Adds a note for each
 /// task of this crontab that no longer has a line.
@@ -126,7 +126,7 @@ pub(super) fn reconcile(
     let is_ours = |task: &Existing| task.source.as_deref() == Some(source);
     let may_be_ours = |task: &Existing| is_ours(task) || task.source.is_none();
     // The matching rules, most reliable first.
-    let signs: [Sign<'_>; 5] = [
+    let rules: [MatchRule<'_>; 5] = [
         &|job, task| task.id == job.id && task.has_command(job) && task.has_line(job),
         &|job, task| may_be_ours(task) && task.has_command(job) && task.has_line(job),
         &|job, task| may_be_ours(task) && task.id == job.id,
@@ -135,11 +135,11 @@ pub(super) fn reconcile(
     ];
     let mut taken: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
     let mut tasks: Vec<Option<Existing>> = found.jobs.iter().map(|_| None).collect();
-    for sign in signs {
+    for rule in rules {
         for (job, task) in found.jobs.iter().zip(&mut tasks).filter(|(_, task)| task.is_none()) {
             *task = existing
                 .iter()
-                .position(|other| sign(job, other))
+                .position(|other| rule(job, other))
                 .map(|at| existing.remove(at));
         }
     }

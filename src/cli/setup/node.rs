@@ -185,7 +185,7 @@ impl NewNode {
     }
 
     /// Runs the node just long enough to initialise the cluster and create its first tokens.
-    pub(super) async fn found(&mut self, cluster: &mut JoinFile) -> anyhow::Result<()> {
+    pub(super) async fn initialise_cluster(&mut self, cluster: &mut JoinFile) -> anyhow::Result<()> {
         let (api, mut log, (user, group)) = (self.api()?, tempfile::tempfile()?, self.files.owner);
         let mut node = Command::new(std::env::current_exe()?)
             .args(["serve", "--until-stdin-ends", "--log-filter", "error", "--config"])

@@ -101,12 +101,12 @@ fn complete(
             .callback
             .value()
             .is_some_and(|callback| callback.template.value().is_some());
-        let circumstances = schedule::Circumstances {
+        let update_context = schedule::UpdateContext {
             next_due_at: task.next_due_at,
             is_template: is_patched || stored.callback.template == Some(true),
             resets,
         };
-        *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), circumstances)?;
+        *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), update_context)?;
         for part in schedule::dropped(&stored.schedule, new, resets) {
             complain(&format!("note: the new schedule does not keep the task's {part}"));
         }

@@ -29,7 +29,7 @@ const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration
 /// How long the cluster may be unavailable before the command gives up.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
 
-enum Look {
+enum RunProgress {
     /// The run has not ended. Holds a line that describes its current state.
     Open(String),
     Ended(Box<Fire>),
@@ -69,24 +69,24 @@ pub(super) async fn follow(client: &Client, show: Show, id: &str, started: Follo
     let (mut pause, mut shown) = (POLL_INTERVAL.0, String::new());
     loop {
         let lost = || format!("the result of run {} is unknown", started.0.fire_id);
-        match look_patiently(client, id, started).await.with_context(lost)? {
-            Look::Ended(run) => return conclude(show, id, &run),
-            Look::Open(state) if state != shown => {
+        match poll_with_retries(client, id, started).await.with_context(lost)? {
+            RunProgress::Ended(run) => return conclude(show, id, &run),
+            RunProgress::Open(state) if state != shown => {
                 complain(&escaped(&state));
                 shown = state;
             }
-            Look::Open(_) => {}
+            RunProgress::Open(_) => {}
         }
         sleep(pause).await;
         pause = (pause * 2).min(POLL_INTERVAL.1);
     }
 }
 
-async fn look_patiently(client: &Client, id: &str, started: Followed<'_>) -> anyhow::Result<Look> {
+async fn poll_with_retries(client: &Client, id: &str, started: Followed<'_>) -> anyhow::Result<RunProgress> {
     let mut failure = None;
-    let looking = async {
+    let polling = async {
         loop {
-            match look(client, id, started).await {
+            match poll_run(client, id, started).await {
                 Err(error) if matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Throttled) => {
                     if failure.is_none() {
                         complain(&format!("still waiting: {error:#}"));
@@ -98,11 +98,11 @@ async fn look_patiently(client: &Client, id: &str, started: Followed<'_>) -> any
             sleep(POLL_INTERVAL.1).await;
         }
     };
-    let result = timeout(OUTAGE_MAX, looking).await;
+    let result = timeout(OUTAGE_MAX, polling).await;
     result.unwrap_or_else(|elapsed| Err(failure.unwrap_or_else(|| elapsed.into())))
 }
 
-async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<Look> {
+async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<RunProgress> {
     let task = match client.read_task(id).await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
@@ -122,7 +122,7 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
             .iter()
             .find(|period| period.fire_id.as_ref() == Some(&started.fire_id))
         {
-            return Ok(Look::Open(format!(
+            return Ok(RunProgress::Open(format!(
                 "period {}: {} {}",
                 own.period,
                 own.state,
@@ -135,7 +135,7 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
         (has_period || outcome.trigger == trigger) && outcome.fire_id.as_ref() == Some(&started.fire_id)
     };
     if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(is_own)) {
-        return Ok(Look::Open(state));
+        return Ok(RunProgress::Open(state));
     }
     // Fall back to matching by trigger and due time: a run without an attempt has no id, and a run's id changes if the
     // task is updated while it waits.
@@ -143,7 +143,7 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
     let (mut history, mut alike) = (client.list_fires(id).items(), None);
     while let Some(run) = history.try_next().await? {
         if is_own(&run.outcome) {
-            return Ok(Look::Ended(Box::new(run)));
+            return Ok(RunProgress::Ended(Box::new(run)));
         } else if is_alike(&run.outcome) {
             alike = Some(Box::new(run));
         }
@@ -154,7 +154,7 @@ async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> an
             "the run has ended, and is no longer in the task's history",
         )
     };
-    Ok(Look::Ended(alike.ok_or_else(gone)?))
+    Ok(RunProgress::Ended(alike.ok_or_else(gone)?))
 }
 
 /// Describes the run's current state: running, retrying or waiting. `None` if the run is not in progress.

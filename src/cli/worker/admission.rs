@@ -13,10 +13,10 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::worker::config::{Config, Job};
-use crate::worker::ledger::{Ledger, Standing};
 use crate::worker::output::message;
 use crate::worker::request::{Refusal, RunRequest};
-use crate::worker::runs::{Claimed, Worker};
+use crate::worker::run_store::{RunState, RunStore};
+use crate::worker::runs::{ClaimResult, Worker};
 use crate::worker::{command, parameters};
 use xcron_types::jobs::ReportStatus;
 use xcron_types::json;
@@ -31,7 +31,7 @@ const UNCONFIRMED: &str = "no node has confirmed the claim yet; check the worker
 
 enum Admitted {
     Repeat(StatusCode, &'static str),
-    New(oneshot::Receiver<Claimed>),
+    New(oneshot::Receiver<ClaimResult>),
 }
 
 impl Worker {
@@ -56,16 +56,16 @@ impl Worker {
             return self.test(&config, request).await;
         }
         // The run executes in its own Tokio task, so a client that disconnects cannot leave it half started.
-        let claimed = match self.ledger(|ledger| self.admit(ledger, &config, request))? {
+        let claimed = match self.run_store(|run_store| self.admit(run_store, &config, request))? {
             Admitted::Repeat(status, text) => return Ok((status, text.to_owned())),
             Admitted::New(claimed) => timeout(RESPONSE_TIMEOUT, claimed).await.ok().and_then(Result::ok),
         };
         let text = match claimed.ok_or_else(|| unavailable(UNCONFIRMED))? {
-            Claimed::Won { .. } => "started",
+            ClaimResult::Won { .. } => "started",
             // Respond with 202 anyway: xcron granted the claim, and learns of the failure from the final report.
-            Claimed::Unsaved(why) => &format!("not started: {why}"),
-            Claimed::Lost => "not started: another worker has the run, or it has ended",
-            Claimed::Refused(cause) => {
+            ClaimResult::Unsaved(why) => &format!("not started: {why}"),
+            ClaimResult::Lost => "not started: another worker has the run, or it has ended",
+            ClaimResult::Refused(cause) => {
                 return Err(unavailable(&format!(
                     "the worker's `origins` refuse the claim: {cause}"
                 )));
@@ -76,44 +76,44 @@ impl Worker {
 
     fn admit(
         self: &Arc<Self>,
-        ledger: &mut Ledger,
+        run_store: &mut RunStore,
         config: &Config,
         mut request: RunRequest,
     ) -> Result<Admitted, Refusal> {
-        let standing = ledger.standing(&request.id, request.sent_secs);
-        if standing != Standing::Startable {
+        let run_state = run_store.run_state(&request.id, request.sent_secs);
+        if run_state != RunState::Startable {
             info!(job = request.job, id = request.id, "request repeated");
         }
-        if matches!(standing, Standing::Claiming | Standing::Running) {
-            ledger.repeat(&request.id, request.sent_secs, &request.headers.report_path);
+        if matches!(run_state, RunState::Claiming | RunState::Running) {
+            run_store.repeat(&request.id, request.sent_secs, &request.headers.report_path);
         }
-        match standing {
-            Standing::Startable => {}
-            Standing::Claiming => return Err(unavailable(UNCONFIRMED)),
-            Standing::Running => return Ok(Admitted::Repeat(StatusCode::ACCEPTED, "already started")),
-            Standing::Succeeded => return Ok(Admitted::Repeat(StatusCode::OK, "already succeeded")),
-            Standing::Replayed => {
+        match run_state {
+            RunState::Startable => {}
+            RunState::Claiming => return Err(unavailable(UNCONFIRMED)),
+            RunState::Running => return Ok(Admitted::Repeat(StatusCode::ACCEPTED, "already started")),
+            RunState::Succeeded => return Ok(Admitted::Repeat(StatusCode::OK, "already succeeded")),
+            RunState::Replayed => {
                 let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
                 return Err(refusal(StatusCode::CONFLICT, text));
             }
         }
         let job = job_for(config, &mut request)?;
-        self.check_capacity(ledger, config, &request.job)?;
-        ledger.make_room(self.clock.wall_ms()).map_err(busy)?;
-        let begun = self.begin(ledger, job, request).map(Admitted::New);
+        self.check_capacity(run_store, config, &request.job)?;
+        run_store.make_room(self.clock.wall_ms()).map_err(busy)?;
+        let begun = self.begin(run_store, job, request).map(Admitted::New);
         begun.map_err(|cause| unavailable(&format!("the worker cannot save its state: {cause}")))
     }
 
-    fn check_capacity(&self, ledger: &Ledger, config: &Config, name: &str) -> Result<(), Refusal> {
+    fn check_capacity(&self, run_store: &RunStore, config: &Config, name: &str) -> Result<(), Refusal> {
         if self.is_stopping() {
             return Err(unavailable("the worker is stopping"));
         }
         let limit = config.concurrency;
-        if ledger.running(None) >= limit {
+        if run_store.running(None) >= limit {
             return Err(busy(format!("the worker has reached its `concurrency` of {limit}")));
         }
         let limit = config.jobs.get(name).and_then(|job| job.concurrency);
-        if let Some(limit) = limit.filter(|limit| ledger.running(Some(name)) >= *limit) {
+        if let Some(limit) = limit.filter(|limit| run_store.running(Some(name)) >= *limit) {
             return Err(busy(format!("the job {name} has reached its `concurrency` of {limit}")));
         }
         Ok(())
@@ -129,7 +129,7 @@ impl Worker {
                 "the test call is valid; the command was not run".to_owned(),
             ));
         }
-        self.ledger(|ledger| self.check_capacity(ledger, config, &request.job))?;
+        self.run_store(|run_store| self.check_capacity(run_store, config, &request.job))?;
         let (lock, log) = (config.state.join("test.guard"), self.log_path(&request));
         if command::is_running(&lock) {
             return Err(busy("the command of another test call is running".to_owned()));

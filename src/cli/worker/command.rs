@@ -16,8 +16,8 @@ use tokio::time::sleep;
 
 use crate::worker::config::Job;
 use crate::worker::guard::{self, Exit, Launch, signal_descendants};
-use crate::worker::ledger::private_file;
 use crate::worker::request::RunRequest;
+use crate::worker::run_store::private_file;
 use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

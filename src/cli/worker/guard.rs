@@ -90,13 +90,13 @@ async fn guard() -> io::Result<()> {
         tail.push(bytes);
         log.push(bytes);
     };
-    let (mut family, mut output) = Family::spawn(launch)?;
+    let (mut tree, mut output) = ProcessTree::spawn(launch)?;
     let reading = async {
         read_all(&mut output, &mut keep).await;
         std::future::pending().await
     };
     let exit = tokio::select! {
-        exit = family.finish(stop) => exit,
+        exit = tree.finish(stop) => exit,
         never = reading => never,
     };
     // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
@@ -111,7 +111,7 @@ async fn guard() -> io::Result<()> {
     // Keep draining the pipe. Closing it would kill a background process that still writes to it.
     tokio::select! {
         () = read_all(&mut output, |_| {}) => {}
-        () = family.until(|_| false) => {}
+        () = tree.until(|_| false) => {}
     }
     Ok(())
 }
@@ -133,7 +133,7 @@ async fn read_all(mut pipe: impl AsyncRead + Unpin, mut keep: impl FnMut(&[u8]))
 }
 
 /// The command's process and all its descendants.
-struct Family {
+struct ProcessTree {
     command: Pid,
     status: Option<i32>,
     is_gone: bool,
@@ -141,7 +141,7 @@ struct Family {
     deaths: unix::Signal,
 }
 
-impl Family {
+impl ProcessTree {
     fn spawn(launch: Launch) -> io::Result<(Self, pipe::Receiver)> {
         let ((stdin, mut input), (output, stdout)) = (io::pipe()?, io::pipe()?);
         let (output, deaths) = (
@@ -162,14 +162,14 @@ impl Family {
             .stderr(stdout.try_clone()?)
             .stdout(stdout)
             .spawn()?;
-        let family = Self {
+        let tree = Self {
             command: Pid::from_child(&child),
             status: None,
             is_gone: false,
             kill_after: launch.kill_after,
             deaths,
         };
-        Ok((family, output))
+        Ok((tree, output))
     }
 
     /// Waits for the command to exit, or terminates it when `stop` completes.
@@ -178,7 +178,7 @@ impl Family {
     /// terminated, because the command may be run again.
     async fn finish(&mut self, stop: impl Future) -> Exit {
         tokio::select! {
-            () = self.until(|family| family.status.is_some()) => {}
+            () = self.until(|tree| tree.status.is_some()) => {}
             _ = stop => self.reap(),
         }
         let was_terminated = self.status.is_none();
@@ -199,13 +199,13 @@ impl Family {
     async fn terminate(&mut self) -> bool {
         // SIGCONT is needed because a stopped process does not handle SIGTERM until it continues.
         self.signal(&[Signal::TERM, Signal::CONT]);
-        let mut patience = self.kill_after;
+        let mut grace_period = self.kill_after;
         for _ in 0..KILLS_MAX {
-            if self.is_gone_within(patience).await {
+            if self.is_gone_within(grace_period).await {
                 return true;
             }
             self.signal(&[Signal::KILL]);
-            patience = KILL_INTERVAL;
+            grace_period = KILL_INTERVAL;
         }
         false
     }
@@ -216,7 +216,7 @@ impl Family {
     }
 
     async fn is_gone_within(&mut self, limit: Duration) -> bool {
-        timeout(limit, self.until(|family| family.is_gone)).await.is_ok()
+        timeout(limit, self.until(|tree| tree.is_gone)).await.is_ok()
     }
 
     async fn until(&mut self, holds: impl Fn(&Self) -> bool) {
@@ -251,14 +251,14 @@ impl Family {
 pub(super) fn signal_descendants(guard: Pid, first: Option<Pid>, signals: &[Signal]) {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut others: Vec<_> = entries.filter_map(|entry| ids(entry.file_name().to_str()?)).collect();
-    let (mut family, mut groups) = (vec![guard], Vec::from_iter(first));
+    let (mut tree, mut groups) = (vec![guard], Vec::from_iter(first));
     loop {
-        let child = others.iter().position(|[_, parent, ..]| family.contains(parent));
+        let child = others.iter().position(|[_, parent, ..]| tree.contains(parent));
         let Some(index) = child.or_else(|| others.iter().position(|[.., session]| *session == guard)) else {
             break;
         };
         let [pid, _, group, _] = others.remove(index);
-        family.push(pid);
+        tree.push(pid);
         if group != guard && !groups.contains(&group) {
             groups.push(group);
         }

@@ -17,7 +17,7 @@ use xcron_types::webhook;
 
 /// The request headers that are passed to the command as environment variables. The list is fixed, so that an injected
 /// header such as `xcron-api` cannot redirect a command that calls xcron.
-const PASSED: [&str; 9] = [
+const FORWARDED_HEADERS: [&str; 9] = [
     webhook::ID,
     webhook::TASK_ID,
     webhook::NAMESPACE,
@@ -73,7 +73,7 @@ impl RunRequest {
             is_test: is_test_call(headers).map_err(|error| invalid(&error.to_string()))?,
             job,
             headers: JobHeaders::parse(headers).map_err(|error| invalid(&error.to_string()))?,
-            variables: PASSED.into_iter().filter_map(variable).collect(),
+            variables: FORWARDED_HEADERS.into_iter().filter_map(variable).collect(),
             body,
         })
     }

@@ -22,10 +22,10 @@ use tracing::{debug, error, info, warn};
 
 use crate::worker::command::{self, failure};
 use crate::worker::config::{Config, Job};
-use crate::worker::ledger::{Ending, Ledger, Record};
 use crate::worker::logs;
 use crate::worker::output::{message_with_log, read_progress};
 use crate::worker::request::RunRequest;
+use crate::worker::run_store::{Ending, Record, RunStore};
 use xcron_client::{Error, Reporter};
 use xcron_runtime::clock::Clock;
 use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportStatus};
@@ -52,7 +52,7 @@ const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 /// The result of asking xcron for the sole right to execute a run. `Won` is saved to disk first, so that a repeated
 /// request or a restart cannot contradict the response "started".
 #[derive(Clone)]
-pub(super) enum Claimed {
+pub(super) enum ClaimResult {
     Won {
         fence: Option<u64>,
     },
@@ -65,7 +65,7 @@ pub(super) enum Claimed {
 
 pub(super) struct Worker {
     config: Mutex<Arc<Config>>,
-    ledger: Mutex<Ledger>,
+    run_store: Mutex<RunStore>,
     pub(super) clock: Arc<dyn Clock>,
     is_stopping: AtomicBool,
     must_terminate: watch::Sender<bool>,
@@ -73,11 +73,11 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Creates the worker, and resumes the runs that the previous worker process left unfinished or unreported.
-    pub(super) fn start(config: Config, ledger: Ledger, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let unsettled: Vec<String> = ledger.unsettled().map(str::to_owned).collect();
+    pub(super) fn start(config: Config, run_store: RunStore, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let unsettled: Vec<String> = run_store.unsettled().map(str::to_owned).collect();
         let worker = Arc::new(Self {
             config: Mutex::new(Arc::new(config)),
-            ledger: Mutex::new(ledger),
+            run_store: Mutex::new(run_store),
             clock,
             is_stopping: AtomicBool::new(false),
             must_terminate: watch::Sender::new(false),
@@ -111,25 +111,25 @@ impl Worker {
         self.must_terminate.send_replace(true);
     }
 
-    pub(super) async fn until(&self, holds: impl Fn(&Ledger) -> bool) {
-        while !self.ledger(|ledger| holds(ledger)) {
+    pub(super) async fn until(&self, holds: impl Fn(&RunStore) -> bool) {
+        while !self.run_store(|run_store| holds(run_store)) {
             sleep(Duration::from_millis(50)).await;
         }
     }
 
     /// Calls `work` with the run store locked. Uses `block_in_place`, because the lock is held during disk syncs.
-    pub(super) fn ledger<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
-        block_in_place(|| work(&mut self.ledger.lock()))
+    pub(super) fn run_store<T>(&self, work: impl FnOnce(&mut RunStore) -> T) -> T {
+        block_in_place(|| work(&mut self.run_store.lock()))
     }
 
     /// Saves a new run, and then claims and executes it in the background. The returned channel gets the claim's
     /// result.
     pub(super) fn begin(
         self: &Arc<Self>,
-        ledger: &mut Ledger,
+        run_store: &mut RunStore,
         job: &Job,
         request: RunRequest,
-    ) -> io::Result<oneshot::Receiver<Claimed>> {
+    ) -> io::Result<oneshot::Receiver<ClaimResult>> {
         let (shortest, longest) = HEARTBEAT_INTERVAL;
         let heartbeat = (request.headers.heartbeat).map_or(longest, |most| (most / 3).clamp(shortest, longest));
         let record = Record {
@@ -143,7 +143,7 @@ impl Worker {
             is_unconfirmed: true,
             log: Some(logs::location(&self.log_path(&request))),
         };
-        ledger.begin(&request.id, record)?;
+        run_store.begin(&request.id, record)?;
         let (worker, id, job) = (self.clone(), request.id.clone(), job.clone());
         let (claimed, result) = oneshot::channel();
         tokio::spawn(async move { Run { worker, id }.execute(&job, request, claimed).await });
@@ -156,7 +156,7 @@ impl Worker {
 
     async fn prune_logs(self: Arc<Self>) {
         loop {
-            let open: Vec<_> = self.ledger(|ledger| ledger.unsettled().map(str::to_owned).collect());
+            let open: Vec<_> = self.run_store(|run_store| run_store.unsettled().map(str::to_owned).collect());
             block_in_place(|| logs::prune(&self.config().state, self.clock.wall_ms(), &open));
             sleep(PRUNE_INTERVAL).await;
         }
@@ -171,15 +171,15 @@ struct Run {
 
 impl Run {
     fn record(&self) -> Record {
-        let record = self.worker.ledger(|ledger| ledger.get(&self.id).cloned());
+        let record = self.worker.run_store(|run_store| run_store.get(&self.id).cloned());
         record.expect("an unsettled run is never forgotten")
     }
 
     fn path(&self, extension: &str) -> PathBuf {
-        self.worker.ledger(|ledger| ledger.path(&self.id, extension))
+        self.worker.run_store(|run_store| run_store.path(&self.id, extension))
     }
 
-    async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<Claimed>) {
+    async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<ClaimResult>) {
         // Report a failure only after this delay. The retry then has a later `webhook-timestamp`, which distinguishes
         // it from a replay.
         let next_second = sleep(TIMESTAMP_STEP);
@@ -192,9 +192,9 @@ impl Run {
                 // Ignore errors: the request handler may have stopped waiting for the claim.
                 drop(respond.send(claimed.clone()));
                 match claimed {
-                    Claimed::Won { fence } => self.run_command(job, request, fence).await,
-                    Claimed::Unsaved(why) => failure(format!("the command has not started, because {why}")),
-                    Claimed::Lost | Claimed::Refused(_) => return,
+                    ClaimResult::Won { fence } => self.run_command(job, request, fence).await,
+                    ClaimResult::Unsaved(why) => failure(format!("the command has not started, because {why}")),
+                    ClaimResult::Lost | ClaimResult::Refused(_) => return,
                 }
             }
             // Report a failure, because xcron may have granted the claim and would then wait for a result.
@@ -211,7 +211,7 @@ impl Run {
     }
 
     /// Retries the claim until xcron decides it. Saves a granted claim, and deletes the run's record otherwise.
-    async fn claim(&self) -> Claimed {
+    async fn claim(&self) -> ClaimResult {
         let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
         claim.message = Some("started".to_owned());
         let mut pause = REPORT_BACKOFF.0;
@@ -220,8 +220,8 @@ impl Run {
             let results = self.send(&self.record(), claim.clone()).await;
             let claimed = match decisive(&results) {
                 Some(Ok(response)) if !response.cancel => return self.confirm(response.fence),
-                Some(Ok(_)) => Claimed::Lost,
-                None => Claimed::Refused(causes(&results)),
+                Some(Ok(_)) => ClaimResult::Lost,
+                None => ClaimResult::Refused(causes(&results)),
                 Some(Err(_)) => {
                     if pause == REPORT_BACKOFF.0 {
                         warn!(
@@ -236,15 +236,15 @@ impl Run {
                 }
             };
             info!(id = self.id, "job not started: its claim has lost or was refused");
-            self.worker.ledger(|ledger| ledger.forget(&self.id));
+            self.worker.run_store(|run_store| run_store.forget(&self.id));
             return claimed;
         }
     }
 
-    fn confirm(&self, fence: Option<u64>) -> Claimed {
-        match self.worker.ledger(|ledger| ledger.confirm(&self.id)) {
-            Ok(()) => Claimed::Won { fence },
-            Err(cause) => Claimed::Unsaved(format!("the worker cannot save its state: {cause}")),
+    fn confirm(&self, fence: Option<u64>) -> ClaimResult {
+        match self.worker.run_store(|run_store| run_store.confirm(&self.id)) {
+            Ok(()) => ClaimResult::Won { fence },
+            Err(cause) => ClaimResult::Unsaved(format!("the worker cannot save its state: {cause}")),
         }
     }
 
@@ -362,7 +362,7 @@ impl Run {
             warn!(job, id = self.id, "job failed: {result}");
         }
         let at_ms = self.worker.clock.wall_ms();
-        (self.worker).ledger(|ledger| ledger.end(&self.id, Ending { at_ms, has_succeeded }, report));
+        (self.worker).run_store(|run_store| run_store.end(&self.id, Ending { at_ms, has_succeeded }, report));
     }
 
     /// Retries the final report until a node accepts it, all report URLs fail permanently, or the run's record expires.
@@ -380,7 +380,10 @@ impl Run {
                 if results.iter().all(Result::is_err) {
                     error!(id = self.id, "the result cannot be reported: {}", causes(&results));
                 }
-                if self.worker.ledger(|ledger| ledger.settle(&self.id, &record.reports)) {
+                if self
+                    .worker
+                    .run_store(|run_store| run_store.settle(&self.id, &record.reports))
+                {
                     return;
                 }
             } else if pause == REPORT_BACKOFF.0 {

@@ -12,7 +12,7 @@ pub(super) const RESETS: [Reset; 2] = [Reset::Calendar, Reset::Any];
 
 /// The inputs for completing a schedule update, besides the new and the stored schedule.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Circumstances<'a> {
+pub(super) struct UpdateContext<'a> {
     pub(super) next_due_at: Option<Timestamp>,
     /// Whether the callback has placeholders. They use the time zone, so it must be kept for every kind of schedule.
     pub(super) is_template: bool,
@@ -22,13 +22,13 @@ pub(super) struct Circumstances<'a> {
 pub(super) fn completed(
     mut new: Schedule,
     mut stored: Schedule,
-    circumstances: Circumstances<'_>,
+    update_context: UpdateContext<'_>,
 ) -> anyhow::Result<Schedule> {
-    let Circumstances {
+    let UpdateContext {
         next_due_at,
         is_template,
         resets,
-    } = circumstances;
+    } = update_context;
     let has_zone = zone(&stored).is_some();
     let stored_zone = zone(&stored).unwrap_or("UTC").to_owned();
     let is_recurring = |schedule: &Schedule| schedule.is_recurring() && !schedule.manual;
@@ -177,9 +177,9 @@ mod tests {
         completed(
             new,
             stored,
-            Circumstances {
+            UpdateContext {
                 next_due_at,
-                ..Circumstances::default()
+                ..UpdateContext::default()
             },
         )
         .expect("complete")
@@ -199,11 +199,11 @@ mod tests {
         let new = || schedule(&json!({"cron": "@weekly"}));
         assert_eq!(whole(new(), schedule(&any("@daily")), None), schedule(&any("@weekly")));
         let two = || schedule(&json!({"any": [{"cron": "@daily"}, {"cron": "@monthly"}]}));
-        let refusal = completed(new(), two(), Circumstances::default()).expect_err("one would be lost");
+        let refusal = completed(new(), two(), UpdateContext::default()).expect_err("one would be lost");
         assert!(refusal.to_string().contains("--reset any"), "{refusal}");
-        let reset = Circumstances {
+        let reset = UpdateContext {
             resets: &[Reset::Any],
-            ..Circumstances::default()
+            ..UpdateContext::default()
         };
         assert_eq!(
             completed(new(), two(), reset).ok(),

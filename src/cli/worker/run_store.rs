@@ -65,7 +65,7 @@ pub(super) struct Ending {
 
 /// The state of a run as it applies to a correctly signed request, which decides the worker's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum RunState {
     /// The command may start: the run is unknown, or xcron knows that it failed and is retrying it.
     Startable,
     /// The worker has claimed the run, and is waiting for xcron to grant or deny the claim.
@@ -78,7 +78,7 @@ pub(super) enum Standing {
 }
 
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct RunStore {
     directory: PathBuf,
     records: BTreeMap<String, Record>,
     _lock: File,
@@ -90,7 +90,7 @@ impl Record {
     }
 }
 
-impl Ledger {
+impl RunStore {
     pub(super) fn open(state: &Path, now_ms: u64) -> anyhow::Result<Self> {
         let (directory, name) = (state.join("runs"), state.display());
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
@@ -120,13 +120,13 @@ impl Ledger {
                 records.insert(id.to_owned(), record.with_context(damaged)?);
             }
         }
-        let mut ledger = Self {
+        let mut run_store = Self {
             directory,
             records,
             _lock: lock,
         };
-        ledger.forget_expired(now_ms);
-        Ok(ledger)
+        run_store.forget_expired(now_ms);
+        Ok(run_store)
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&Record> {
@@ -150,14 +150,14 @@ impl Ledger {
         unsettled.map(|(id, _)| id.as_str())
     }
 
-    pub(super) fn standing(&self, id: &str, sent_secs: u64) -> Standing {
+    pub(super) fn run_state(&self, id: &str, sent_secs: u64) -> RunState {
         match self.records.get(id) {
-            None => Standing::Startable,
-            Some(record) if record.ended.is_some_and(|ended| ended.has_succeeded) => Standing::Succeeded,
-            Some(record) if record.is_unconfirmed && record.ended.is_none() => Standing::Claiming,
-            Some(record) if !record.is_settled() => Standing::Running,
-            Some(record) if sent_secs > record.sent_secs => Standing::Startable,
-            Some(_) => Standing::Replayed,
+            None => RunState::Startable,
+            Some(record) if record.ended.is_some_and(|ended| ended.has_succeeded) => RunState::Succeeded,
+            Some(record) if record.is_unconfirmed && record.ended.is_none() => RunState::Claiming,
+            Some(record) if !record.is_settled() => RunState::Running,
+            Some(record) if sent_secs > record.sent_secs => RunState::Startable,
+            Some(_) => RunState::Replayed,
         }
     }
 
@@ -302,86 +302,91 @@ mod tests {
     }
 
     /// A store in which the run `a` is running.
-    fn ledger() -> (Ledger, tempfile::TempDir) {
+    fn run_store() -> (RunStore, tempfile::TempDir) {
         let state = tempfile::tempdir().expect("a temporary directory");
-        let mut ledger = Ledger::open(state.path(), 0).expect("writable");
-        ledger.begin("a", running()).expect("writable");
-        (ledger, state)
+        let mut run_store = RunStore::open(state.path(), 0).expect("writable");
+        run_store.begin("a", running()).expect("writable");
+        (run_store, state)
     }
 
-    fn end(ledger: &mut Ledger, has_succeeded: bool) {
+    fn end(run_store: &mut RunStore, has_succeeded: bool) {
         let ending = Ending {
             at_ms: 0,
             has_succeeded,
         };
-        ledger.end("a", ending, ReportRequest::new(ReportStatus::Failed).into());
+        run_store.end("a", ending, ReportRequest::new(ReportStatus::Failed).into());
     }
 
     #[test]
     fn a_failed_run_starts_again_only_after_its_report_and_for_a_newer_request() {
-        let (mut ledger, _state) = ledger();
-        end(&mut ledger, false);
-        assert_eq!(ledger.standing("a", SENT + 1), Standing::Running);
-        assert!(ledger.settle("a", &running().reports));
-        assert_eq!(ledger.standing("a", SENT), Standing::Replayed);
-        assert_eq!(ledger.standing("a", SENT + 1), Standing::Startable);
+        let (mut run_store, _state) = run_store();
+        end(&mut run_store, false);
+        assert_eq!(run_store.run_state("a", SENT + 1), RunState::Running);
+        assert!(run_store.settle("a", &running().reports));
+        assert_eq!(run_store.run_state("a", SENT), RunState::Replayed);
+        assert_eq!(run_store.run_state("a", SENT + 1), RunState::Startable);
     }
 
     #[test]
     fn only_a_newer_request_adds_its_report_url() {
-        let (mut ledger, _state) = ledger();
-        ledger.repeat("a", SENT, "/replayed");
-        ledger.repeat("a", SENT + 1, "/2");
-        ledger.repeat("a", SENT + 1, "/replayed");
-        assert_eq!(ledger.records["a"].reports, ["/1", "/2"]);
+        let (mut run_store, _state) = run_store();
+        run_store.repeat("a", SENT, "/replayed");
+        run_store.repeat("a", SENT + 1, "/2");
+        run_store.repeat("a", SENT + 1, "/replayed");
+        assert_eq!(run_store.records["a"].reports, ["/1", "/2"]);
         for later in 2..=WORKER_REPORT_URLS_MAX as u64 {
-            ledger.repeat("a", SENT + later, &format!("/later/{later}"));
+            run_store.repeat("a", SENT + later, &format!("/later/{later}"));
         }
-        assert_eq!(ledger.records["a"].reports[0], "/2");
+        assert_eq!(run_store.records["a"].reports[0], "/2");
     }
 
     #[test]
     fn a_report_url_that_arrives_during_the_final_report_is_not_missed() {
-        let (mut ledger, _state) = ledger();
-        end(&mut ledger, false);
-        ledger.repeat("a", SENT + 1, "/2");
-        assert!(!ledger.settle("a", &running().reports));
-        assert_eq!(ledger.unsettled().count(), 1);
+        let (mut run_store, _state) = run_store();
+        end(&mut run_store, false);
+        run_store.repeat("a", SENT + 1, "/2");
+        assert!(!run_store.settle("a", &running().reports));
+        assert_eq!(run_store.unsettled().count(), 1);
     }
 
     #[test]
     fn a_reported_run_is_forgotten_with_age_and_an_unreported_one_is_not() {
-        let (mut ledger, _state) = ledger();
-        end(&mut ledger, true);
-        ledger.forget_expired(WORKER_REMEMBERED_MS + 1);
-        ledger.settle("a", &running().reports);
-        ledger.forget_expired(WORKER_REMEMBERED_MS);
-        assert_eq!(ledger.standing("a", SENT), Standing::Succeeded);
-        ledger.forget_expired(WORKER_REMEMBERED_MS + 1);
-        assert_eq!(ledger.standing("a", SENT), Standing::Startable);
-        assert!(!ledger.path("a", "json").exists());
+        let (mut run_store, _state) = run_store();
+        end(&mut run_store, true);
+        run_store.forget_expired(WORKER_REMEMBERED_MS + 1);
+        run_store.settle("a", &running().reports);
+        run_store.forget_expired(WORKER_REMEMBERED_MS);
+        assert_eq!(run_store.run_state("a", SENT), RunState::Succeeded);
+        run_store.forget_expired(WORKER_REMEMBERED_MS + 1);
+        assert_eq!(run_store.run_state("a", SENT), RunState::Startable);
+        assert!(!run_store.path("a", "json").exists());
     }
 
     #[test]
-    fn a_full_ledger_forgets_its_oldest_run_once_that_cannot_be_replayed() {
-        let (mut ledger, _state) = ledger();
+    fn a_full_store_forgets_its_oldest_run_once_that_cannot_be_replayed() {
+        let (mut run_store, _state) = run_store();
         for at_ms in 1..WORKER_REMEMBERED_MAX as u64 {
             let ended = Some(Ending {
                 at_ms,
                 has_succeeded: true,
             });
-            ledger.records.insert(at_ms.to_string(), Record { ended, ..running() });
+            run_store
+                .records
+                .insert(at_ms.to_string(), Record { ended, ..running() });
         }
-        assert!(ledger.make_room(REPLAYABLE_MS).is_err());
-        assert_eq!(ledger.make_room(2 * REPLAYABLE_MS), Ok(()));
-        assert_eq!(["a", "1", "2"].map(|id| ledger.get(id).is_some()), [true, false, true]);
+        assert!(run_store.make_room(REPLAYABLE_MS).is_err());
+        assert_eq!(run_store.make_room(2 * REPLAYABLE_MS), Ok(()));
+        assert_eq!(
+            ["a", "1", "2"].map(|id| run_store.get(id).is_some()),
+            [true, false, true]
+        );
     }
 
     #[test]
     fn a_run_is_stored_in_these_bytes() {
-        let (mut ledger, _state) = ledger();
-        end(&mut ledger, false);
-        let stored = fs::read_to_string(ledger.path("a", "json")).expect("saved");
+        let (mut run_store, _state) = run_store();
+        end(&mut run_store, false);
+        let stored = fs::read_to_string(run_store.path("a", "json")).expect("saved");
         let golden = r#"{"job":"clearing","sent_secs":100,"reports":["/1"],"heartbeat_ms":1000,"ended":{"at_ms":0,"has_succeeded":false},"unreported":{"status":"failed"}}"#;
         assert_eq!(stored, golden);
     }
@@ -391,7 +396,7 @@ mod tests {
         let state = tempfile::tempdir().expect("a temporary directory");
         fs::create_dir(state.path().join("runs")).expect("writable");
         fs::write(state.path().join("runs/a.json"), "{").expect("writable");
-        let error = Ledger::open(state.path(), 0).expect_err("damaged").to_string();
+        let error = RunStore::open(state.path(), 0).expect_err("damaged").to_string();
         assert!(error.contains("runs/a.json"), "{error}");
     }
 }
