@@ -1,10 +1,11 @@
 //! Migrates a data directory of format 1 when a node starts. See doc/decisions/038-migration.md.
 //!
-//! The new log and state are written to a subdirectory, and verified. One atomic write of the identity file then
-//! commits the migration: before it the old files are whole and a crash starts the migration again, after it the next
-//! start finishes the switch.
+//! The new log and state are written to a subdirectory and verified. One atomic write of the identity file then commits
+//! the migration. After a crash before that write, the old files are intact and the migration starts again. After a
+//! later crash, the next start finishes moving the new files into place.
 //!
-//! - `records.rs` has the old bytes, `machine.rs` what the old operations do, and `convert.rs` today's form of a task.
+//! - `records.rs` decodes the old records, `machine.rs` applies the old operations, and `convert.rs` converts records
+//!   to the current format.
 //! - `state.rs` reads the old store, and `group.rs` migrates one group.
 
 mod convert;
@@ -39,15 +40,18 @@ use state::OldState;
 
 /// The subdirectory in which the new files are made.
 const WORK_DIRECTORY: &str = "format1-migration";
-/// The cache of each store, in bytes, and its open files.
+/// Cache size of each store that is opened for the migration.
 const CACHE_BYTES: u64 = 32 << 20;
 const TABLES_OPEN_MAX: u32 = 64;
-/// The new store has more indexes than the old one, and its merges need space too.
+/// Free disk space required, as a multiple of the old store's size. The new store has more indexes, and its compactions
+/// need space too.
 const GROWTH: u64 = 4;
-/// The first two segments of the new log, and a copy of the old store's journal.
+/// Free disk space required regardless of the data's size: for the first two segments of the new log, and a copy of the
+/// old store's journal.
 const FIXED_BYTES: u64 = 160 << 20;
 
-/// Migrates the directory if it has format 1. Does the work on a thread that a stopping process need not wait for.
+/// Migrates the data directory if it has format 1. The work runs on a detached thread, so that it cannot delay a
+/// shutdown.
 pub async fn migrate(data: Arc<DataDirectory>, disk: impl Disk) -> Result<(), MigrationError> {
     let version = data.identity_record()?.and_then(|record| record.first().copied());
     if !matches!(version, Some(IDENTITY_V1 | IDENTITY_MIGRATED)) {
@@ -68,7 +72,8 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
         files::remove(&work)?;
         let prepared = records::identity(&record).and_then(|identity| prepare(data, &work, &identity, disk));
         if let Err(error) = prepared {
-            // The space is given back. If that fails too, the first error is the one to mend.
+            // Free the disk space. A failure to clean up is ignored, because the operator needs to see the original
+            // error.
             drop(files::remove(&work));
             return Err(error.before_commit(data.path()));
         }
@@ -79,12 +84,12 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
     Ok(())
 }
 
-/// Makes a whole data directory in `work`.
+/// Builds and verifies the complete migrated data directory in `work`.
 fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Disk) -> Result<(), MigrationError> {
     let old_state = data.state();
     let needed_bytes = FIXED_BYTES + GROWTH * files::allocated_bytes(&old_state);
     let room = disk.room().map_err(files::refused(data.path()))?;
-    // Some file systems report no size.
+    // Some file systems report a total size of 0. Skip the check on those.
     if room.total_bytes > 0 && room.free_bytes < needed_bytes {
         return Err(MigrationError::Space {
             needed_bytes,
@@ -92,7 +97,7 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
         });
     }
     let new = DataDirectory::open(work)?;
-    // A node has acknowledged nothing before it was settled.
+    // A node acknowledges no writes before it is `Settled`, so earlier stages have no data to migrate.
     if identity.stage == Stage::Settled {
         data.with_its_data(identity.clone())?;
         fjall_kv::verify(&old_state)?;
@@ -106,7 +111,8 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
     Ok(new.save(identity)?)
 }
 
-/// Writes all groups. Returns the fingerprint that their tasks must have at the end of the logs.
+/// Migrates every group into `new`. Returns the fingerprint that the tasks must have once the new logs are fully
+/// applied.
 fn write(
     old_state: &OldState,
     old_log: &Wal,
@@ -121,7 +127,8 @@ fn write(
         let migration = GroupMigration {
             old_state,
             old_log,
-            // Format 1 has no directory. It gets the history of group 0 without the tasks, so the nodes agree on its members.
+            // Format 1 has no directory group. It is built from group 0's Raft history without the tasks, so that all
+            // nodes agree on its members.
             source: if group == GroupId::DIRECTORY { GroupId(0) } else { group },
             group,
             identity,
@@ -135,7 +142,8 @@ fn write(
     writer.run().map_or(Ok(fingerprint), |error| Err(error.into()))
 }
 
-/// Opens the new files as a start does, applies the logs in memory, and reads every task.
+/// Checks the migrated files: opens them as a starting node does, replays the logs in memory, and compares the
+/// fingerprint of all tasks with `written`.
 fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Result<(), MigrationError> {
     let (log, _idle) = open_log(new)?;
     let kv: Arc<dyn Kv> = Arc::new(Overlay::new(open_state(new)?));
@@ -147,7 +155,7 @@ fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Res
     }
 }
 
-/// Replaces the old files by the new ones, the identity last. Can be repeated from any point.
+/// Replaces the old files with the migrated ones, the identity file last. Safe to repeat after a crash at any point.
 fn switch(data: &Path, work: &Path) -> Result<(), MigrationError> {
     let identity = DataDirectory::open(work)?.stored()?;
     let identity = identity.ok_or_else(|| MigrationError::Lost(work.to_owned()))?;
@@ -169,7 +177,8 @@ fn open_state(data: &DataDirectory) -> Result<Arc<dyn Kv>, KvError> {
     Ok(Arc::new(FjallKv::open(&data.state(), CACHE_BYTES, TABLES_OPEN_MAX)?))
 }
 
-/// The frames of both formats are the same. Nothing is appended unless the writer runs.
+/// Opens a write-ahead log of either format, since both use the same framing. Nothing is appended unless the caller
+/// runs the returned writer.
 fn open_log(data: &DataDirectory) -> Result<(Wal, Writer), MigrationError> {
     let options = wal::Options {
         new_log_id: SystemEntropy::default().next_u64(),

@@ -1,6 +1,7 @@
-//! Runs a feature's background work in each group that this node leads, for as long as it leads it.
+//! Runs a feature's background loop in each group that this node leads, for as long as the leadership lasts.
 //!
-//! A loop keeps what it must not lose in the group's rows, so that the next leader goes on where it has stopped.
+//! A loop stores any progress that must not be lost in the group's rows, so that the next leader can continue from
+//! there.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -17,10 +18,10 @@ use xcron_runtime::fair_queue::{FairPermit, FairQueue};
 use xcron_storage::store::StoreError;
 use xcron_types::id::GroupId;
 
-/// It ends only by a fault of the store, which stops the node.
+/// A background loop that runs on a group's leader. It returns only on a storage error, which stops the node.
 pub type LeaderLoop = BoxFuture<'static, Result<Infallible, StoreError>>;
 
-/// A group as its loop sees it.
+/// A background loop's handle to the group that this node leads.
 #[derive(Clone)]
 pub struct LedGroup {
     group: Group,
@@ -37,23 +38,27 @@ impl std::ops::Deref for LedGroup {
 }
 
 impl LedGroup {
-    /// Charges one bounded step to a namespace. A feature makes one step at a time on a node, and namespaces take turns.
+    /// Waits for permission to do one bounded step of work for a namespace. A feature runs one step at a time on each
+    /// node, and namespaces alternate.
     pub async fn turn(&self, namespace: &str) -> FairPermit {
         self.turns.acquire(namespace, 1).await
     }
 
-    /// This group's part of a budget of the node.
+    /// Divides a node-wide budget evenly among the groups that this node leads, and returns one group's share, rounded
+    /// up.
     pub fn part_of(&self, budget: usize) -> usize {
         budget.div_ceil(self.count.load(Ordering::Relaxed).max(1))
     }
 
-    /// Returns whether the operation has taken effect. If not, a later round finds the same work.
+    /// Proposes `op`, and returns whether it is known to have taken effect. There is no need to retry, because a later
+    /// round of the loop finds the same work.
     pub async fn commit(&self, op: Op<'_>) -> bool {
         matches!(self.propose_waiting(&op).await, Ok(Reply::Done))
     }
 }
 
-/// Runs until it is dropped.
+/// Starts a loop with `start` whenever this node becomes a group's leader, and cancels it when that leadership ends.
+/// Runs until the future is dropped.
 pub async fn supervise(
     name: &'static str,
     groups: &Groups,

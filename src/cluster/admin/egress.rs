@@ -1,7 +1,9 @@
-//! Finds out whether a target that this node cannot reach is down for everyone, and sends alerts through a peer if it is not.
+//! Finds out whether a target that this node cannot reach is down for everyone, and sends alerts through a peer if it
+//! is not.
 //!
-//! A probe opens a connection and closes it without a request. A peer, the witness, takes turns with this node. The node counts as
-//! blocked only if all of the witness's probes succeed and all of its own fail, so a receiver that restarts blames nobody.
+//! A probe opens a connection and closes it without a request. This node and one peer, called the witness, probe the
+//! target alternately. The node counts as blocked only if all of the witness's probes succeed and all of its own fail,
+//! so a receiver that restarts is not mistaken for a fault of the node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,24 +21,27 @@ use xcron_core::release::Feature;
 use xcron_types::id::{NodeHex, NodeId};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Most namespaces for which this node probes at once. Each has one probe at a time.
+/// Maximum number of namespaces whose targets this node probes concurrently. Each namespace has one probe at a time.
 const NAMESPACES_AT_ONCE: usize = 16;
-/// Most peers that are asked about one target.
+/// Maximum number of peers that are asked to probe one target.
 const WITNESSES_MAX: usize = 4;
 const WITNESS_DEADLINE: Duration = Duration::from_secs(3);
-/// In each round, both nodes get twice as long as the witness's first probe took, and this much more.
+/// Added to twice the duration of the peer's first probe to give the timeout for both nodes in each later round.
 const ROUND_ALLOWANCE: Duration = Duration::from_millis(250);
-/// A receiver that is slow or fails at random favours the witness in at most one round of four. So it passes all rounds, and the
-/// probes before and after them, about once in 65,000 tries.
+/// Number of rounds in which this node's probe must fail while the peer's succeeds, before this node counts as blocked.
+///
+/// A receiver that is slow or fails at random produces that result in at most one round of four. Together with the
+/// probes before and after the rounds, that makes about one false positive in 65,000 tries.
 const ROUNDS: usize = 7;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after a false alarm, so that a receiver that is down gets few probes.
+/// Pause after probes have not shown this node to be blocked, so that a receiver that is down gets few probes.
 const COOLDOWN: Duration = Duration::from_secs(2);
 /// How long a peer may take to send an alert. Mail servers can be slow.
 const ALERT_DEADLINE: Duration = Duration::from_mins(1);
 
 impl Cluster {
-    /// Runs until it is dropped.
+    /// Probes the targets that this node failed to connect to, and records whether the fault is this node's. Runs until
+    /// the future is dropped.
     pub(super) async fn probe_suspects(&self) {
         let Some(suspects) = self.0.observing.own.suspects() else {
             return;
@@ -65,7 +70,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the witness if this node is blocked.
+    /// Compares this node's probes of a target with a peer's. Returns the peer if only the peer can connect, which
+    /// means that this node is blocked.
     async fn examine(
         &self,
         Suspect {
@@ -89,13 +95,15 @@ impl Cluster {
                 return None;
             }
         }
-        // The last probe is patient, because this node may only be further from the target than the witness is.
+        // The last probe gets a longer timeout, because this node may only be further from the target than the witness
+        // is.
         sleep(pause).await;
         let is_reached = self.probe(namespace, origin, deadline.max(WITNESS_DEADLINE)).await?;
         (!is_reached).then_some(witness)
     }
 
-    /// Keeps a namespace's probes below its quota of attempts, even if all nodes probe.
+    /// Returns the pause between probes that keeps a namespace below its quota of attempts per second, even if all
+    /// nodes probe.
     fn probe_pause(&self, namespace: &str) -> Duration {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
         let per_second = directory.fire_quota(namespace).attempts_per_second.unwrap_or(u32::MAX);
@@ -103,7 +111,8 @@ impl Cluster {
         PROBE_PAUSE.max(Duration::from_secs(nodes) / per_second.max(1))
     }
 
-    /// A peer that reaches the target, and how long its probe took. Peers of other zones are less likely to share this node's fault.
+    /// Finds a peer that can connect to `origin`, and returns it with the duration of its probe. Tries `known` first,
+    /// and prefers peers in other zones, which are less likely to share this node's fault.
     async fn find_witness(
         &self,
         namespace: &str,
@@ -114,7 +123,7 @@ impl Cluster {
         let view = self.0.view.borrow().clone();
         let mut peers: Vec<_> = view.live().map(|member| &member.facts).collect();
         peers.retain(|peer| peer.node != view.me && Feature::Zones.is_read_by(peer.commands));
-        // The last key spreads the probes of different nodes over the peers.
+        // The XOR in the sort key makes different nodes choose different peers, which spreads the load.
         peers.sort_by_key(|peer| {
             (
                 Some(peer.node) != known,
@@ -133,7 +142,8 @@ impl Cluster {
         None
     }
 
-    /// How long a peer needed to reach the target. `None` if it has failed or does not say.
+    /// Asks `peer` to probe the target, and returns how long that took. Returns `None` if the probe failed or the peer
+    /// gave no result.
     async fn probe_from(&self, peer: NodeId, namespace: &str, origin: &str) -> Option<Duration> {
         let request = Request::Probe {
             namespace: namespace.to_owned(),
@@ -158,8 +168,10 @@ impl Cluster {
         Answer::Probed(self.probe(namespace, origin, WITNESS_DEADLINE).await)
     }
 
-    /// Has a peer send an alert, if this node cannot or may not connect to the channel's service. Returns the service's reply.
-    /// This does not depend on standing down, which the limit on such nodes may forbid.
+    /// Asks a peer to send an alert, if this node cannot or may not connect to the channel's service. Returns the
+    /// service's reply, or `None` if no peer has confirmed sending the alert.
+    ///
+    /// This works even if the node keeps its leaderships, because only a limited number of nodes may stand down.
     pub async fn send_alert_through_peer(
         &self,
         key: String,

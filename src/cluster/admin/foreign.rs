@@ -1,8 +1,9 @@
-//! Watches the gossip port of a node that founds its cluster by itself for traffic of other clusters.
+//! Detects gossip from other clusters on a node that bootstraps its own cluster automatically.
 //!
-//! Such a node may be a member that has lost its disk, and the secret with it. It cannot read the messages of its former cluster, but
-//! their headers show that they exist. Before the founding this keeps the node from it (`node/wait.rs`). Afterwards it is a problem of
-//! the cluster. See doc/decisions/015-founding.md.
+//! Such a node may be a former member that has lost its disk, and the cluster secret with it. The node cannot decrypt
+//! the messages of its former cluster, but their headers show that the cluster exists. Before the bootstrap, such
+//! traffic prevents it (`node/wait.rs`). Afterwards it is reported in the cluster's status. See
+//! doc/decisions/015-founding.md.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,10 +17,11 @@ use crate::gossip::{DatagramSender, Datagrams, Network};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
 
-/// How long after its last datagram another cluster is a problem. Each member calls a silent address several times in this time.
+/// How long another cluster is reported as a problem after its last datagram. Its members retry a silent address
+/// several times within this time, so the problem stays visible.
 const PROBLEM_LASTS: Duration = Duration::from_mins(2);
 
-/// What has reached the gossip port from outside this node's cluster. A cheap handle.
+/// Records the gossip that has reached this node from outside its cluster. Clones share the record.
 #[derive(Clone, Debug)]
 pub struct ForeignTraffic {
     clock: Arc<dyn Clock>,
@@ -29,17 +31,17 @@ pub struct ForeignTraffic {
 #[derive(Default)]
 struct State {
     cluster: Option<u128>,
-    /// This node's gossip keys, until it has a cluster.
+    /// This node's gossip keys. Cleared once the node belongs to a cluster.
     keys: Vec<[u8; 32]>,
     stranger: Option<SocketAddr>,
-    /// The last datagram of another cluster: that cluster, the sender, and the time.
+    /// The cluster id, sender address and monotonic arrival time of the last datagram from another cluster.
     other: Option<(u128, SocketAddr, Duration)>,
     log: LogLimit<()>,
 }
 
 impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The keys are never shown.
+        // Leave out `keys`, because they are secret.
         f.debug_struct("State")
             .field("other", &self.other)
             .finish_non_exhaustive()
@@ -58,25 +60,25 @@ impl ForeignTraffic {
         }
     }
 
-    /// The same network, with sockets that show this handle what they receive.
+    /// Wraps `network`, so that every datagram that its sockets receive is checked for a foreign sender.
     pub fn watch(&self, network: Arc<dyn Network>) -> Arc<dyn Network> {
         Arc::new(Watched(network, self.clone()))
     }
 
-    /// From now on the datagrams of all other clusters are a problem.
+    /// Sets this node's cluster id. From then on, datagrams from any other cluster are reported as a problem.
     pub fn set_cluster(&self, cluster: u128) {
         let mut state = self.state.lock();
         state.cluster = Some(cluster);
         state.keys.clear();
     }
 
-    /// A node that was heard before this one had a cluster. Nodes that wait with this node's secret do not count: they were started to
-    /// join it.
+    /// Returns the address of a node whose gossip arrived before this node had a cluster. Nodes that have the same
+    /// secret and no cluster yet are ignored, because they were started to join this one.
     pub fn stranger(&self) -> Option<SocketAddr> {
         self.state.lock().stranger
     }
 
-    /// The line for the status of the cluster, while another cluster calls this node.
+    /// Returns a problem message for the cluster's status if another cluster has contacted this node recently.
     pub fn problem(&self) -> Option<String> {
         let (cluster, from, at) = self.state.lock().other?;
         (self.clock.monotonic() < at + PROBLEM_LASTS).then(|| describe(cluster, from))
@@ -109,7 +111,7 @@ fn describe(cluster: u128, from: SocketAddr) -> String {
     )
 }
 
-/// A network or a socket whose datagrams are watched.
+/// Wraps a network or a socket, and passes each received datagram to [`ForeignTraffic`].
 #[derive(Debug)]
 struct Watched<T>(T, ForeignTraffic);
 

@@ -1,7 +1,15 @@
-//! Measures the health of this node, and tells the others. `cluster/gossip/health.rs` has the states, and `placement.rs` moves the
-//! leaderships. See doc/decisions/041-health.md.
+//! Derives this node's health from periodic samples of its store and disk. `cluster/gossip/health.rs` defines the
+//! states, and `placement.rs` moves the leaderships. See doc/decisions/041-health.md.
 //!
-//! Samples are counted, not timed: a process that was paused must first get a chance to catch up.
+//! ```text
+//! Healthy --half-full backlog--> Busy --40 good samples--> Healthy
+//! any state --fault--> StoreBehind, DiskReserve or Stalled --fault ends--> Recovering --40 good samples--> Healthy
+//! ```
+//!
+//! For example, a store whose backlog is full for 2 s becomes `StoreBehind`. The node is `Recovering` once the backlog
+//! shrinks, and `Healthy` after 20 s without trouble.
+//!
+//! Thresholds count samples instead of elapsed time, so that a process that was paused gets a chance to catch up.
 
 use std::time::Duration;
 
@@ -11,13 +19,14 @@ use crate::raft::{ApplyProgress, BACKLOG_FULL};
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The store is behind after this many samples in a row with a full backlog.
 const BEHIND_SAMPLES: u32 = 4;
-/// It is stalled after this many samples in a row in which entries have waited and none was applied.
+/// The store is stalled after this many consecutive samples in which log entries were waiting and none was applied.
 const STALLED_SAMPLES: u32 = 8;
 /// A node is healthy again after this many samples in a row without any trouble.
 const CALM_SAMPLES: u32 = 40;
-/// A store is busy from this backlog on.
+/// The store counts as busy when its backlog is at least this large.
 const BACKLOG_BUSY: usize = BACKLOG_FULL / 2;
-/// How much later an unhealthy node stands for election: longer than the others need for two tries.
+/// Extra time that an unhealthy node waits before it starts an election. Healthier nodes can make two attempts within
+/// it.
 const ELECTION_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,12 +36,13 @@ pub(super) struct Sample {
     pub progress: ApplyProgress,
 }
 
-/// Turns samples into a state. Pure.
+/// Computes the node's [`Health`] from a series of samples. Does no I/O.
 #[derive(Debug, Default)]
 pub(super) struct HealthMonitor {
     health: Health,
     applied: u64,
-    /// Samples in a row with a full backlog, without progress, and without any trouble.
+    /// Number of consecutive samples with a full backlog. Likewise, `stuck` counts those without progress, and `calm`
+    /// those without any trouble.
     full: u32,
     stuck: u32,
     calm: u32,
@@ -43,7 +53,8 @@ impl HealthMonitor {
         let count = |before: u32, holds: bool| if holds { before.saturating_add(1) } else { 0 };
         let has_applied = std::mem::replace(&mut self.applied, sample.progress.applied) != self.applied;
         let is_full = sample.backlog >= BACKLOG_FULL;
-        // Replicas that have fallen far behind do not count as waiting. That must not end a stall.
+        // Replicas that have fallen far behind do not report waiting entries, so a stall also continues while the
+        // backlog is full.
         let is_waiting = sample.progress.is_waiting || self.health == Health::Stalled && is_full;
         self.full = count(self.full, is_full);
         self.stuck = count(self.stuck, is_waiting && !has_applied);
@@ -68,7 +79,8 @@ impl HealthMonitor {
     }
 }
 
-/// How long this node lets the others stand first. If none is healthier, that would only delay a failover.
+/// Returns how long this node delays its own elections, so that a healthier node wins. Returns zero if no live node is
+/// healthier, because waiting would only slow down a failover.
 pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
     let mut others = view.live().filter(|member| member.facts.node != view.me);
     match own {
@@ -78,7 +90,8 @@ pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
     }
 }
 
-/// Logs a change that an operator should know of. `space.rs` logs the reserve.
+/// Logs the health changes that matter to an operator. A nearly full disk is logged elsewhere, where free space is
+/// monitored.
 pub(super) fn log_change(before: Health, now: Health) {
     match now {
         Health::Stalled => tracing::error!(
@@ -102,7 +115,7 @@ pub(super) fn log_change(before: Health, now: Health) {
 mod tests {
     use super::*;
 
-    /// The states after `times` equal samples.
+    /// Feeds `sample` to the monitor `times` times, and returns the states that it passes through.
     fn after(monitor: &mut HealthMonitor, times: u32, sample: Sample) -> Vec<Health> {
         let mut states: Vec<Health> = (0..times).map(|_| monitor.observe(sample)).collect();
         states.dedup();
@@ -181,7 +194,7 @@ mod tests {
     #[test]
     fn equally_loaded_nodes_hand_nothing_over() {
         for phases in (0..30).flat_map(|second| (0..30).map(move |third| [0, second, third])) {
-            // The backlog of each node rises to the limit and falls to 0 every 15 s, each at its own time.
+            // Each node's backlog rises to the limit and falls to 0 every 15 s, with a different phase on each node.
             let mut nodes = phases.map(|phase| (HealthMonitor::default(), phase));
             let mut behind = 0;
             for step in 0..200 {

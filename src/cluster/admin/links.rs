@@ -1,5 +1,5 @@
-//! Which other nodes this one can reach over TCP, and through which third node it reaches the rest. `clocks.rs` pings every
-//! node about once a second, and reports the results here. Does no I/O.
+//! Tracks which nodes this one can reach over TCP, and chooses a relay node for the rest. `clocks.rs` pings every node
+//! about once a second, and reports the results here. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,30 @@ use crate::gossip::{ClusterView, Member};
 use xcron_core::release::Feature;
 use xcron_types::id::{GroupId, NodeId};
 
-/// After this many failed pings in a row, calls take another route.
+/// After this many consecutive failed pings to a node, calls to it are relayed through a third node.
 const DOWN_PINGS: u32 = 2;
-/// After this many, the link is reported. Gossip detects a dead node sooner, so that is not taken for a cut link.
+/// After this many consecutive failed pings, the link is reported as broken. Gossip detects a dead node sooner, so a
+/// dead node is not mistaken for a broken link.
 const REPORTED_PINGS: u32 = 7;
 
 #[derive(Clone, Copy, Debug)]
 struct Link {
     /// Failed pings in a row.
     failures: u32,
-    /// `Member::since_ms` at the last ping. The failures of a node that was dead say nothing once it is back.
+    /// The peer's `Member::since_ms` at the last ping. A change resets `failures`, because pings that failed while the
+    /// peer was dead say nothing about the link.
     since_ms: u64,
 }
 
 #[derive(Debug, Default)]
 pub struct Links {
     pings: Mutex<BTreeMap<NodeId, Link>>,
-    /// The leaders that answer over TCP, but whose gossip does not arrive.
+    /// For each group, its leader if that node responds over TCP but its gossip does not arrive.
     pub(super) silent_leaders: Mutex<BTreeMap<GroupId, NodeId>>,
 }
 
 impl Links {
-    /// Records one round of pings: each node, and whether it has answered.
+    /// Records one round of pings. Each pair is a node and whether it responded.
     pub(super) fn record(&self, view: &ClusterView, pings: impl IntoIterator<Item = (NodeId, bool)>) {
         let mut links = self.pings.lock();
         let before = std::mem::take(&mut *links);
@@ -50,7 +52,7 @@ impl Links {
         (link.failures == 0 || link.since_ms == member.since_ms).then_some(link.failures)
     }
 
-    /// Whether the node has answered the last ping.
+    /// Whether the node responded to the last ping.
     pub(super) fn is_up(&self, member: &Member) -> bool {
         self.failures(member) == Some(0)
     }
@@ -64,15 +66,15 @@ impl Links {
         self.failures(member) >= Some(DOWN_PINGS)
     }
 
-    /// The nodes that gossip shows alive, and that have not answered for a while.
+    /// Returns the nodes that gossip shows as alive, but that have missed at least `REPORTED_PINGS` pings in a row.
     pub(super) fn unreachable(&self, view: &ClusterView) -> Vec<NodeId> {
-        // A node that has no cluster yet takes no calls.
+        // Skip nodes that have not joined a cluster yet, because they accept no calls.
         let members = view.live().filter(|member| member.facts.cluster.is_some());
         let cut = members.filter(|member| member.successor.is_none() && self.failures(member) >= Some(REPORTED_PINGS));
         cut.map(|member| member.facts.node).collect()
     }
 
-    /// The node that should pass calls on to `to`. `None` if the direct link works, or if no other route is known.
+    /// Chooses a node to relay calls to `to`. Returns `None` if the direct link works, or if no other route is known.
     pub(super) fn relay_for(&self, view: &ClusterView, to: NodeId) -> Option<NodeId> {
         let target = view.members.get(&to)?;
         if !target.is_alive || !self.is_down(target) {
@@ -92,7 +94,7 @@ mod tests {
     use crate::gossip::testing::view;
     use xcron_core::release::FIRST;
 
-    /// Node 2 does not answer, and the others do.
+    /// Records `times` rounds of pings in which only node 2 fails to respond.
     fn ping(links: &Links, view: &ClusterView, times: u32) {
         for _ in 0..times {
             links.record(view, [(2, false), (3, true), (4, true)]);

@@ -12,7 +12,8 @@ pub(super) fn by_id(view: &ClusterView) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// A problem for each name that several running nodes have. Gossip alone would also count one that has just been killed.
+/// Returns a problem message for each name that several running nodes share. Only responding nodes count, because
+/// gossip still shows a node as alive just after it was killed.
 pub(super) fn shared(view: &ClusterView, status: &ClusterStatus) -> Vec<String> {
     let mut holders: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (id, name) in by_id(view) {

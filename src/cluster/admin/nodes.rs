@@ -1,4 +1,4 @@
-//! Tells the network where each node is, and the router which node leads a group.
+//! Provides node addresses to the network layer, and group leaders to the router.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl LeaderHints for Nodes {
 
     fn release(&self) -> u16 {
         let view = self.0.borrow();
-        // This includes nodes that are silent: they may come back with the same release.
+        // Include nodes that are down, because they may come back with their old release.
         let read = view.members.values().map(|member| member.facts.commands);
         read.min().unwrap_or(RELEASE)
     }
@@ -63,7 +63,8 @@ impl LeaderHints for Nodes {
 }
 
 impl Routes {
-    /// Keeps leaders routable that answer over TCP although gossip takes them for dead. Runs until it is dropped.
+    /// Polls the nodes that respond over TCP although gossip shows them as dead, and records which groups they lead, so
+    /// that requests still reach those groups. Runs until the future is dropped.
     pub(super) async fn find_silent_leaders(&self) {
         loop {
             let view = self.view.borrow().clone();
@@ -94,7 +95,7 @@ impl Routes {
     }
 }
 
-/// Like [`Nodes`], but also knows the nodes that only answer over TCP.
+/// Like the implementation for [`Nodes`], but includes nodes that respond over TCP while their gossip does not arrive.
 impl LeaderHints for Routes {
     fn leader(&self, group: GroupId) -> Option<NodeId> {
         let gossiped = self.gossip().leader(group);

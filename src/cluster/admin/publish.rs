@@ -1,4 +1,5 @@
-//! The loop that publishes this node's health and its cut links, and follows what the directory says of it.
+//! The loop that gossips this node's health and its broken links. It also starts a drain if the directory lists this
+//! node as removed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,11 +13,12 @@ use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
 
-/// A link counts as slow, not as cut, for this long after any answer. It is shorter than the wait before a link is reported.
+/// A link whose pings time out counts as slow instead of broken for this long after any response. Shorter than the time
+/// it takes to report a link.
 const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Runs until it is dropped.
+    /// Monitors this node's health and connectivity, and gossips the results. Runs until the future is dropped.
     pub async fn watch_health(self) {
         tokio::join!(
             self.sample_health(),
@@ -70,9 +72,11 @@ impl Cluster {
         }
     }
 
-    /// The live nodes whose pings keep timing out: those that answer late, and those that do not answer at all.
+    /// Splits the live nodes whose pings keep timing out into those that respond late (first) and those that never
+    /// respond (second).
     fn slow_and_cut_links(&self, view: &ClusterView) -> (Vec<NodeId>, Vec<NodeId>) {
-        // Each connection also sends pings without a deadline, and every answer gives a clock offset.
+        // Each connection also sends pings without a deadline, and every response records a clock offset. A recent
+        // offset therefore proves that the peer responds.
         let since = self.0.clock.monotonic().saturating_sub(LATE_ANSWER_KEPT);
         let answers_late = |node: &NodeId| {
             self.0
@@ -121,15 +125,16 @@ impl Cluster {
         }
     }
 
-    /// The health of this node.
+    /// Returns this node's health as of the latest sample.
     pub fn health(&self) -> Health {
         *self.0.health.lock()
     }
 
-    /// This node, and the nodes that a call reaches, directly or through a third one.
+    /// Returns this node and every node that it can call, directly or through a relay.
     pub fn reachable(&self) -> BTreeSet<NodeId> {
         let (view, links) = (self.0.view.borrow().clone(), &self.0.routes.links);
-        // Any answer gives an offset, so a starting node need not wait for its first round of pings.
+        // A known clock offset proves that the peer has responded, so a starting node need not wait for its first round
+        // of pings.
         let answered = self
             .0
             .peers

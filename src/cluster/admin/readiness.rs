@@ -1,4 +1,4 @@
-//! What `/readyz?scope=node` and the watchdog need to know of the other nodes.
+//! Checks on the other nodes, for `/readyz?scope=node` and the watchdog.
 
 use std::collections::BTreeSet;
 
@@ -8,25 +8,25 @@ use crate::gossip::{ClusterView, Health, Member};
 use xcron_types::id::NodeId;
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
-/// How far live nodes have taken over the votes of dead ones.
+/// Progress in replacing the Raft voters on dead nodes with voters on live nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
     /// No group has a dead voter that a live node could replace.
     Done,
-    /// The same, for the groups that have a leader. Some have none.
+    /// No group with a leader has a replaceable dead voter, but some groups have no leader and could not be checked.
     DoneWhereLed,
-    /// What is still to do, for the operator.
+    /// A dead node is still a voter. The text tells the operator what to do.
     Pending(String),
 }
 
 impl Cluster {
-    /// Asks the leaders for their voters.
+    /// Asks the group leaders for their voters, and returns whether dead voters still have to be replaced.
     pub async fn takeover(&self) -> Takeover {
         takeover(&self.reports().await)
     }
 
-    /// How many members this node is in contact with, including itself, and how many there are.
+    /// Returns the number of members that this node can reach, including itself, and the total number of members.
     pub fn contact(&self) -> (usize, usize) {
         let view = self.0.view.borrow().clone();
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
@@ -40,7 +40,7 @@ impl Cluster {
             .members
             .values()
             .filter(|member| member.facts.cluster.is_some() && !is_gone(member));
-        // Gossip forgets a dead node, but its groups do not.
+        // Gossip eventually forgets a dead node, so also count the nodes that are still Raft voters.
         let voters = self.0.groups.iter().flat_map(|group| group.members().voters());
         let members: BTreeSet<NodeId> = shown.map(|member| member.facts.node).chain(voters).collect();
         let reachable = &self.reachable() & &members;
@@ -52,12 +52,12 @@ impl Cluster {
         (reached.count(), members.len())
     }
 
-    /// Tells the others whether this node would fire in the groups that it leads.
+    /// Gossips whether this node is halted, which means that it cannot start runs in the groups that it leads.
     pub fn publish_halted(&self, is_halted: bool) {
         self.tell(|facts| facts.halted = is_halted);
     }
 
-    /// Whether every group has a leader that responds and does not say that it cannot fire.
+    /// Whether every group has a leader that responds and reports nothing that would stop it from starting runs.
     pub async fn can_leaders_fire(&self) -> bool {
         let status = self.reports().await;
         can_leaders_fire(&status, &self.0.view.borrow())
@@ -65,7 +65,7 @@ impl Cluster {
 }
 
 fn takeover(status: &ClusterStatus) -> Takeover {
-    // Not by gossip, which takes a node for alive for some seconds after its death.
+    // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
     let running = || status.nodes.iter().filter(|node| node.responds);
     let has_spare = |group: &&GroupStatus| running().any(|node| !node.draining && !group.voters.contains(&node.id));
     let voters = status.all_groups().filter(has_spare).flat_map(|group| &group.voters);
@@ -99,7 +99,7 @@ mod tests {
     use crate::gossip::Facts;
     use crate::gossip::testing::view;
 
-    /// The nodes that respond, and the voters of each group. The first voter leads.
+    /// Builds a status from the responding nodes and the voters of each group. A group's first voter is its leader.
     fn status(running: &[NodeId], groups: &[&[NodeId]]) -> ClusterStatus {
         let node = |node: &NodeId| NodeStatus {
             id: node_text(*node),

@@ -1,5 +1,6 @@
-//! Sends a call through a third node while the direct link to its receiver is cut. Only clients' calls and requests about the
-//! cluster take this route, and only over one hop: Raft needs no link between every two nodes.
+//! Relays a call through a third node while the direct link to its destination is broken. Only client requests and
+//! cluster administration are relayed, over a single hop. Raft traffic is not, because Raft works without a link
+//! between every pair of nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::net::{CallError, Lane, Service};
 use crate::peer::{BoxFuture, Call};
 use xcron_types::id::NodeId;
 
-/// Calls other nodes, directly if that works. A cheap handle.
+/// Calls other nodes, directly if possible and otherwise through a relay node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Routes {
     pub direct: Arc<dyn Call>,
@@ -23,7 +24,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// `None` if the node gives no readable answer in time.
+    /// Sends an administrative request to `node`. Returns `None` if no decodable response arrives within `deadline`.
     pub(super) async fn ask(&self, node: NodeId, request: &Request, deadline: Duration) -> Option<Answer> {
         let answer = self
             .call(node, Service::Cluster, status::encode(request), deadline)
@@ -31,7 +32,7 @@ impl Routes {
         status::decode(&answer.ok()?).ok()
     }
 
-    /// Passes on the call of another node.
+    /// Acts as the relay: forwards another node's call to its destination, and returns the result.
     pub(super) async fn pass_on(&self, call: RelayedCall) -> Relayed {
         let service = if call.is_for_router {
             Service::Router
@@ -62,7 +63,8 @@ impl Call for Routes {
         let request = status::encode(&Request::Relay(RelayedCall {
             to,
             is_for_router: service == Service::Router,
-            // The relay's own result must arrive in time: it may say that nothing was sent.
+            // Give the relay a shorter deadline, so that its result still arrives in time. That result may prove that
+            // nothing was sent.
             deadline_ms: u32::try_from((deadline * 9 / 10).as_millis()).unwrap_or(u32::MAX),
             request: request.into(),
         }));
@@ -95,7 +97,8 @@ mod tests {
         }
     }
 
-    /// The links of node 1, which reaches node 3 alone; or those of node 3, with what node 2 answers.
+    /// A fake network. `To3` is used by node 1, which reaches only node 3. `To2` is used by node 3, and holds node 2's
+    /// response.
     #[derive(Debug)]
     enum Wire {
         To3(Routes),

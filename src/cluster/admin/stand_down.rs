@@ -14,11 +14,12 @@ use crate::gossip::{ClusterView, Health, Member};
 use xcron_core::plan::ZONES_MIN;
 
 const BACKOFF_SAMPLES_MIN: u32 = 60;
-/// The longest backoff. A node that has been healthy for as long starts with the shortest again.
+/// The longest backoff, in samples. After being healthy for this long, a node starts again from the shortest backoff.
 const BACKOFF_SAMPLES_MAX: u32 = 1_200;
-/// A little longer than placement needs to offer every group once.
+/// How many samples a node stays `Returning`: a little longer than placement needs to offer it every group once.
 const RETURNING_SAMPLES: u32 = 50;
-/// A lost lease is a repeat if the previous loss is this old. Closer losses are one outage that several groups have noticed.
+/// A lost lease counts as a repeated loss if the age of the previous loss, in samples, is in this range. Losses closer
+/// together are one outage that several groups have noticed.
 const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
 
 #[derive(Debug, Default)]
@@ -27,7 +28,8 @@ pub(super) struct StandDown {
     /// Samples since the last fault or change of state.
     calm: u32,
     backoff: u32,
-    /// Samples since a lease was lost, without those in which the node stood down and had none to lose.
+    /// Samples since a lease was last lost, or `None` if no loss is recent. Time spent standing down does not count,
+    /// because the node then has no leases to lose.
     since_lost_lease: Option<u32>,
     /// When gossip last showed a node starting or dying.
     members_changed_ms: Option<u64>,
@@ -62,7 +64,8 @@ impl StandDown {
     }
 
     fn keeps_losing_leases(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
-        // A crash or a clean partition explains a lost lease, and elections deal with those.
+        // Forget earlier losses when a node starts or dies: a crash or a clean partition explains them, and elections
+        // handle those cases.
         let changed_ms = view.members.values().map(|member| member.since_ms).max();
         if std::mem::replace(&mut self.members_changed_ms, changed_ms) != changed_ms {
             self.since_lost_lease = None;
@@ -81,8 +84,10 @@ impl StandDown {
     }
 }
 
-/// Whether this node may stand down for `cause`: at most a third of the nodes do, or the nodes of one zone among three or more.
-/// A node never displaces one that stands down already. Of nodes that have begun together, those with the lowest ids go on.
+/// Whether this node may give up its leaderships for `cause`. At most a third of the nodes may do so, or all nodes of
+/// one zone if there are three or more zones.
+///
+/// Nodes that already stand down have priority. If too many began at the same time, those with the lowest ids continue.
 fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
     let own = &view.own().facts;
     let precedes =
@@ -107,7 +112,7 @@ mod tests {
     use super::*;
     use crate::gossip::testing::view;
 
-    /// The number of samples without a fault until the node has this health.
+    /// Feeds fault-free samples to `node`, and returns how many it takes to reach `health`.
     fn samples_until(node: &mut StandDown, health: Health) -> Option<u32> {
         let view = view(1, 1..=3);
         (1..5_000).find(|_| node.observe(false, false, &view) == health)
@@ -136,7 +141,7 @@ mod tests {
 
     #[test]
     fn at_most_a_third_of_the_nodes_or_one_zone_stands_down() {
-        // Each letter is a node's zone, in upper case if the node stands down. The second node decides.
+        // Each letter is a node's zone, in upper case if the node stands down. The check runs on the second node.
         for (nodes, expected) in [
             ("aa", false),
             ("aaa", true),

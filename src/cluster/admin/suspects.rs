@@ -1,4 +1,5 @@
-//! The targets to which this node has failed to connect. The dispatcher adds them, and `egress.rs` finds out whose fault it is.
+//! Tracks suspects: the callback targets to which this node has failed to connect. The dispatcher adds them, and
+//! `egress.rs` finds out whether the node or the target is at fault.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,21 +11,22 @@ use xcron_core::origin::origin_text;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::NodeId;
 
-/// Most suspects of one namespace, and most namespaces with any. A target that finds no place is added by a later failure.
+/// Maximum number of suspect targets per namespace. A target that does not fit is added by a later failure.
 const PER_NAMESPACE_MAX: usize = 8;
 const NAMESPACES_MAX: usize = 256;
 /// How often a blocked target is probed again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// A node that stands down makes no attempts, so it cannot tell whether the target is still in use. After this time it finds out.
+/// How long a blocked target is remembered after its last failed attempt. A node that has given up its leaderships
+/// makes no attempts, so only forgetting the target lets it find out whether the target is still in use.
 const FAILURE_KEPT: Duration = Duration::from_hours(1);
 
-/// Times are those of the monotonic clock.
+/// A callback target to which this node has failed to connect. Times are on the monotonic clock.
 #[derive(Clone, Debug)]
 pub(super) struct Suspect {
     pub namespace: String,
     /// Scheme, host and port. The rest of a URL may be secret.
     pub origin: String,
-    /// The peer that reaches the target. It is set once probes have shown that this node is blocked.
+    /// A peer that can connect to the target. `None` until probes have shown that this node is blocked.
     pub witness: Option<NodeId>,
     failed: Duration,
     probe_at: Duration,
@@ -34,7 +36,7 @@ pub(super) struct Suspect {
 #[derive(Debug, Default)]
 pub struct SuspectTargets {
     by_namespace: Mutex<BTreeMap<String, Vec<Suspect>>>,
-    /// Spares successful callbacks the lock while there is no suspect.
+    /// Whether there may be any suspect. While there is none, successful callbacks skip the lock.
     has_any: AtomicBool,
 }
 
@@ -61,7 +63,8 @@ impl SuspectTargets {
         }
     }
 
-    /// Records a response. A target that answers some attempts is overloaded or unreliable, and not blocked.
+    /// Removes a target from the suspects because it has responded. A target that responds to some attempts is
+    /// overloaded or unreliable, but not blocked.
     pub fn note_response(&self, namespace: &str, url: &str) {
         if self.has_any.load(Ordering::Relaxed)
             && let Some(suspects) = self.by_namespace.lock().get_mut(namespace)
@@ -86,7 +89,8 @@ impl SuspectTargets {
         due
     }
 
-    /// Records the result of probing a suspect, unless the target has responded meanwhile. Without a witness it is forgotten.
+    /// Records the result of probing a suspect, unless the target has responded meanwhile. `witness` is the peer that
+    /// could connect while this node could not; with `None`, the suspect is removed.
     pub(super) fn conclude(&self, probed: &Suspect, witness: Option<NodeId>, now: Duration) {
         if let Some(suspects) = self.by_namespace.lock().get_mut(&probed.namespace) {
             suspects.retain_mut(|suspect| {

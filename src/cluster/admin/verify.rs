@@ -1,4 +1,5 @@
-//! Verification of the whole cluster on demand, and the damaged replicas among its problems. `raft/verifier.rs` does the work.
+//! Builds the result of an on-demand verification of the cluster, and the problem messages for damaged replicas.
+//! `raft/verifier.rs` runs the checks.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +8,12 @@ use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
 pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
 
-/// Combines what the nodes have verified, each with the number of its pending groups.
+/// Merges the nodes' verification results. Each entry of `nodes` has one node's results and the number of groups that
+/// it has yet to verify.
 pub(super) fn combine(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
-    // A group whose leadership has moved has two results. The worse one counts, although the replica may be repaired by now.
+    // A group whose leadership has moved has two results. A fault takes precedence, although the replica may be
+    // repaired by now.
     let mut found: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
     let weight = |findings: &[ReplicaFinding]| {
         let is_fault = findings.iter().any(|found| found.result != ReplicaResult::Unknown);
@@ -52,7 +55,8 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
     })
 }
 
-/// At most two problems for the faults of one node.
+/// Summarises a node's faulty replicas in at most two problem messages: one for disputed replicas and one for damaged
+/// ones.
 pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<String> {
     let line = |is_damaged: bool, next: &str| {
         let mut causes = faults.iter().filter_map(|(group, integrity)| match integrity {

@@ -8,10 +8,11 @@ use crate::placement::{AskForRoom, current_plan, zones_come_first};
 use xcron_core::plan::ZONES_MIN;
 use xcron_types::id::NodeId;
 
-/// A new replica needs its size twice: for the snapshot, and for the tables that are made from it.
+/// Installing a replica needs twice its size on disk: once for the snapshot, and once for the tables built from it.
 const INSTALL_FACTOR: u64 = 2;
 
-/// One sentence on the zones that the cluster can lose now, judged by the voters that run. `None` if no node has a zone.
+/// Returns a sentence that says which zone outages the cluster would survive, given the voters that are running now.
+/// Returns `None` if no node has a zone.
 pub fn zone_summary(status: &ClusterStatus) -> Option<String> {
     if let doubt @ Some(_) = unclear_zones(status) {
         return doubt;
@@ -36,7 +37,7 @@ pub fn zone_summary(status: &ClusterStatus) -> Option<String> {
     })
 }
 
-/// A warning if the cluster would have too few zones without this node.
+/// Returns a warning if draining node `id` would leave too few zones to survive a zone outage.
 pub fn zone_warning_for_drain(status: &ClusterStatus, id: &str) -> Option<String> {
     let (leaving, staying): (Vec<_>, Vec<_>) = status
         .nodes
@@ -59,7 +60,8 @@ fn zones(status: &ClusterStatus) -> BTreeSet<&str> {
     nodes.map(|node| node.zone.as_str()).collect()
 }
 
-/// Explains why the nodes' `zone` settings probably do not say which nodes fail together.
+/// Returns a message if the nodes' `zone` settings look wrong: a node has none, or two names differ only in letter
+/// case.
 fn unclear_zones(status: &ClusterStatus) -> Option<String> {
     let zones = zones(status);
     let cause = status.nodes.iter().filter(|node| node.is_eligible()).find_map(|node| {
@@ -76,7 +78,8 @@ fn unclear_zones(status: &ClusterStatus) -> Option<String> {
     ))
 }
 
-/// A problem if an outage has left too few zones. The problem outlasts the replacement of the dead nodes' replicas.
+/// Returns a problem message if an outage has left too few zones to survive another. The problem remains even after the
+/// dead nodes' replicas have been rebuilt elsewhere.
 fn lost_zones(status: &ClusterStatus) -> Option<String> {
     let live = zones(status);
     let named = status
@@ -99,7 +102,8 @@ fn has_majority(group: &GroupStatus, nodes: &BTreeSet<&String>) -> bool {
     2 * group.voters.iter().filter(|voter| nodes.contains(voter)).count() > group.voters.len()
 }
 
-/// A problem for each zone that has the majority of some group, although there are enough zones to avoid that.
+/// Returns a problem message for each zone that holds a majority of some group's voters, although there are enough
+/// zones to avoid that.
 fn majorities(status: &ClusterStatus) -> Vec<String> {
     let problem = |zone: &&str| {
         let inside = status.nodes.iter().filter(|node| node.zone == *zone);
@@ -123,7 +127,10 @@ fn majorities(status: &ClusterStatus) -> Vec<String> {
 }
 
 impl Cluster {
-    /// Empty during a rolling upgrade: the operator waits for a clean check after each node, and replicas move only after the last.
+    /// Returns the problems that make the cluster vulnerable to a zone outage.
+    ///
+    /// Returns none during a rolling upgrade: the operator waits for a clean check after each node, but replicas move
+    /// only after the last node is upgraded.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<String> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
         if !zones_come_first(&self.0.view.borrow(), &directory) {
@@ -145,7 +152,7 @@ impl Cluster {
         problems
     }
 
-    /// How placement learns which nodes have room for more replicas.
+    /// Returns the callback with which placement asks which nodes have disk space for more replicas.
     pub fn ask_for_room(&self) -> AskForRoom {
         let cluster = self.clone();
         Box::new(move || {
@@ -165,7 +172,8 @@ impl Cluster {
         }
     }
 
-    /// The disk space that each responding node lacks for the rest of its share, or for one more replica.
+    /// Estimates how many bytes of disk space each responding node lacks for its remaining planned replicas, or for one
+    /// more if it has them all. 0 means enough space.
     async fn missing_bytes(&self) -> BTreeMap<NodeId, u64> {
         let parts = &self.0;
         let others = self.ask_all(Request::DiskUse).await.into_iter();

@@ -1,4 +1,5 @@
-//! Today's form of the records of format 1. Each is a pure function of one record, so all nodes get the same bytes.
+//! Converts the records of format 1 to the current format. Each conversion is a pure function of one record, so all
+//! nodes get the same bytes.
 
 use bytes::Bytes;
 
@@ -12,7 +13,7 @@ use xcron_core::task::{
     Phase, Schedule, Task, TaskState, Verdict,
 };
 
-/// Format 1 does not say why an attempt had no answer, nor why a fire waits for a retry.
+/// Placeholder reason, because format 1 does not record why an attempt got no response or why a run is retried.
 const NOT_RECORDED: Reason = Reason::None(NoAnswer::Other);
 
 /// The encoded rows of a task.
@@ -111,8 +112,9 @@ fn live(state: &old::State) -> Vec<LiveFire> {
     live
 }
 
-/// Format 1 records neither the revision of an outcome nor who has cancelled a fire. Both are inferred, from the newest outcome back:
-/// the outcomes of one operation have the same instant. The update of a finished task leaves no outcome, and is not seen.
+/// Converts a task's outcomes. Format 1 records neither an outcome's revision nor why a run was cancelled, so both are
+/// inferred, from the newest outcome backwards. Outcomes with the same timestamp come from one operation. An update of
+/// a finished task leaves no outcome, so it cannot be detected.
 fn outcomes(state: &old::State) -> Vec<Outcome> {
     let (mut revision, mut outcomes) = (state.revision, Vec::new());
     for together in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
@@ -151,13 +153,14 @@ fn outcomes(state: &old::State) -> Vec<Outcome> {
     outcomes
 }
 
-/// Today a term has one leader. So each old leader gets a term of its own, in the same order: the old term, and then the upper half
-/// of its random id.
+/// Maps a format 1 leader to a Raft term of its own, because format 1 allowed several leaders per term and the current
+/// format does not. The order is preserved: the high bits come from the old term, and the low bits are the upper half
+/// of the random node id.
 fn term(leader: old::Leader) -> u64 {
     (leader.term + 1) << 32 | leader.node >> 32
 }
 
-/// Today the indexes begin at 1.
+/// Converts the id of a log entry. Indexes start at 0 in format 1, and at 1 in the current format.
 pub(super) fn log_id(id: old::LogId) -> LogId {
     LogId {
         term: term(id.leader),

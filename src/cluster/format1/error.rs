@@ -12,7 +12,7 @@ use xcron_types::id::GroupId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MigrationError {
-    /// One of the other errors, while the old files were still in use.
+    /// The migration failed with `cause` before it was committed, so the old files are still in place.
     #[error(
         "cannot migrate data directory {} from format 1: {cause}. Its old files are still in place", path.display()
     )]
@@ -65,7 +65,7 @@ impl MigrationError {
     }
 }
 
-/// Only old records are decoded here.
+/// The migration decodes only old records, so a decoding error means that the old data is damaged.
 impl From<RecordError> for MigrationError {
     fn from(error: RecordError) -> Self {
         Self::Damaged(error.to_string())

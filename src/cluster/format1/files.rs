@@ -23,7 +23,7 @@ pub(super) fn remove(path: &Path) -> Result<(), MigrationError> {
     }
 }
 
-/// Moves `name` from one directory to another. It is on disk when this returns.
+/// Moves `name` from one directory to another, and syncs both so that the move is durable.
 pub(super) fn rename(from: &Path, to: &Path, name: &str) -> Result<(), MigrationError> {
     let moved = fs::rename(from.join(name), to.join(name))
         .and_then(|()| File::open(to)?.sync_all())
@@ -31,7 +31,8 @@ pub(super) fn rename(from: &Path, to: &Path, name: &str) -> Result<(), Migration
     moved.map_err(refused(&from.join(name)))
 }
 
-/// Copies a store, because fjall deletes and rewrites files when it opens one. The files of tables never change, so they are linked.
+/// Copies a store, because fjall deletes and rewrites files when it opens one. Table files are immutable, so they are
+/// hard-linked where possible.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
     fs::create_dir(to).map_err(refused(to))?;
     for entry in fs::read_dir(from).map_err(refused(from))? {
@@ -46,7 +47,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
     Ok(())
 }
 
-/// The space that a directory takes on the disk, as far as it can be read.
+/// Returns the disk space that a directory uses, recursively. Unreadable entries count as 0.
 pub(super) fn allocated_bytes(path: &Path) -> u64 {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let bytes = |entry: fs::DirEntry| match entry.metadata() {

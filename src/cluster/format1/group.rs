@@ -1,7 +1,8 @@
-//! Migrates the replica of one group: its rows, its vote, and the entries of its log that the rows do not have yet.
+//! Migrates the replica of one group: its rows, its Raft vote, and its unapplied log entries.
 //!
-//! An entry keeps its place and its leader, and nothing is committed that was not known to be. Its operations become the rows that
-//! they result in. These depend only on the log up to that entry, so replicas at different positions reach the same rows.
+//! Each entry keeps its position and its leader, and is marked as committed only if it was known to be. The entry's
+//! operations are replaced by the rows that they produce. Those rows depend only on the log up to that entry, so
+//! replicas that migrate at different positions end up identical.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -28,7 +29,7 @@ use xcron_storage::wal::{Done, Wal, Writer};
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::SHARDS;
 
-/// Most bytes of rows or entries that are handled at once.
+/// Maximum size of one batch of rows or log entries.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const SCAN_ROWS: usize = 256;
 
@@ -63,7 +64,8 @@ impl Fingerprint {
     }
 }
 
-/// Makes the replica of `group` from the old one of `source`. If they differ, it gets no tasks.
+/// Builds the replica of `group` from the format 1 replica of `source`. If the two ids differ, only the Raft state is
+/// migrated, without tasks.
 pub(super) struct GroupMigration<'a> {
     pub old_state: &'a OldState,
     pub old_log: &'a Wal,
@@ -74,10 +76,11 @@ pub(super) struct GroupMigration<'a> {
     pub log: &'a Wal,
 }
 
-/// The group after the entries that were translated so far.
+/// The group's state after the log entries that have been translated so far.
 struct Ahead<'a> {
     generation: u64,
-    /// The tasks that these entries have touched.
+    /// The current rows of each task that the translated entries have touched. `None` means that the task does not
+    /// exist.
     tasks: BTreeMap<TaskKey, Option<Rows>>,
     fingerprint: &'a mut Fingerprint,
 }
@@ -92,7 +95,8 @@ impl GroupMigration<'_> {
         let last = stored.last_index.map_or(Ok(purged), |index| self.id_at(index))?;
         let departure = self.old_state.departure(self.source)?;
         let is_leaving = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
-        // Its rows are incomplete. The leader sends them again, if the node is still a member.
+        // A replica that was being removed or installing a snapshot has incomplete rows, so it is dropped. The leader
+        // sends the rows again if the node is still a member.
         let is_dropped = is_leaving || self.old_state.is_installing(self.source)?;
         if departure.is_some() || is_dropped {
             let promised = departure.map(|(promised, _)| promised).unwrap_or_default();
@@ -123,7 +127,8 @@ impl GroupMigration<'_> {
             let mark = records::encode(&applied);
             self.written(writer, |done| self.log.purge(self.group.0, applied.index, mark, done))?;
         }
-        // After the install of a snapshot, the log may still have entries that another leader has replaced.
+        // Keep the unapplied entries only if they follow on from the applied one. After a snapshot is installed, the
+        // log may still hold entries that another leader has replaced.
         if applied.index < last.index && (applied == purged || self.id_at(applied.index - 1)? == applied) {
             let committed = stored.committed.as_deref().map(|id| old::read("commit index", id));
             let committed: Option<old::LogId> = committed.transpose()?.flatten();
@@ -137,7 +142,7 @@ impl GroupMigration<'_> {
         Ok(())
     }
 
-    /// The new id of the entry with this old index.
+    /// Reads the log entry at a format 1 index, and returns its id in the current format.
     fn id_at(&self, index: u64) -> Result<LogId, MigrationError> {
         let entries = self.old_log.read(self.source.0, index, index + 1, BATCH_BYTES_MAX)?;
         let entry = entries.first().ok_or_else(|| self.missing(index))?;
@@ -149,7 +154,8 @@ impl GroupMigration<'_> {
         MigrationError::Damaged(format!("group {}: log entry {index} is missing", self.source))
     }
 
-    /// Stores them as `cluster/raft/tombstone.rs` does.
+    /// Stores the last vote and last log id of a removed replica, in the format of `cluster/raft/tombstone.rs`, so that
+    /// a later replica on this node cannot cast a conflicting vote.
     async fn keep_promises(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
         let vote = vote.or(earlier.vote.map(convert::vote)).unwrap_or_default();
         let last = last.max(earlier.last.map(convert::log_id).unwrap_or_default());
@@ -160,7 +166,7 @@ impl GroupMigration<'_> {
         Ok(departure::keep(self.kv.as_ref(), self.group, &departure).await?)
     }
 
-    /// Submits a job to the new log, and runs the writer until it is done.
+    /// Submits a write to the new log, and runs the writer until that write has finished.
     fn written(&self, writer: &mut Writer, submit: impl FnOnce(Done)) -> Result<(), MigrationError> {
         let (done, result) = mpsc::channel();
         submit(Box::new(move |result| drop(done.send(result))));
@@ -203,7 +209,7 @@ impl GroupMigration<'_> {
         Ok(())
     }
 
-    /// Translates the entries with the old indexes `next..end`.
+    /// Translates the log entries with the format 1 indexes `next..end`, and appends them to the new log.
     fn write_entries(
         &self,
         writer: &mut Writer,
@@ -241,8 +247,9 @@ impl GroupMigration<'_> {
             }
             self.written(writer, |done| self.log.append(self.group.0, first, entries, done))?;
         }
-        // In format 1 a change counts as soon as it is in the log, today only when it is committed. So this replica would elect a
-        // leader with the old voters alone, while the new ones may have gone on without them.
+        // Refuse an uncommitted membership change. In format 1 it takes effect once it is in the log, but now only once
+        // it is committed. This replica could therefore elect a leader among the old voters, while the new voters may
+        // have continued without them.
         if joint_at.is_some_and(|index| index > commit) {
             return Err(MigrationError::ChangingVoters(self.source));
         }
@@ -250,7 +257,7 @@ impl GroupMigration<'_> {
         Ok(())
     }
 
-    /// The operations of one entry.
+    /// Applies one entry's format 1 operations in memory, and returns encoded operations that store the resulting rows.
     fn translate(&self, bytes: &[u8], ahead: &mut Ahead<'_>) -> Result<Vec<u8>, MigrationError> {
         let mut ops = Vec::new();
         for op in old::read::<Vec<old::Op<'_>>>("operations", bytes)? {

@@ -1,4 +1,5 @@
-//! What the operations of format 1 do to a task. Frozen: the result must be the one that the release of that format computes.
+//! Applies the operations of format 1 to a task. Frozen: the result must equal what the release that used format 1
+//! computes.
 
 use crate::format1::records::{
     AttemptResult, Claim, FireRef, Op, OpenFire, Outcome, Rows, Settle, Spec, State, Verdict,
@@ -10,7 +11,7 @@ use xcron_types::id::TaskKey;
 const OPEN_FIRES_MAX: usize = 8;
 const OUTCOMES_KEPT: usize = 8;
 
-/// The task that an operation may change in this generation.
+/// Returns the task that `op` may change, or `None` if `op` concerns no task or comes from another leader generation.
 pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
     match op {
         Op::Lead(_) => None,
@@ -19,7 +20,7 @@ pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
     }
 }
 
-/// Applies an operation to its task. Returns whether it has stored a spec.
+/// Applies an operation to its task. Returns whether it has stored a new task definition (`Spec`).
 pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, RecordError> {
     let Some(Rows { spec: stored, state }) = task else {
         if let Op::Create { spec, due_ms, .. } = *op {
@@ -114,7 +115,8 @@ fn settle(state: &mut State, of: &FireRef, report: &Settle) {
     }
 }
 
-/// Takes the fire out of the state, and returns the number of its run. `None` if this attempt or a later one was reported before.
+/// Removes a run from the task's claimed, retrying or next-due runs, and returns its run number. Returns `None` if this
+/// attempt or a later one was already reported.
 fn take(state: &mut State, of: &FireRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
     if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == of.due_ms) {
         return Some(claim.run);

@@ -14,7 +14,7 @@ use xcron_storage::identity::{Identity, Stage};
 use xcron_types::id::{GroupCount, NodeId, TaskId, TaskKey};
 
 const V1: u8 = 1;
-/// Of tasks and states: version 1, and further fields after it.
+/// Record version 2, used only for tasks and task states: the fields of version 1, followed by further fields.
 const V2: u8 = 2;
 
 /// Reads a record that has only one version.
@@ -22,7 +22,7 @@ pub(super) fn read<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) 
     decode(what, V1, bytes)
 }
 
-/// The identity, as today's format has it. The next start adds its key.
+/// Decodes a format 1 node identity into the current type. The node's key is added at the next start.
 pub(super) fn identity(bytes: &[u8]) -> Result<Identity, MigrationError> {
     let (node, cluster, groups, stage): (NodeId, u128, GroupCount, Stage) = read("identity", bytes)?;
     Ok(Identity {
@@ -90,7 +90,7 @@ pub(super) struct Outcome {
     pub count: u64,
     pub attempts: u16,
     pub verdict: Verdict,
-    /// 0 without an answer.
+    /// The HTTP status, or 0 if there was no response.
     pub status: u16,
     pub at_ms: u64,
 }
@@ -112,7 +112,7 @@ pub(super) struct Claim {
     pub at_ms: u64,
 }
 
-/// A hash that today's format computes anew from the URL.
+/// The hash of a callback's target. The migration discards it and recomputes it from the URL.
 type TargetHash = u32;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -157,7 +157,7 @@ impl State {
     }
 }
 
-/// Both rows of a task. A deleted task has no spec.
+/// A task's definition (`spec`) and state. `spec` is `None` for a deleted task.
 #[derive(Clone, Debug)]
 pub(super) struct Rows {
     pub spec: Option<Spec>,
@@ -198,14 +198,15 @@ pub(super) enum Op<'a> {
     },
 }
 
-/// The fire that an operation is about.
+/// Identifies the run that an operation applies to.
 #[derive(Debug, Deserialize)]
 pub(super) struct FireRef {
     pub key: TaskKey,
     pub generation: u64,
     pub revision: u32,
     pub due_ms: u64,
-    /// The task's next due time when the fire started, and how many due times from there on it skips.
+    /// The task's next due time when the run started. `skipped` counts the due times that the run skips, starting with
+    /// this one.
     pub expected_ms: u64,
     pub skipped: u64,
 }
@@ -229,7 +230,7 @@ pub(super) enum AttemptResult {
     Unknown,
 }
 
-/// One term may have several leaders, in the order of their ids.
+/// Identifies a Raft leader. In format 1 a term may have several leaders, ordered by node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Leader {
     pub term: u64,
@@ -239,7 +240,7 @@ pub(super) struct Leader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct LogId {
     pub leader: Leader,
-    /// From 0.
+    /// The entry's position in the log, starting at 0.
     pub index: u64,
 }
 
@@ -272,10 +273,10 @@ pub(super) struct Position {
     pub members: Membership,
 }
 
-/// The facts of a group as a whole.
+/// The metadata of a group, as format 1 stores it.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Meta {
-    /// A [`Position`].
+    /// An encoded [`Position`]: how far the log has been applied.
     pub position: Bytes,
     pub generation: u64,
     pub leader: Option<NodeId>,
@@ -284,7 +285,7 @@ pub(super) struct Meta {
     pub digest: u64,
 }
 
-/// What a removed replica had promised.
+/// The last Raft vote and last log id of a removed replica. Later votes on this node must respect them.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Promised {
     pub vote: Option<Vote>,

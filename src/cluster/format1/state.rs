@@ -1,6 +1,7 @@
-//! Reads the store of format 1: a fjall database with the keyspaces `spec`, `state` and `due`. The keys are laid out as today.
+//! Reads the store of format 1: a fjall database with the keyspaces `spec`, `state` and `due`. The key layout is the
+//! same as in the current format.
 //!
-//! The due index follows from the states, and is not read.
+//! The due index is not read, because it can be derived from the task states.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -16,7 +17,7 @@ use xcron_storage::store::fjall_kv::{OPENING_THREAD, check_journals};
 use xcron_storage::store::key::{self, Fact};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
-/// The database must fit the limit of open files beside the new one.
+/// Maximum number of open files for the old database, which shares the process's limit with the new one.
 const FILES_OPEN_MAX: usize = 64;
 
 pub(super) struct OldState {
@@ -30,12 +31,12 @@ fn damaged(what: impl Display) -> MigrationError {
 }
 
 impl OldState {
-    /// Opens a copy of the store, which it changes.
+    /// Opens the old store. `path` must be a copy, because opening modifies the files.
     pub fn open(path: &Path) -> Result<Self, MigrationError> {
         check_journals(path).map_err(damaged)?;
         let builder = Database::builder(path).worker_threads(1);
         let builder = builder.max_cached_files(Some(FILES_OPEN_MAX));
-        // fjall panics on some kinds of damage.
+        // Open on a separate thread, because fjall panics on some kinds of corruption.
         let thread = std::thread::Builder::new().name(OPENING_THREAD.to_owned());
         let opening = thread.spawn(move || builder.open()).map_err(files::refused(path))?;
         let opened = opening.join().map_err(|_| damaged("its files are inconsistent"))?;
@@ -60,7 +61,7 @@ impl OldState {
         self.states.get(key::fact(fact, group)).map_err(damaged)
     }
 
-    /// `None` before the first entry.
+    /// Reads a group's metadata. Returns `None` if the group has not applied any log entry.
     pub fn meta(&self, group: GroupId) -> Result<Option<Meta>, MigrationError> {
         let row = self.fact(Fact::Applied, group)?;
         let meta: Option<Meta> = row.map(|row| records::read("group", &row)).transpose()?;
@@ -73,7 +74,8 @@ impl OldState {
         Ok(meta)
     }
 
-    /// The promises of the last replica that was removed, and whether its removal has ended.
+    /// Returns the vote and log position of the group's last removed replica, and whether the removal has finished.
+    /// Returns `None` if no replica was removed.
     pub fn departure(&self, group: GroupId) -> Result<Option<(Promised, bool)>, MigrationError> {
         let Some(row) = self.fact(Fact::Departed, group)? else {
             return Ok(None);
@@ -82,7 +84,7 @@ impl OldState {
         Ok(Some((records::read("departure", promised)?, is_done)))
     }
 
-    /// Whether a snapshot was replacing the rows.
+    /// Whether the node was stopped while it was installing a snapshot of the group.
     pub fn is_installing(&self, group: GroupId) -> Result<bool, MigrationError> {
         Ok(self.fact(Fact::Installing, group)?.is_some())
     }
@@ -92,7 +94,7 @@ impl OldState {
         state.map(|state| self.with_spec(key, &state)).transpose()
     }
 
-    /// Calls `take` with each task of the group. Fails after the last one if the states do not have this digest.
+    /// Calls `take` with each task of the group. Afterwards, fails if the task states do not match `digest`.
     pub fn each_task(
         &self,
         (groups, group): (GroupCount, GroupId),
@@ -112,7 +114,8 @@ impl OldState {
         Ok(())
     }
 
-    /// The digest does not cover the specs, so each is compared with its state.
+    /// Decodes a task's state and loads its definition. The group's digest does not cover definitions, so this checks
+    /// that the key and revision match the state.
     fn with_spec(&self, key: TaskKey, state: &[u8]) -> Result<Rows, MigrationError> {
         let spec = self.specs.get(key::task(key)).map_err(damaged)?;
         let (spec, state) = (spec.as_deref().map(Spec::decode).transpose()?, State::decode(state)?);

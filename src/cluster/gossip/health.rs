@@ -1,26 +1,26 @@
 //! How fit a node is to lead groups, and the rules by which leaderships follow that. Pure. Each node gossips its own health;
 //! `cluster/admin/health.rs` measures it. See doc/decisions/041-health.md.
 
-/// The health of a node, the best first.
+/// How fit a node is to lead groups. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     #[default]
     Healthy,
-    /// Its store has had a large backlog recently.
+    /// The node's store has had a large backlog recently.
     Busy,
-    /// The node has stood down, and now gets its leaderships back a few at a time.
+    /// The node gave up its leaderships after a network fault, and now gets them back a few at a time.
     Returning,
-    /// It was in one of the states below recently.
+    /// The node recently had a store or disk fault, and gets no leaderships back yet.
     Recovering,
-    /// Its store refuses creates.
+    /// The node's store cannot keep up with writes, and rejects new tasks.
     StoreBehind,
-    /// The node stands down because it kept losing its leases.
+    /// The node gives up its leaderships because it kept losing its leader leases.
     LosingLeases,
-    /// The node stands down because it could not connect to a target that a peer reaches.
+    /// The node gives up its leaderships because it cannot connect to a callback target that a peer can reach.
     EgressBlocked,
-    /// Only the reserve of its disk is free.
+    /// The node's disk is full except for the reserved space.
     DiskReserve,
-    /// It applies no log entries.
+    /// The node has stopped applying log entries.
     Stalled,
 }
 
@@ -37,7 +37,7 @@ impl Health {
         Self::Stalled,
     ];
 
-    /// Its name in gossip and in `GET /v1/cluster`.
+    /// Returns the state's name in gossip and in `GET /v1/cluster`.
     pub fn label(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
@@ -52,13 +52,14 @@ impl Health {
         }
     }
 
-    /// A state that only a later release knows moves no leadership away, and attracts none.
+    /// Parses a state's name. An unknown name from a later release becomes `Recovering`, so that the node neither loses
+    /// nor gains leaderships.
     pub(super) fn of_label(label: &str) -> Self {
         let known = Self::ALL.into_iter().find(|health| health.label() == label);
         known.unwrap_or(Self::Recovering)
     }
 
-    /// Whether the node gets the leaderships that the plan has for it.
+    /// Whether the node is healthy enough to receive the leaderships that the placement plan assigns to it.
     pub fn takes_leaderships(self) -> bool {
         self <= Self::Busy
     }

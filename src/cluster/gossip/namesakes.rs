@@ -1,18 +1,20 @@
-//! Which dead nodes have been succeeded by a new node of their name. Pure. See doc/decisions/062-node-names.md.
+//! Finds the dead nodes that a new node with the same name has replaced. Pure. See doc/decisions/062-node-names.md.
 
 use std::collections::BTreeMap;
 
 use crate::gossip::view::{ClusterView, Member};
 use xcron_types::id::NodeId;
 
-/// A successor may appear this long before gossip notices the death, in milliseconds. A namesake that was there earlier ran beside
-/// the dead node, and only shares its name by mistake.
+/// How long before gossip notices a node's death its replacement may appear, in milliseconds. A node with the same name
+/// that appeared earlier ran alongside the dead node, and shares the name by mistake.
 const OVERLAP_MS_MAX: u64 = 15_000;
 
 impl ClusterView {
-    /// Each dead node that a later one of its name has succeeded, with the newest such node. That one may be down itself.
+    /// Maps each dead node that was replaced by a node with the same name to its newest replacement. The replacement
+    /// may itself be down.
     pub(crate) fn successions(&self) -> BTreeMap<NodeId, NodeId> {
-        // A leader that knows no names would plan with the dead node, and move back what the others have moved.
+        // Wait until every live node supports names. A leader on an older release would still plan with the dead node,
+        // and undo the other leaders' moves.
         if self.live().any(|member| member.facts.name.is_none()) {
             return BTreeMap::new();
         }
@@ -40,7 +42,8 @@ mod tests {
 
     const DIED_MS: u64 = 100_000;
 
-    /// Node 2 has died, and node 3 has appeared with its name. Then one node is changed.
+    /// Returns the successions in a view where node 2 has died and node 3 has appeared with its name, after applying
+    /// `change` to `node`.
     fn successions(node: NodeId, change: fn(&mut Member)) -> Vec<(NodeId, NodeId)> {
         let mut view = view(1, 1..=3);
         for (node, member) in &mut view.members {

@@ -14,20 +14,23 @@ use sha2::{Digest, Sha256};
 
 use crate::gossip::seal::{DATAGRAM_BYTES_MAX, SEAL_BYTES};
 
-/// The largest payload that fits into an MTU of 1,280 bytes after the headers of IPv6 and UDP, and the seal.
+/// The largest payload that fits into an MTU of 1,280 bytes, after the IPv6 and UDP headers and the encryption
+/// overhead.
 pub(super) const UNSPLIT_BYTES_MAX: usize = 1_280 - 40 - 8 - SEAL_BYTES;
 const EMPTY_ACK: [u8; 5] = [0x53, 0xb0, 0, 2, 0];
 const ID_BYTES: usize = 8;
 const PIECE_BYTES: usize = UNSPLIT_BYTES_MAX - EMPTY_ACK.len() - ID_BYTES - 2;
 const PIECES_MAX: usize = DATAGRAM_BYTES_MAX.div_ceil(PIECE_BYTES);
-/// Most incomplete messages, which take about 2 MB at worst. The oldest makes way for a new one.
+/// Maximum number of partly received messages, which take about 2 MB at worst. The oldest is evicted first.
 const INCOMPLETE_MAX: usize = 32;
 
-/// `None` if the message is larger than any that chitchat should make.
+/// Splits a gossip message into pieces that each fit the MTU. Returns `None` if the message is larger than any that
+/// chitchat should produce.
 pub(super) fn split(message: &[u8]) -> Option<Vec<Vec<u8>>> {
     let chunks = message.chunks(PIECE_BYTES);
     let count = u8::try_from(chunks.len()).ok().filter(|_| chunks.len() <= PIECES_MAX)?;
-    // A counter would start again after a restart, and pieces of different messages could then be joined.
+    // The id is a hash because a counter would reset on a restart, and pieces of different messages could then be
+    // joined.
     let id = Sha256::digest(message);
     let piece = |(index, bytes)| [&EMPTY_ACK, &id[..ID_BYTES], &[index, count], bytes].concat();
     Some((0..count).zip(chunks).map(piece).collect())
@@ -41,7 +44,7 @@ pub(super) struct Piece<'a> {
 }
 
 impl<'a> Piece<'a> {
-    /// `None` if the content of a datagram is not a valid piece.
+    /// Parses the content of a datagram. Returns `None` if it is not a valid piece.
     pub fn parse(content: &'a [u8]) -> Option<Self> {
         let (id, rest) = content.strip_prefix(&EMPTY_ACK)?.split_first_chunk()?;
         let (numbers, bytes) = rest.split_first_chunk::<2>()?;
@@ -58,7 +61,7 @@ impl<'a> Piece<'a> {
 struct Incomplete {
     /// Sender, message id and number of pieces.
     key: (SocketAddr, [u8; ID_BYTES], usize),
-    /// A piece that has not arrived is empty.
+    /// The message's pieces by index. A piece that has not arrived is empty.
     pieces: Vec<Vec<u8>>,
 }
 
@@ -66,7 +69,7 @@ struct Incomplete {
 pub(super) struct Reassembly(VecDeque<Incomplete>);
 
 impl Reassembly {
-    /// Returns the message if this was its last missing piece.
+    /// Stores a piece, and returns the complete message if this was the last one missing.
     pub fn add(&mut self, from: SocketAddr, piece: &Piece<'_>) -> Option<Vec<u8>> {
         let key = (from, piece.id, piece.count);
         let begun = self

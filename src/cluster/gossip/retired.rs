@@ -16,7 +16,7 @@ const HEADER_BYTES: usize = 4;
 const SYN_ACK: u8 = 1;
 const NUMBERS_BYTES: usize = 24;
 
-/// The dead incarnations of nodes for which the facts of a later incarnation are known.
+/// The dead incarnations (earlier processes) of nodes that have since restarted and gossiped their new state.
 #[derive(Debug, Default)]
 pub(super) struct Retired(BTreeSet<ChitchatId>);
 
@@ -35,7 +35,8 @@ impl Retired {
         Self(chitchat.dead_nodes().filter(is_replaced).cloned().collect())
     }
 
-    /// The outgoing message without the retired incarnations. `None` if the message stays as it is.
+    /// Removes the retired incarnations from the digest of an outgoing message. Returns `None` if the message should be
+    /// sent unchanged.
     pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, count, mut rest) = self.digest_of(message)?;
         let (mut entries, mut kept) = (Vec::new(), 0_u16);
@@ -51,8 +52,11 @@ impl Retired {
         Some([header, &kept.to_le_bytes(), &entries, rest].concat())
     }
 
-    /// The incoming message with the retired incarnations. The sender's own entries come later and override them, so an incarnation
-    /// that was only cut off comes back to life. `None` if the message stays as it is.
+    /// Adds the retired incarnations to the digest of an incoming message, marked as up to date. Returns `None` if the
+    /// message should be used unchanged.
+    ///
+    /// The sender's own entries come later and override the added ones, so an incarnation that was only partitioned can
+    /// come back.
     pub fn add_to(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, count, rest) = self.digest_of(message)?;
         let count = u16::try_from(usize::from(count) + self.0.len()).ok()?;
@@ -64,7 +68,8 @@ impl Retired {
         Some([header, &count.to_le_bytes(), &entries, rest].concat())
     }
 
-    /// The header, the number of entries, and the bytes from the first entry on.
+    /// Splits a message into its header, the number of digest entries, and the remaining bytes. Returns `None` if the
+    /// message has no digest or no incarnation is retired.
     fn digest_of<'a>(&self, message: &'a [u8]) -> Option<(&'a [u8], u16, &'a [u8])> {
         let (header, mut rest) = message.split_at_checked(HEADER_BYTES)?;
         if self.0.is_empty() || header[HEADER_BYTES - 1] > SYN_ACK {

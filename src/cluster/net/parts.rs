@@ -1,9 +1,11 @@
-//! Requests and answers that are too large for one frame: divides them, and puts them together again. Does no I/O.
+//! Splits requests and responses that are too large for one frame, and reassembles them. Does no I/O.
 //!
-//! Such a message is a series of [`Kind::Part`] frames with its id, and then its ordinary frame with the last bytes. Each direction of a
-//! connection sends one at a time, and one part in each batch of frames, so everything else passes between the parts.
+//! A multipart message is a series of [`Kind::Part`] frames with its id, followed by its ordinary frame with the last
+//! bytes. Each direction of a connection sends one such message at a time, and one part per batch of frames, so other
+//! traffic passes between the parts.
 //!
-//! A part without bytes says that the message has none so far. It announces a message that waits for its turn, or withdraws one.
+//! An empty part resets the message to zero bytes. The sender uses it to announce a queued message, or to withdraw a
+//! partly sent one.
 
 use std::collections::VecDeque;
 
@@ -11,7 +13,7 @@ use crate::net::frame::{Breach, Kind, PeerFrame, Stamp};
 use crate::net::hello::VERSION_PARTS;
 use xcron_types::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
-/// Bytes of one part. A heartbeat may have to wait until one is sent.
+/// Size of one part of a large message. Kept small, because a heartbeat may have to wait behind a part.
 pub(super) const PART_BYTES: usize = 128 << 10;
 
 /// Whether a body of this size is sent in parts.
@@ -36,12 +38,14 @@ pub(super) struct Outgoing {
     is_older_peer: bool,
     /// The ids of messages to announce or withdraw.
     marks: Vec<u64>,
-    /// Each with the rest of its body, and its whole size: the memory is free only after the last part.
+    /// The queued messages: a frame with the unsent rest of the body, and the body's original size. The full size
+    /// counts against the limit, because the memory is freed only after the last part.
     messages: VecDeque<(PeerFrame, usize)>,
 }
 
 impl Outgoing {
-    /// The handshake has agreed on this version. Returns the messages that the peer cannot take.
+    /// Sets the protocol version from the handshake. If the peer is too old for multipart messages, empties the queue
+    /// and returns each message's id with the error.
     pub(super) fn set_version(&mut self, version: u16) -> Vec<(u64, NoParts)> {
         self.is_older_peer = version < VERSION_PARTS;
         if !self.is_older_peer {
@@ -67,7 +71,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Withdraws a message whose last frame has not been taken.
+    /// Withdraws a queued or partly sent message. Returns `None` if the message is no longer in the queue.
     pub(super) fn remove(&mut self, id: u64) -> Option<PeerFrame> {
         let at = self.messages.iter().position(|(frame, _)| frame.id == id)?;
         let (frame, bytes) = self.messages.remove(at)?;
@@ -82,7 +86,8 @@ impl Outgoing {
         self.marks.is_empty() && self.messages.is_empty()
     }
 
-    /// Moves the marks and one part into `frames`. Returns the kind of the frame with that part.
+    /// Appends the pending announcements and withdrawals to `frames`, and then the next part of the first message.
+    /// Returns the kind of that part's frame, or `None` if no message is queued.
     pub(super) fn take(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
         let marks = self.marks.drain(..);
         frames.extend(marks.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
@@ -109,7 +114,7 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Takes each frame that arrives. Returns it with its whole body, or `None` for a part.
+    /// Processes a received frame. Buffers a part and returns `None`; returns any other frame with its complete body.
     pub(super) fn take(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
         let is_begun = frame.id == self.id && !self.body.is_empty();
         match frame.kind {
@@ -155,7 +160,7 @@ mod tests {
         }
     }
 
-    /// The whole messages in the next batch.
+    /// Transfers one batch of frames, and returns the messages that it completes.
     fn pass(outgoing: &mut Outgoing, incoming: &mut Incoming) -> Vec<PeerFrame> {
         let mut frames = Vec::new();
         outgoing.take(Stamp::default(), &mut frames);

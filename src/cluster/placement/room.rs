@@ -1,5 +1,5 @@
-//! Keeps an uneven plan from filling the disks of a small zone. While groups wait for a replica, their leader asks which nodes have
-//! room for their whole share, and uses other nodes in place of the rest.
+//! Keeps an uneven placement plan from filling the disks of a small zone. While a group needs a new replica, its leader
+//! asks which nodes have disk space for all their planned replicas, and substitutes other nodes for those that do not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use crate::peer::BoxFuture;
 use crate::raft::{Members, Standing};
 use xcron_types::id::{GroupId, NodeId};
 
-/// How long an answer is used.
+/// How long the nodes' reports of their disk space are cached.
 const ANSWER_KEPT: Duration = Duration::from_secs(2);
 
-/// Asks whether each node has room for its share of the plan. A node that does not respond has no entry.
+/// Asks whether each node has disk space for all its planned replicas. A node that does not respond has no entry.
 pub type AskForRoom = Box<dyn Fn() -> BoxFuture<'static, BTreeMap<NodeId, bool>> + Send + Sync>;
 
 #[derive(Default)]
@@ -24,7 +24,8 @@ pub(super) struct RoomCheck {
 }
 
 impl RoomCheck {
-    /// Renews an outdated answer if the last pass has needed one, and otherwise forgets it.
+    /// Discards the cached disk space reports once they are outdated, and fetches new ones if the last placement pass
+    /// needed them.
     pub async fn refresh(&mut self, now: Duration) {
         let is_needed = std::mem::take(&mut self.is_needed);
         if let Some(ask) = self.ask.as_ref().filter(|_| now >= self.asked + ANSWER_KEPT) {
@@ -35,8 +36,10 @@ impl RoomCheck {
         }
     }
 
-    /// Replaces each planned node that has no room for a new replica. A present member is preferred, so that nothing is copied.
-    /// Returns whether a replica may be added: the next node to get one must be known to have room.
+    /// Replaces each node in `places` that lacks disk space for a new replica. A current member of the group is
+    /// preferred as the substitute, so that nothing is copied.
+    ///
+    /// Returns whether a replica may be added now, which requires that the next new node is known to have space.
     pub fn adjust(
         &mut self,
         group: GroupId,
@@ -55,7 +58,8 @@ impl RoomCheck {
                 let usable = standing.alive.difference(&standing.draining);
                 let usable =
                     usable.filter(|node| !places.contains(node) && (!is_new(node) || has_room(node) == Some(true)));
-                // The rotation gives each group its own order of nodes.
+                // Rotating the id's bits breaks ties differently for each group, which spreads the groups over the
+                // nodes.
                 let best = usable.min_by_key(|node| {
                     (
                         is_new(node),
@@ -76,7 +80,8 @@ mod tests {
     use crate::gossip::testing::view;
     use crate::raft::MemberState;
 
-    /// A group on nodes 1, 2 and 3 should move from 3 to 4. Returns the node that it uses, and whether it may add a replica.
+    /// Adjusts a plan that moves a group from nodes 1, 2, 3 to nodes 1, 2, 4. Returns the third node after the
+    /// adjustment, and whether a replica may be added.
     async fn third_place(answer: &'static [(NodeId, bool)], alive: &[NodeId]) -> (NodeId, bool) {
         let mut check = RoomCheck {
             ask: Some(Box::new(move || {

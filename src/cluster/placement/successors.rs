@@ -3,20 +3,21 @@
 use crate::gossip::{ClusterView, Health};
 use xcron_types::id::NodeId;
 
-/// How fit a node is to take over from this one. `None` if a transfer would fail or be in vain: the node is unknown or stalled, or
-/// the link between the two is cut.
+/// Returns the health of `node` as a candidate for one of this node's leaderships. Returns `None` if a transfer would
+/// fail or not help: the node is unknown or stalled, or the link to it is broken.
 pub(super) fn fitness(view: &ClusterView, node: NodeId) -> Option<Health> {
     let facts = &view.members.get(&node)?.facts;
     let is_cut = facts.unreachable.contains(&view.me) || view.own().facts.unreachable.contains(&node);
     Some(facts.health).filter(|health| !is_cut && *health != Health::Stalled)
 }
 
-/// Sorts nodes for a leadership that must move: those that take leaderships keep their order, and the others follow, the fittest first.
+/// Sorts the candidates for a leadership that must move. Nodes that accept leaderships come first, in their original
+/// order; the others follow, healthiest first.
 pub(super) fn sort_by_fitness(view: &ClusterView, nodes: &mut [NodeId]) {
     nodes.sort_by_key(|node| fitness(view, *node).map_or(Health::Stalled, |health| health.max(Health::Busy)));
 }
 
-/// The fittest of `able`, which could lead now, if this node is unhealthy enough to hand over to it.
+/// Returns the healthiest of the candidates in `able`, if this node is unhealthy enough to transfer a leadership to it.
 pub(super) fn healthier(view: &ClusterView, able: impl Iterator<Item = NodeId>) -> Option<NodeId> {
     let own = view.own().facts.health;
     let fit = able.filter_map(|node| Some((node, fitness(view, node)?)));

@@ -1,4 +1,5 @@
-//! Bars the sends of a task while its delete is decided and committed (doc/decisions/053-delete-verdict.md).
+//! A fence that blocks a task's callbacks while its delete is decided and committed
+//! (doc/decisions/053-delete-verdict.md).
 
 use std::sync::Arc;
 
@@ -6,7 +7,8 @@ use crate::raft::hook::{AppliedHook, Unrecorded};
 use xcron_core::intent::Sends;
 use xcron_types::id::{GroupId, TaskKey};
 
-/// No request of the task starts under one leadership until this is dropped.
+/// A fence on one task: until this guard is dropped, the leader generation that set it starts no callback request for
+/// the task.
 #[derive(Debug)]
 pub struct Bar {
     hook: Arc<dyn AppliedHook>,
@@ -27,12 +29,13 @@ impl Bar {
         })
     }
 
-    /// Whether an attempt was waiting for its response or its report when the bar was set.
+    /// Whether an attempt was waiting for its response, or for its result to be committed, when the fence was set.
     pub fn is_in_flight(&self) -> bool {
         self.unrecorded == Unrecorded::InFlight
     }
 
-    /// It holds for every state of the task that is read after the bar was set.
+    /// Returns which of the task's runs may have been sent without being recorded. Valid for any task state that is
+    /// read after the fence was set.
     pub fn sends(&self) -> Sends {
         match self.unrecorded {
             Unrecorded::InFlight => Sends::unknown(self.generation),

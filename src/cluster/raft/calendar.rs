@@ -14,7 +14,8 @@ impl Group {
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
         let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
         let change = {
-            // The time is read under the lock: whoever has missed the change has read an earlier time.
+            // Read the time under the lock, so that a reader that did not see this change must have read an earlier
+            // time.
             let mut changes = self.0.calendar_changes.lock();
             let change = ProposedChange {
                 id: CalendarId::of_key(&update.key),
@@ -23,7 +24,7 @@ impl Group {
                 at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
             };
             changes.retain(|other| other.generation == generation);
-            // A removal moves no run.
+            // Deleting a calendar reschedules no run, so runs need not wait for it.
             changes.extend(update.days.is_some().then_some(change));
             change
         };
@@ -45,7 +46,8 @@ impl Group {
         result.map(drop)
     }
 
-    /// The highest version of a calendar that this leadership has proposed for a time before `now_ms`, and not seen applied.
+    /// Returns the highest version of a calendar that this leader generation has proposed to take effect before
+    /// `now_ms`, and has not yet seen applied.
     pub fn proposed_calendar(&self, id: CalendarId, generation: u64, now_ms: u64) -> Option<u64> {
         let changes = self.0.calendar_changes.lock();
         let is_in_force =

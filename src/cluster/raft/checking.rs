@@ -19,13 +19,15 @@ use xcron_core::verify::{Checked, Integrity};
 use xcron_storage::store::{Snapshot, StoreError};
 use xcron_types::id::GroupId;
 
-/// How long a replica may take to reach the position of a check.
+/// How long a replica may take to apply the log up to the entry at which its rows are checked.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request for the result waits before it is answered with the progress.
+/// How long a request for a check's result waits. If the check is still running then, the response gives its progress
+/// instead.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 impl CheckPace {
-    /// The pause after a step that has taken `worked` and read `bytes`.
+    /// Returns how long to sleep after a step that took `worked` and read `bytes`, so that checks stay within their CPU
+    /// and I/O budgets.
     fn pause(self, worked: Duration, bytes: u64) -> Duration {
         let (parts_of_core, bytes_per_ms) = match self {
             Self::Background => (50, 4 << 10),
@@ -36,7 +38,8 @@ impl CheckPace {
 }
 
 impl Groups {
-    /// Begins a check at the first blank entry after `after`. It replaces an earlier check of the group.
+    /// Starts checking this replica's rows as of the first blank log entry after `after`. Cancels any earlier check of
+    /// the group.
     pub(super) fn begin_check(&self, group: &Group, after: LogId, pace: CheckPace) -> RaftAnswer {
         if let Integrity::Damaged(cause) = group.integrity() {
             return RaftAnswer::Damaged(cause);
@@ -49,7 +52,8 @@ impl Groups {
         RaftAnswer::Checking(0)
     }
 
-    /// The result of that check, or its progress.
+    /// Returns the result of the check that was started with `after`, or its progress if it does not finish within
+    /// `REPORT_EVERY`.
     pub(super) async fn check_result(&self, group: GroupId, after: LogId) -> Result<RaftAnswer, String> {
         let progress = (self.0.checks.lock().get(&group))
             .filter(|check| check.after == after)
@@ -77,7 +81,7 @@ async fn check(
     };
     let (shared, mut chunks) = (&group.0.shared, snapshot.chunks());
     for steps in 1.. {
-        // Held during the pause, so that all checks of one pace share its budget.
+        // Hold the lock during the sleep too, so that all checks with the same pace share one budget.
         let _turn = shared.check_turns[pace as usize].lock().await;
         let clock = shared.parts.clock.clone();
         let step = move || {
@@ -104,12 +108,12 @@ async fn check(
 }
 
 impl Group {
-    /// What the checks have shown of this replica.
+    /// Returns whether verification has found this replica intact, damaged or disputed.
     pub fn integrity(&self) -> Integrity {
         self.with(|replica| replica.integrity().clone())
     }
 
-    /// Acts on a verdict.
+    /// Records and logs the result of a verification, and takes the replica out of service if it is damaged.
     pub(super) fn set_integrity(&self, integrity: Integrity) {
         if !self.with(|replica| replica.set_integrity(integrity.clone())) {
             return;
@@ -134,13 +138,14 @@ impl Group {
                     "a replica on this node is damaged and out of service until it receives a snapshot from the \
                      leader. Check this machine's disk and memory"
                 );
-                // In a task of its own, because the request that has brought the verdict may be dropped.
+                // Spawn a task, because the request that delivered the verdict may be cancelled.
                 tokio::spawn(self.clone().take_out_of_service(cause));
             }
         }
     }
 
-    /// Applies nothing more to the rows, and remembers that for the next start. A repair begins only after this.
+    /// Stops applying log entries to a damaged replica, and marks it as damaged on disk so that this survives a
+    /// restart. Only then may the repair begin.
     async fn take_out_of_service(self, cause: String) {
         let (parts, store) = (self.parts(), self.store().clone());
         self.machine().close(&parts.blocking).await;

@@ -16,7 +16,7 @@ pub(super) enum Progress {
     Done(Checked),
 }
 
-/// The check ends when this value is dropped.
+/// Handle to the integrity check of one replica. Dropping the handle cancels the check.
 #[derive(Debug)]
 pub(super) struct Check {
     pub after: LogId,

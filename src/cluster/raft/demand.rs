@@ -1,4 +1,4 @@
-//! The verifications that somebody has asked for on this node, and their results. `verifier.rs` runs them.
+//! The queue of on-demand verifications on this node, and their results. `verifier.rs` runs them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 use xcron_core::verify::Verified;
 use xcron_types::id::GroupId;
 
-/// Most verifications on demand whose results are kept.
+/// Maximum number of on-demand verifications whose results are kept.
 const RUNS_MAX: usize = 8;
 
-/// The verifications that are waiting on this node.
+/// The groups that await an on-demand verification on this node, and the recent results.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     state: Mutex<DemandState>,
@@ -20,20 +20,22 @@ pub(super) struct Demand {
 
 #[derive(Debug, Default)]
 struct DemandState {
-    /// The results of each run by its id, the oldest run first. `None`: the group is waiting, or is being verified.
+    /// Each verification's id and its results by group, least recently polled first. `None` means that the group is
+    /// queued or being verified.
     runs: VecDeque<(u64, BTreeMap<GroupId, Option<Verified>>)>,
-    /// The groups that are waiting.
+    /// The groups that are waiting to be verified.
     queue: BTreeSet<GroupId>,
 }
 
 impl Demand {
-    /// Has a group verified soon.
+    /// Queues a group for verification, and wakes the verifier.
     pub fn add(&self, group: GroupId) {
         self.state.lock().queue.insert(group);
         self.wake.notify_one();
     }
 
-    /// Has each of these groups verified once for this `run`. Returns the results so far, and how many are still to come.
+    /// Queues each group in `led` once for the verification with the id `run`. Returns the results so far, and the
+    /// number of groups still pending.
     pub fn poll(&self, run: u64, led: Vec<GroupId>) -> (Vec<Verified>, usize) {
         let DemandState { runs, queue } = &mut *self.state.lock();
         let known = runs.iter().position(|(id, _)| *id == run);
@@ -54,7 +56,8 @@ impl Demand {
         (results, waiting)
     }
 
-    /// The next group, and the runs that wait for it. A run that begins later needs a later position of the log.
+    /// Dequeues the next group, with the ids of the verifications that are waiting for it now. A verification that
+    /// starts later cannot share the result, because it must cover a later log position.
     pub fn next(&self) -> Option<(GroupId, Vec<u64>)> {
         let mut state = self.state.lock();
         let group = state.queue.pop_first()?;

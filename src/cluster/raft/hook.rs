@@ -1,17 +1,22 @@
-//! What the groups tell the firing of their tasks, and what they ask it.
+//! The interface from the Raft groups to the code that runs their tasks: notifications of applied changes, and fences
+//! on sending.
 
 use std::fmt::Debug;
 
 use xcron_core::apply::{Changes, GroupState};
 use xcron_types::id::{GroupId, TaskKey};
 
-/// Receives the changes of each batch before any client is answered. Called in the order of the group's log. Must not block.
+/// Receives the changes of each applied batch, in log order, before any client gets its response. Must not block.
 pub trait AppliedHook: Debug + Send + Sync + 'static {
-    /// `changes` no longer contains the task and state rows, because they are already written.
+    /// Called after a batch of log entries is applied. `changes` no longer contains the task and state rows, because
+    /// they are already written.
     fn applied(&self, group: GroupId, state: &GroupState, changes: &Changes);
 
-    /// Starts no request of the task under this leadership until [`Self::lift`] was called as often as this. `None` if nothing was
-    /// barred, because the firing under this leadership has not begun, or has ended.
+    /// Sets a fence: this leader generation starts no callback request for the task until each call has a matching
+    /// [`Self::lift`].
+    ///
+    /// Returns the attempts that may be missing from the task's state. Returns `None`, and sets no fence, if this
+    /// generation has not started running tasks or has stopped.
     fn bar(&self, _group: GroupId, _generation: u64, _key: TaskKey) -> Option<Unrecorded> {
         Some(Unrecorded::DueUntil(u64::MAX))
     }
@@ -19,11 +24,11 @@ pub trait AppliedHook: Debug + Send + Sync + 'static {
     fn lift(&self, _group: GroupId, _generation: u64, _key: TaskKey) {}
 }
 
-/// The attempts of a task that its state may lack.
+/// The attempts that may have been sent, but are not recorded in the task's stored state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unrecorded {
-    /// One has passed its last look, and its report is not applied yet.
+    /// An attempt has passed its pre-send check, and its result has not been applied yet.
     InFlight,
-    /// Those of fires that were due until this instant, in milliseconds since the Unix epoch.
+    /// Runs that were due up to this time, in milliseconds since the Unix epoch, may have unrecorded attempts.
     DueUntil(u64),
 }

@@ -1,4 +1,4 @@
-//! Whether this node applies its logs, and how long it lets the others stand first in elections.
+//! Lets the health monitor see whether this node is applying its logs, and delay the node's elections.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use crate::raft::groups::Groups;
 /// The progress of all replicas of a node at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ApplyProgress {
-    /// The sum of the applied indexes. Only its changes have a meaning.
+    /// The sum of all replicas' applied log indexes. Only useful for detecting progress between two samples.
     pub applied: u64,
-    /// Some entries wait to be synced or applied.
+    /// Whether any log entries are waiting to be synced or applied.
     pub is_waiting: bool,
 }
 
 impl Groups {
-    /// Does no I/O.
+    /// Returns the combined progress of this node's replicas in applying their logs. Does no I/O.
     pub fn progress(&self) -> ApplyProgress {
         self.iter().fold(ApplyProgress::default(), |sum, group| ApplyProgress {
             applied: sum.applied.wrapping_add(group.applied_index()),
@@ -29,7 +29,8 @@ impl Groups {
             .count()
     }
 
-    /// Each replica that is hosted now waits this much longer before it stands for election. It votes as before.
+    /// Makes each replica that is on this node now wait an extra `delay` before it starts an election. Voting for other
+    /// nodes is unaffected.
     pub fn delay_elections(&self, delay: Duration) {
         for group in self.iter() {
             group.with(|replica| replica.delay_elections(delay));

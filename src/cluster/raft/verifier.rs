@@ -1,5 +1,5 @@
-//! Says when the groups that this node leads are verified: in turn in the background, and at once on demand. Also asks for the
-//! repair of this node's damaged replicas. Run by `node/assemble.rs`.
+//! Schedules the verification of the groups that this node leads: round-robin in the background, and immediately on
+//! demand. Also requests the repair of this node's damaged replicas. Run by `node/assemble.rs`.
 
 use std::time::Duration;
 
@@ -12,13 +12,15 @@ use crate::raft::wire::{CheckPace, RaftRequest};
 use xcron_core::verify::{Integrity, Verified};
 use xcron_types::id::GroupId;
 
-/// Longest wait for the first verification after a start, so that a node that restarts often makes some too.
+/// Longest delay before the first verification after startup, so that a node that restarts often still verifies some
+/// groups.
 const FIRST_PAUSE_MAX: Duration = Duration::from_mins(5);
 /// How often a damaged replica asks its leader for a snapshot.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Groups {
-    /// Verifies each group that this node leads, once for this `run`. Returns the results so far, and how many are still to come.
+    /// Starts or polls the verification with the id `run`, which checks each group that this node leads once. Returns
+    /// the results so far, and the number of groups still pending.
     pub fn verify_on_demand(&self, run: u64) -> (Vec<Verified>, usize) {
         self.0
             .shared
@@ -59,7 +61,8 @@ impl Groups {
         GroupId(u16::try_from(number).expect("below a u16"))
     }
 
-    /// The part of `interval` for one group. A node that leads none yet may soon lead all.
+    /// Returns the pause between two groups' verifications: `interval` divided by the number of groups that this node
+    /// leads. A node that leads none divides by all groups, because it may soon lead them.
     fn share_of(&self, interval: Duration) -> Duration {
         let led = u32::try_from(self.led().count()).ok().filter(|led| *led > 0);
         interval / led.unwrap_or(u32::from(self.count().get()) + 1)

@@ -18,9 +18,10 @@ use xcron_core::verify::{Checked, Integrity, Verified, judge};
 use xcron_types::id::NodeId;
 
 const CALL_DEADLINE: Duration = Duration::from_secs(3);
-/// A replica that lacks more entries is left out, so that the others need not wait for it.
+/// A replica that lags by more than this many log entries is not verified, so that the others need not wait for it.
 const LAG_MAX: u64 = 4_096;
-/// After this many reports in a row without progress, about one a second, a replica counts as not checked.
+/// The leader gives up on a replica's check after this many consecutive polls without progress. There is about one poll
+/// a second.
 const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 
 impl Groups {
@@ -63,12 +64,14 @@ impl Groups {
         None
     }
 
-    /// A verdict that gets lost is found again by the next verification.
+    /// Sends each replica its verification result. Failures are not retried, because the next verification finds the
+    /// same fault.
     async fn send_verdicts(&self, group: &Group, verdicts: &BTreeMap<NodeId, Integrity>) {
         let is_damaged = |node: &NodeId| matches!(verdicts.get(node), Some(Integrity::Damaged(_)));
         let send = async |(node, integrity): (&NodeId, &Integrity)| {
             if *node == self.node() && is_damaged(node) {
-                // The successor gets the whole log first. Otherwise this replica, which may not lead, could refuse it its vote.
+                // A damaged leader transfers its leadership first, which gives the successor the whole log. Otherwise
+                // this replica, which may no longer lead, could refuse to vote for a successor with a shorter log.
                 let voters = group.members().voters();
                 let mut others = voters.into_iter().filter(|voter| !is_damaged(voter));
                 if let Some(to) = others.find(|voter| group.with(|replica| replica.is_in_touch(*voter))) {
@@ -80,7 +83,8 @@ impl Groups {
         join_all(verdicts.iter().map(send)).await;
     }
 
-    /// Sends a request to a replica, which may be this node's own. `None` without an answer.
+    /// Sends a request to the group's replica on `node`, which may be this node. Returns `None` if there is no valid
+    /// response.
     pub(super) async fn ask(&self, group: &Group, node: NodeId, request: RaftRequest) -> Option<RaftAnswer> {
         let request = wire::encode_request(group.id(), &request);
         let answer = if node == self.node() {

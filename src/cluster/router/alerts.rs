@@ -1,4 +1,5 @@
-//! The calls for alerts: rules go to every group, and events to the home of their namespace, which knows how its channels fare.
+//! Routes the requests for alerts. Rules go to every group. Events go to their namespace's home group, which also
+//! tracks the delivery status of the namespace's channels.
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
@@ -18,23 +19,26 @@ use xcron_core::release::Feature;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::GroupId;
 
-/// Rows that are read without a pause.
+/// Number of rows that are read before yielding to other async tasks.
 const ROWS_AT_ONCE: usize = 64;
 const EDIT_RACES_MAX: usize = 4;
 
 /// The API's access to alerts.
 pub trait AlertCalls: Send + Sync + 'static {
-    /// Gives every group the rules of this directory, and returns the groups that may lack them. Their leaders fetch them later.
+    /// Sends the directory's alert rules to every group, and returns the groups that did not confirm. The leaders of
+    /// those groups fetch the rules later.
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>>;
 
-    /// One entry for each rule of the namespace and each of its channels, from the rule's first event on.
+    /// Returns the delivery status for each pair of alert rule and channel in the namespace. A rule appears only after
+    /// its first event.
     fn deliveries<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>>;
 
     /// The unsent messages of a rule, and the latest ones that it has sent.
     fn messages<'a>(&'a self, namespace: &'a str, rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>>;
 }
 
-/// All rows of a kind that begin with `prefix`. Only for kinds with a few rows for each rule or namespace.
+/// Reads all auxiliary rows of type `R` whose keys begin with `prefix`. There is no limit, so use this only for types
+/// with a few rows per rule or namespace.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
     let (mut rows, mut from) = (Vec::new(), Vec::new());
     loop {
@@ -51,7 +55,7 @@ pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<
 }
 
 requests! { |replicas, group|
-    /// Whether its reply was `Done`.
+    /// Proposes an alert operation to a group. The reply says whether the operation took effect.
     ProposeAlert(id: GroupId, op: AlertOp) -> bool {
         wire: ([28, 0], [18, 0], op.feature()),
         to: (Route::Write, id),
@@ -70,17 +74,19 @@ requests! { |replicas, group|
 }
 
 impl Router {
-    /// Whether every node can read the operations on alerts.
+    /// Whether every node runs a release that supports alert operations.
     pub fn supports_alerts(&self) -> bool {
         self.supports(Feature::Alerts)
     }
 
-    /// Has the leader of any group apply an operation. Returns whether its reply was `Done`.
+    /// Proposes an alert operation to the leader of `group`, on whichever node. Returns whether the operation took
+    /// effect.
     pub async fn propose_alert(&self, group: GroupId, op: AlertOp) -> CallResult<bool> {
         self.call(ProposeAlert(group, op)).await
     }
 
-    /// The rules with every edit that was acknowledged before. `None`: the directory's leader has not responded.
+    /// Reads the alert rules, including every edit acknowledged so far. Returns `None` if the directory's leader does
+    /// not respond.
     pub async fn newest_rules(&self) -> Option<RuleSet> {
         Some(RuleSet::of(&self.newest_directory().await?))
     }
@@ -90,7 +96,7 @@ impl AlertCalls for Router {
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>> {
         let (rules, replaces) = (RuleSet::of(directory), None);
         let op = AlertOp::SetRules { rules, replaces };
-        // A group that refuses them has a later version.
+        // A group rejects the rules only if it has a later version, so a rejection counts as a confirmation.
         Box::pin(self.tell_all(move |group| ProposeAlert(group, op.clone())))
     }
 
@@ -134,13 +140,14 @@ fn messages(store: &GroupStore, namespace: &str, rule: &str) -> Result<Vec<KeptM
 }
 
 impl Replicas {
-    /// New rules enter the log as their difference from the group's copy: most of them are other namespaces', and unchanged.
+    /// Proposes an alert operation, and returns whether it took effect. A new rule set is logged as a diff against the
+    /// group's copy, because most rules belong to other namespaces and are unchanged.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         let propose = async |op| Ok::<_, Refusal>(self.propose(group, &Op::Alert(Box::new(op))).await? == Reply::Done);
         if let AlertOp::SetRules { rules, replaces: None } = op
             && group.store().has_started_tracking()
         {
-            // The leader's own loop often proposes the same rules at the same moment.
+            // Retry on a conflict: the leader's background loop often proposes the same rules at the same moment.
             for _ in 0..EDIT_RACES_MAX {
                 let copy: RuleSet = group
                     .store()

@@ -1,4 +1,4 @@
-//! The calls for calendars: each version goes to every group, and the groups know which tasks name a calendar.
+//! Routes the requests for calendars: sends each new version to every group, and counts the tasks that use a calendar.
 
 use std::pin::pin;
 
@@ -17,10 +17,11 @@ use xcron_types::id::GroupId;
 
 /// The API's access to the groups' calendars.
 pub trait CalendarCalls: Send + Sync + 'static {
-    /// Gives every group this version, and returns the groups that may lack it. Their leaders fetch it later.
+    /// Sends a calendar version to every group, and returns the groups that did not confirm. The leaders of those
+    /// groups fetch it later.
     fn spread<'a>(&'a self, update: &'a CalendarUpdate) -> BoxFuture<'a, Vec<GroupId>>;
 
-    /// How many pending tasks name the calendar.
+    /// Counts the pending tasks that use the calendar.
     fn users(&self, id: CalendarId) -> BoxFuture<'_, CallResult<u64>>;
 }
 
@@ -47,7 +48,8 @@ async fn set(Replicas(parts, ..): &Replicas, group: &Group, update: &CalendarUpd
 }
 
 impl Router {
-    /// A group that lacks a calendar may only be behind the directory. Then the write is not refused for good.
+    /// Turns each "unknown calendar" rejection in `results` into a retryable error, unless the directory confirms that
+    /// the calendar does not exist. The task's group may simply not have received the calendar yet.
     pub(super) async fn check_unknown_calendars(&self, requests: &[Request], results: &mut [CallResult<Written>]) {
         let newest = self.newest_directory().await;
         for (request, result) in requests.iter().zip(results) {

@@ -1,4 +1,4 @@
-//! The requests of a continuous backup, of a freeze, and of the review after a restore.
+//! Routes the requests for continuous backups, for freezing the cluster, and for listing overdue runs after a restore.
 
 use std::time::Duration;
 
@@ -21,24 +21,27 @@ use xcron_core::release::Feature;
 use xcron_core::task::Delivery;
 use xcron_types::id::{GroupId, TaskKey};
 
-/// The entries in one read: of a group, and of all.
+/// Maximum bytes of log entries that one read takes from a single group. `READ_BYTES_MAX` limits the total over all
+/// groups.
 const SLICE_BYTES_MAX: usize = 2 << 20;
 const READ_BYTES_MAX: usize = 16 << 20;
 const GROUPS_AT_ONCE: usize = 32;
-/// How long one request waits for a group's callbacks.
+/// How long one freeze request waits for a group's in-flight callbacks to finish.
 const DRAIN_WAIT: Duration = Duration::from_millis(200);
 const OVERDUE_ROWS_MAX: usize = 256;
 
-/// A place in the due index of a group.
+/// A position in a group's due index: the group, the due time in milliseconds, and the task's key.
 pub type OverdueCursor = (GroupId, u64, TaskKey);
-/// Each with its task, its time, and whether it is withheld.
+/// A page of overdue runs, and the cursor of the next page. Each run has its task, its due time in milliseconds, and
+/// whether it is withheld until a person decides, because it may have run before a restore.
 pub type OverdueRuns = (Vec<(TaskId, u64, bool)>, Option<OverdueCursor>);
 
 pub trait ContinuityCalls: Send + Sync {
-    /// The slices after these positions, and the release. A group that does not respond has an empty slice without a digest.
+    /// Reads each group's log entries after its index in `positions`, and the oldest release in the cluster. A group
+    /// that does not respond gets an empty slice without a digest.
     fn read_logs<'r>(&'r self, positions: &'r [u64]) -> BoxFuture<'r, CallResult<LogRead>>;
 
-    /// Freezes or unfreezes every group. Returns how many are still draining.
+    /// Freezes or unfreezes every group. Returns the number of groups that are still waiting for in-flight callbacks.
     fn freeze(&self, is_frozen: bool) -> BoxFuture<'_, CallResult<u32>>;
 
     fn overdue(&self, from: OverdueCursor, restored: Restored) -> BoxFuture<'_, CallResult<OverdueRuns>>;
@@ -139,7 +142,7 @@ impl ContinuityCalls for Router {
                 .collect();
             let (share, mut bytes) = (READ_BYTES_MAX / asked.len(), 0);
             let requests = asked.into_iter().map(|(group, after)| ReadLog(group, after, share));
-            // One entry can exceed its group's share.
+            // Check the total too, because a single entry can exceed its group's share of the byte limit.
             let gather = |group, slice: LogSlice| {
                 if let Some(place) = count.position(group).filter(|_| bytes < READ_BYTES_MAX) {
                     bytes += slice.entries.iter().map(bytes::Bytes::len).sum::<usize>();

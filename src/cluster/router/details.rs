@@ -11,29 +11,31 @@ use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFi
 use xcron_types::limits::{HISTORY_DETAIL_BYTES_MAX, HISTORY_PAGE_OUTCOMES};
 use xcron_types::tasks::Fired;
 
-/// The `before` of the first page.
+/// The value of the `before` cursor that requests the first page of a history, with the newest runs.
 pub const NEWEST: u64 = u64::MAX;
 
-/// When a task was deleted, in milliseconds since the Unix epoch, and what the delete has found.
+/// When a task was deleted, in milliseconds since the Unix epoch, and whether its callback had been sent by then, if
+/// that was recorded.
 pub type DeletedAt = (u64, Option<Fired>);
 
-/// A page of a task's history. Sent between nodes: frozen.
+/// A page of a task's history. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     pub ended: Fires,
-    /// Newest first, and only on the first page.
+    /// The runs in progress, newest first. Empty on all pages but the first.
     pub open: Vec<OpenFire>,
-    /// Each with the end of its attempt, since the runs of two revisions can share a key.
+    /// The responses and job reports of attempts. The `u64` is the attempt's end time, which is needed because runs of
+    /// two revisions can share an `AttemptKey`.
     details: Vec<(AttemptKey, u64, AttemptDetail)>,
 }
 
-/// A run that has had an attempt, and has no outcome. Sent between nodes: frozen.
+/// A run that has had an attempt, but has no outcome yet. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFire {
     pub live: LiveFire,
-    /// The revision in its `webhook-id`.
+    /// The task revision that is part of the run's `webhook-id`.
     pub revision: u32,
-    /// Its newest attempts, oldest first.
+    /// The run's most recent attempts, oldest first.
     #[serde(serialize_with = "send_attempts", deserialize_with = "receive_attempts")]
     pub attempts: Vec<AttemptRecord>,
 }
@@ -54,7 +56,8 @@ impl History {
         found.map(|(.., detail)| detail)
     }
 
-    /// Completes the finished runs below `before` with the task's `state` and its `stored` details. The page may become shorter.
+    /// Builds a history page from the finished runs before the cursor `before`, adding the runs in progress from
+    /// `state` and the `stored` attempt details. The page is cut short if the details reach their size limit.
     pub(super) fn new(
         mut ended: Fires,
         state: &TaskState,
@@ -105,7 +108,7 @@ fn key_of(attempt: &AttemptRecord) -> AttemptKey {
 
 fn open_fires(state: &TaskState) -> Vec<OpenFire> {
     let open = |live: &LiveFire| {
-        // The attempts until an outcome of the same due time are those of an earlier revision.
+        // If this due time already has an outcome, the attempts up to that outcome belong to an earlier revision's run.
         let earlier = state.outcomes.iter().rfind(|outcome| outcome.fire == live.fire);
         let is_own = |attempt: &&AttemptRecord| {
             attempt.fire == live.fire && earlier.is_none_or(|outcome| attempt.at_ms > outcome.at_ms)
@@ -120,7 +123,7 @@ fn open_fires(state: &TaskState) -> Vec<OpenFire> {
     started.rev().map(open).collect()
 }
 
-/// Hands a task's details to its attempts, newest run first.
+/// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
 struct Pool<'a> {
     state: &'a TaskState,
     stored: Vec<(AttemptKey, AttemptDetail)>,
@@ -128,7 +131,7 @@ struct Pool<'a> {
 }
 
 impl Pool<'_> {
-    /// The latest heartbeat of a running job is in the state.
+    /// Adds each running job's latest heartbeat, which is kept in the task's state instead of with the stored details.
     fn add_heartbeats(&mut self) {
         for (live, job) in self.state.running_jobs() {
             let key = AttemptKey {
@@ -147,14 +150,14 @@ impl Pool<'_> {
         }
     }
 
-    /// Takes the details of one run. An attempt that is known only by its job's reports is added to `attempts`: the leader that made it
-    /// has died before it could record the response.
+    /// Moves the details of one run from `stored` to `taken`. An attempt that is known only from its job's reports is
+    /// added to `attempts`; this happens when the leader died before it could record the response.
     fn take(&mut self, fire: FireKey, attempts: &mut Vec<AttemptRecord>) {
         for (key, detail) in self.stored.extract_if(.., |(key, _)| key.fire == fire) {
             let own = attempts.iter().rfind(|attempt| attempt.number == key.number).copied();
             let newest = self.state.attempts.iter().rfind(|attempt| key_of(attempt) == key);
             if newest.is_some_and(|newest| own.is_none_or(|own| own.at_ms != newest.at_ms)) {
-                // It belongs to another run of this due time.
+                // This detail belongs to another run with the same due time.
                 continue;
             }
             let report = detail.report.as_ref().or(detail.late_report.as_ref());

@@ -1,4 +1,4 @@
-//! Finds what serves an encoded request.
+//! Dispatches an encoded request to its handler.
 
 use bytes::Bytes;
 
@@ -33,7 +33,8 @@ impl Replicas {
         served.unwrap_or_else(|refusal| wire::REFUSED.encode(&refusal))
     }
 
-    /// Boxed, so that callers in other crates do not compile it again.
+    /// Decodes and handles a request, and returns the encoded reply. The future is boxed, so that callers in other
+    /// crates do not compile it again.
     pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
         Box::pin(async move {
             if let Some(request) = wire::WRITE.decode(message) {

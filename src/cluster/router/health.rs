@@ -26,22 +26,24 @@ use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId};
 
-/// An index is read for a report if it has up to about this many tasks in the whole cluster.
+/// A health report reads an index directly if it has up to about this many tasks in the whole cluster. For a larger
+/// index it uses the latest background scan.
 const FRESH_TASKS: usize = 2_048;
-/// The namespaces of a group that are checked for a missing alert rule.
+/// Maximum number of namespaces per group that are checked for a missing alert rule.
 const NAMESPACES_MAX: usize = 128;
-/// Groups that have not responded by then are reported as unknown.
+/// How long the health report waits for the groups. Groups that have not responded are reported as unknown.
 const DEADLINE: Duration = Duration::from_secs(3);
 
 /// The API's access to unfinished work.
 pub trait HealthCalls: Send + Sync + 'static {
-    /// The unfinished work of one namespace, or of all.
+    /// Collects the overdue and failed work of the namespace `only`, or of all namespaces if it is `None`.
     fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport>;
 
     /// Closes the namespace's failures whose tasks have expired, and returns their number.
     fn resolve_expired<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<u64>>;
 
-    /// The cluster state, as this node knows it, that decides whether a single task is overdue.
+    /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
+    /// loaded the directory.
     fn surroundings(&self, now_ms: u64) -> Option<Surroundings>;
 }
 
@@ -52,12 +54,13 @@ pub struct WorkReport {
     pub findings: Vec<HealthFinding>,
     /// The namespaces that have pending tasks.
     pub namespaces: BTreeSet<String>,
-    /// The groups that have not responded, or whose new leader is still counting.
+    /// Number of groups that have not responded, or whose new leader is still counting.
     pub unknown_groups: usize,
 }
 
 requests! { |replicas, group|
-    /// Sent during a rolling upgrade too: an older leader refuses it, and only its groups are then unknown.
+    /// Reads a group's [`WorkReport`] as JSON. Also sent during a rolling upgrade: a leader on an older release rejects
+    /// it, and only that leader's groups are reported as unknown.
     ReadWork(id: GroupId, only: Option<String>) -> String {
         wire: ([28, 3], [18, 3], Feature::Alerts),
         to: (Route::Leader, id),
@@ -184,7 +187,8 @@ impl Replicas {
         })
     }
 
-    /// A restore with fewer groups can leave several rows for one namespace.
+    /// Resolves the namespace's failures of expired tasks in one group, and returns their number. There can be several
+    /// rows for one namespace after a restore into fewer groups.
     async fn close_expired(&self, group: &Group, namespace: &str) -> Result<u64, Refusal> {
         unless_frozen(group)?;
         let mut total = 0;
@@ -199,7 +203,8 @@ impl Replicas {
     }
 }
 
-/// Reads up to `limit` of the tasks that a pass has named again, so that a fix shows at once however long the next pass takes.
+/// Updates the findings of a background scan by rereading up to `limit` of their tasks, so that a fix shows immediately
+/// instead of after the next scan.
 async fn refresh(
     store: &GroupStore,
     around: &Surroundings,
@@ -228,7 +233,7 @@ fn namespaces(store: &GroupStore, only: Option<&str>) -> Result<BTreeSet<String>
         let rows = store.with_ids_bounded("", &from, 1)?;
         if let Some(id) = rows.found.into_iter().next().map(|(id, _)| id).or(rows.stopped_at) {
             let name = id.split(|byte| *byte == b'/').next().unwrap_or_default();
-            // "0" follows the "/" that ends the namespace.
+            // Skip to the next namespace: in ASCII, "0" comes right after the "/" that ends a namespace's name.
             next = Some([name, b"0"].concat());
             names.push(String::from_utf8_lossy(name).into_owned());
         }

@@ -17,12 +17,13 @@ use xcron_core::task::{StoredReport, Task};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 
-/// The long jobs of the cluster. After a success the change is durable.
+/// The API's operations on long jobs. A change is durable once its call has succeeded.
 pub trait JobCalls: Send + Sync + 'static {
-    /// Does what a report asks for. The leader sets its time. Repeating it is safe.
+    /// Records a job's heartbeat or outcome. The leader sets the report's timestamp. Safe to retry.
     fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>>;
 
-    /// The same with a claim. `None`: nothing was done, because the cluster cannot take claims or doubts yet.
+    /// Like [`Self::report`], but the sender may claim the job or mark its result as in doubt. Returns `None`, and
+    /// changes nothing, if the cluster does not support that yet.
     fn report_by(
         &self,
         _sender: ReportSender,
@@ -32,7 +33,7 @@ pub trait JobCalls: Send + Sync + 'static {
         Box::pin(async { Ok(None) })
     }
 
-    /// Gives every group a leadership with at least this generation.
+    /// Raises the leader generation of every group to at least the given value.
     fn raise_generations(&self, _least: u64) -> BoxFuture<'_, CallResult<()>> {
         Box::pin(async { Err(Failed::Unknown) })
     }
@@ -40,29 +41,31 @@ pub trait JobCalls: Send + Sync + 'static {
     /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
     fn cancel(&self, request: CancelRuns) -> BoxFuture<'_, CallResult<Option<u32>>>;
 
-    /// About when the cluster was restored from a backup, in milliseconds since the Unix epoch; 0 if it never was.
+    /// Returns the approximate time at which the cluster was restored from a backup, in milliseconds since the Unix
+    /// epoch, or 0 if it never was.
     fn restored_ms(&self) -> u64 {
         0
     }
 }
 
-/// What a leader needs from the firing to end jobs, and to explain a task.
+/// Services of the task-running layer that a leader needs to finish long jobs and to explain a task's status.
 pub trait JobHost: Send + Sync + 'static {
     fn defaults(&self, group: &Group) -> JobDefaults;
 
-    /// At most `bytes_max` of a report's text, without the secrets of this task.
+    /// Removes the task's secrets from the text of a job report, and truncates it to `bytes_max`.
     fn redact(&self, task: &Task, text: &str, bytes_max: usize) -> String;
 
-    /// Counts, logs and announces an operation that has taken effect.
+    /// Updates metrics, writes log lines and publishes events for a job operation that has taken effect.
     fn recorded(&self, group: &Group, op: &JobOp);
 
-    /// When and why a connection that was opened in advance for this flow has failed, unless its target has been reached since.
+    /// Returns when and why pre-connecting to the flow's target failed. Returns `None` if it has not failed, or if the
+    /// target has been reached since.
     fn unreachable(&self, _flow: Target) -> Option<(u64, Reason)> {
         None
     }
 }
 
-/// For tests of replicas without the firing.
+/// A stub for testing replicas without the task-running layer.
 #[cfg(test)]
 impl JobHost for JobDefaults {
     fn defaults(&self, _: &Group) -> JobDefaults {
@@ -76,17 +79,17 @@ impl JobHost for JobDefaults {
     fn recorded(&self, _: &Group, _: &JobOp) {}
 }
 
-/// Sent between nodes: frozen.
+/// A request to cancel one or all open runs of a task. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelRuns {
     pub id: TaskId,
-    /// Identifies the request: a repetition has the same key.
+    /// The idempotency key: a retry of the request has the same value.
     pub key: u128,
-    /// `None`: all runs that are running or waiting for a retry.
+    /// The run to cancel. `None` cancels all runs that are running or waiting for a retry.
     pub fire: Option<FireId>,
 }
 
-/// Sent between nodes: append-only.
+/// A leader's reply to a request about long jobs. Sent between nodes, so variants may only be appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum JobsReply {
     Reported {
@@ -94,12 +97,12 @@ pub(super) enum JobsReply {
         late: bool,
     },
     Cancelled(Option<u32>),
-    /// To the winner of a claim.
+    /// The sender has won the claim on the job, and gets `fence` as its fencing token.
     Fenced {
         late: bool,
         fence: u64,
     },
-    /// The group cannot take claims or doubts yet.
+    /// Nothing was done, because the group does not support claims or in-doubt reports until every node is upgraded.
     Untracked,
     Raised,
 }

@@ -1,4 +1,5 @@
-//! The requests for periods: a task's ledger, a child's question to its parent, and the check of new parents.
+//! Routes the requests for periods: reading a task's ledger, asking whether a parent task has closed its periods, and
+//! validating the parents in `needs`.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -27,11 +28,11 @@ use xcron_types::json::JsonMembers;
 use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
 
-/// The retired ledgers in one reply. Each takes up to 40 KB.
+/// Maximum number of retired ledgers in one reply. Each takes up to 40 KB.
 const LEDGERS_AT_ONCE: usize = 32;
 
 requests! { |replicas, group|
-    /// The query and the page are JSON, so that they can get new fields.
+    /// Lists a page of a task's periods. The query and the reply are JSON, so that they can gain fields.
     ListPeriods(id: TaskId, query: String) -> String {
         wire: ([30, 0], [22, 0], Feature::Periods),
         to: (Route::Linearizable, id.key()),
@@ -48,7 +49,8 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: group.store().state(id.key())?.as_ref().map(encode_state),
     }
-    /// The ledgers with this label of the index as JSON, and the row at which the group has more.
+    /// Lists the retired ledgers that are indexed under `label`. The reply has the ledgers as JSON, and the cursor to
+    /// continue from if the group has more.
     ListRetired(id: GroupId, label: u64, from: Vec<u8>, limit: usize) -> (String, Option<Vec<u8>>) {
         wire: ([30, 3], [22, 3], Feature::Ledgers),
         to: (Route::Linearizable, id),
@@ -98,7 +100,8 @@ pub fn answer_as_parent(store: &GroupStore, question: &Question) -> Result<Optio
     Ok(question.answer(task.as_ref().zip(state.as_ref())))
 }
 
-/// The parents that a write gives its task, if it gives it `period`.
+/// Returns the parent tasks (`needs`) that a write sets. Returns `None` for a definition without `period`, and for any
+/// other write that sets no parents.
 fn parents_in(request: &Request) -> Option<Vec<String>> {
     match request.intent.bare() {
         Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..) => Some(new.period.as_ref()?.needs.clone()),
@@ -113,7 +116,8 @@ fn parents_in(request: &Request) -> Option<Vec<String>> {
     }
 }
 
-/// An export has its tasks in any order, so those of an import are not checked.
+/// Whether a write names parent tasks that must be validated. Imports are exempt, because an export may list a child
+/// before its parent.
 pub(super) fn has_needs(request: &Request) -> bool {
     let is_imported = matches!(request.intent.bare(), Intent::Create(new) | Intent::Put(new, _) if new.period.as_ref().is_some_and(|rule| rule.is_imported()));
     !is_imported && parents_in(request).is_some_and(|parents| !parents.is_empty())
@@ -136,7 +140,8 @@ impl Router {
             .map_err(|_| Failed::Unknown)
     }
 
-    /// The list is empty beside a node of an older release, because no ledger is retired until every node can read one.
+    /// Lists a page of retired ledgers, with the cursor of the next page. The list is empty while a node runs an older
+    /// release, because no ledger is retired until every node can read one.
     pub(super) async fn retired_ledgers(
         &self,
         namespace: Option<Namespace>,
@@ -167,12 +172,14 @@ impl Router {
         serde_json::from_str(&self.call(ListPeriods(id, query)).await?).map_err(|_| Failed::Unknown)
     }
 
-    /// `None` if the parent's group has not responded.
+    /// Asks whether a parent task has closed a range of periods. Returns `Some(None)` if it has, `Some(Some(_))` with
+    /// the obstacle if it has not, and `None` if its group does not respond.
     pub fn ask_parent(&self, question: Question) -> BoxFuture<'_, Option<Option<Unmet>>> {
         Box::pin(async { self.call(AskParent(question)).await.ok() })
     }
 
-    /// The result for each write. They may name each other, and no task is read twice.
+    /// Validates the parent tasks of each write, and returns one result per write. A parent may be another write of the
+    /// same batch. Each ancestor is read only once.
     pub(super) async fn check_all_needs(&self, requests: &[Request]) -> Vec<CallResult<()>> {
         let written = requests
             .iter()
@@ -193,7 +200,7 @@ impl Router {
         request: &Request,
         known: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
     ) -> CallResult<()> {
-        // A task whose parent was deleted can still be edited.
+        // Check only newly added parents, so that a task whose parent was deleted can still be edited.
         let old = if matches!(request.intent, Intent::Create(_)) {
             None
         } else {

@@ -25,7 +25,8 @@ requests! { |replicas, group|
         to: (Route::Nearest, id.key()),
         serve: look_up(group, id)?.map(SentTask),
     }
-    /// Those that exist, and how many of the keys were read. The others did not fit.
+    /// Reads several tasks of a group. The reply has the tasks that exist, and how many of `keys` were processed before
+    /// the reply was full.
     ReadTasks(id: GroupId, keys: Vec<TaskKey>) -> (Vec<SentTask>, usize) {
         wire: ([5], [5], Feature::Base),
         to: (Route::Newest, id),

@@ -25,19 +25,20 @@ pub(super) trait GroupRequest {
 /// Which replica serves a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// The leader. Without a response the result is unknown, and the request is repeated: it must be idempotent.
+    /// Served by the leader. The request must be idempotent, because it is retried when no response arrives.
     Write,
-    /// The leader, once it has applied everything that was acknowledged before.
+    /// Served by the leader, once it has applied every write that was acknowledged before.
     Linearizable,
-    /// The leader, at once.
+    /// Served by the leader immediately, without a read barrier.
     Leader,
-    /// The leader if one is known, else any replica.
+    /// Served by the leader if one is known, and otherwise by any replica.
     Newest,
-    /// This node's replica if it has one, else any.
+    /// Served by this node's replica if there is one, and otherwise by any replica.
     Nearest,
 }
 
-/// An encoded request. From here on nothing is generic, so the code is compiled once.
+/// An encoded request with its routing information. The type is not generic, so the code that sends requests is
+/// compiled only once.
 pub(super) struct Outgoing {
     pub(super) message: Bytes,
     pub(super) feature: Feature,
@@ -45,11 +46,11 @@ pub(super) struct Outgoing {
     pub(super) group: GroupId,
 }
 
-/// The tag of a request, and what serves it.
+/// A request's wire tag, and the function that handles the request.
 pub(super) type Handler = (&'static [u8], Serve);
 type Serve = for<'a> fn(&'a Replicas, &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>>;
 
-/// What names a group.
+/// A value that determines which group a request goes to: a group id or a task key.
 pub(super) trait Home {
     fn group(&self, groups: &Groups) -> GroupId;
 }
@@ -67,7 +68,8 @@ impl Home for TaskKey {
 }
 
 impl Replicas {
-    /// This node's replica, if it may serve the route.
+    /// Returns this node's replica of the group, if it may serve a request with this route. Waits for a read barrier if
+    /// the route is linearizable.
     pub(super) fn serving(&self, route: Route, id: GroupId) -> BoxFuture<'_, Result<Group, Refusal>> {
         Box::pin(async move {
             if matches!(route, Route::Newest | Route::Nearest) {
@@ -86,11 +88,13 @@ pub(super) fn undecodable() -> Refusal {
     Refusal::Failed("another node cannot decode the request".to_owned())
 }
 
-/// Declares requests, and `HANDLERS` for them. The expressions see references to a request's fields.
+/// Declares request types, and a `HANDLERS` table for them. Inside the expressions, a request's fields are available as
+/// references.
 ///
-/// - `wire`: its tag, the [`Codec`] of its reply, and the [`Feature`] that a node needs to decode it.
-/// - `to`: its [`Route`] and its [`Home`].
-/// - `serve`: its reply. This may await, and use the two names at the top: the node's [`Replicas`], and the replica of the group.
+/// - `wire`: the request's tag, the [`Codec`] of its reply, and the [`Feature`] that a node needs to decode it.
+/// - `to`: the request's [`Route`] and its [`Home`].
+/// - `serve`: computes the reply. It may await, and use the two names at the top: the node's [`Replicas`], and the
+///   replica of the group.
 macro_rules! requests {
     (|$replicas:ident, $group:ident| $(
         $(#[$about:meta])*

@@ -23,9 +23,9 @@ use xcron_types::id::TaskId;
 
 pub use prune::halve_runs;
 
-/// The runs of all tasks. The results may lack the latest changes.
+/// Lists and counts runs across tasks. The results may be slightly stale.
 pub trait RunCalls: Send + Sync + 'static {
-    /// Up to `limit` runs from the position `from` on. The first position is empty.
+    /// Lists up to `limit` runs, starting at the cursor `from`. Pass an empty cursor for the first page.
     fn list_runs<'r>(
         &'r self,
         selection: &'r RunSelection,
@@ -36,7 +36,7 @@ pub trait RunCalls: Send + Sync + 'static {
     fn count_runs<'r>(&'r self, period: &'r Period) -> BoxFuture<'r, CallResult<RunCounts>>;
 }
 
-/// Which runs are listed. Sent between nodes, and page tokens depend on its `Debug` output: frozen.
+/// The filter of a list of runs. Frozen, because it is sent between nodes and page tokens depend on its `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunSelection {
     pub namespace: String,
@@ -45,59 +45,60 @@ pub struct RunSelection {
     /// The hashes of the labels that the task must have.
     pub labels: Vec<u64>,
     pub target: Option<Target>,
-    /// Limits the end of a finished run, and the due time of any other. In milliseconds since the Unix epoch.
+    /// Start of the time range, in milliseconds since the Unix epoch. The range applies to the end time of a finished
+    /// run, and to the due time of any other.
     pub since_ms: u64,
     pub until_ms: u64,
 }
 
-/// Sent between nodes: append-only.
+/// The status of the runs to list. Sent between nodes, so variants may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunKind {
-    /// With this verdict, or with any.
+    /// Finished runs with this verdict, or with any verdict if it is `None`.
     Finished(Option<Verdict>),
     Running,
     Retrying,
 }
 
-/// Sent between nodes: frozen.
+/// One entry in a list of runs. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedRun {
-    /// Sorts the runs of all groups.
+    /// The run's sort key, by which the results of all groups are merged.
     pub position: Vec<u8>,
     pub summary: RunSummary,
     pub stage: RunStage,
 }
 
-/// Sent between nodes: append-only.
+/// Whether a listed run has finished or is in progress. Sent between nodes, so variants may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunStage {
     Finished(Outcome),
     InProgress {
         live: LiveFire,
-        /// The revision in its `webhook-id`.
+        /// The task revision that is part of the run's `webhook-id`.
         revision: u32,
-        /// Of a long job, in millionths.
+        /// The progress that a long job has reported, in millionths.
         progress: Option<u32>,
     },
 }
 
-/// The runs from some position on, of one group or of several. Sent between nodes: frozen.
+/// A page of runs from one or more groups. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundRuns {
     pub runs: Vec<ListedRun>,
-    /// Nothing is known from this position on. `None`: there are no further runs.
+    /// The cursor of the first position that has not been read. `None` means that there are no further runs.
     pub next: Option<Vec<u8>>,
-    /// Runs that ended before this instant were removed; 0 if none.
+    /// Runs that ended before this time have been pruned from the list. 0 means that none were pruned.
     pub truncated_ms: u64,
 }
 
 impl FoundRuns {
-    /// Notes that runs from this position on may be missing.
+    /// Moves `next` back to `position` if that is earlier, because runs from there on may be missing.
     pub(super) fn stop_at(&mut self, position: Option<Vec<u8>>) {
         self.next = self.next.take().into_iter().chain(position).min();
     }
 
-    /// Sorts the runs, and keeps the first `limit` of those before which none is missing.
+    /// Sorts the runs and keeps at most `limit`. Also drops the runs at or after `next`, so that the page has no gaps.
     pub(super) fn cut(&mut self, limit: usize) {
         self.runs
             .sort_unstable_by(|one, other| one.position.cmp(&other.position));
@@ -114,7 +115,8 @@ pub struct RunList {
     pub missing: Vec<Missing>,
 }
 
-/// Which outcomes are counted. All numbers are whole minutes, in milliseconds. Sent between nodes: frozen.
+/// The namespace, time range and bucket size for counting outcomes. All times are in milliseconds, and are multiples of
+/// a minute. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
     pub namespace: String,
@@ -123,7 +125,7 @@ pub struct Period {
     pub step_ms: u64,
 }
 
-/// The counts of the steps that have outcomes, by the start of the step.
+/// Outcome counts, keyed by the start time of their bucket. Empty buckets are omitted.
 pub type Buckets = BTreeMap<u64, ByVerdict>;
 
 pub(super) fn add_counts(buckets: &mut Buckets, at_ms: u64, counts: ByVerdict) {
@@ -138,12 +140,12 @@ pub struct RunCounts {
     pub missing: Vec<Missing>,
 }
 
-/// Asks one group for runs. Sent between nodes: frozen.
+/// Asks one group for a page of runs. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RunsOf {
     pub(super) selection: RunSelection,
     pub(super) from: Vec<u8>,
     pub(super) limit: usize,
-    /// The most rows of each list that are read to find them.
+    /// Maximum number of rows to scan in each stored list while looking for matching runs.
     pub(super) rows: usize,
 }

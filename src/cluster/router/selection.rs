@@ -1,8 +1,8 @@
-//! Reads what a list wants of one namespace in one group, without walking the tasks of other namespaces.
+//! Lists one namespace's tasks in one group, without scanning all tasks of other namespaces.
 //!
-//! The due index and most facets are shared by all namespaces; only the index of ids has each one's tasks together. So a namespace with
-//! few tasks in the group is read from its ids and sorted here. A larger one is read from the shared index, where its tasks are frequent.
-//! See doc/decisions/046-lists.md.
+//! The due index and most secondary indexes (facets) are shared by all namespaces; only the id index keeps a
+//! namespace's tasks together. So a namespace with few tasks in the group is read from the id index and sorted in
+//! memory. A larger one is read from the shared index, where its tasks are frequent. See doc/decisions/046-lists.md.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,25 +19,28 @@ use xcron_storage::store::{GroupStore, Scanned, StoreError, key};
 use xcron_types::id::{DEFAULT, GroupId, TaskId, TaskKey};
 use xcron_types::limits::{LIST_OWN_TASKS_MAX, LIST_TASKS_MAX};
 
-/// The rows that each way may take, in turn. Neither size is known beforehand, so the work follows the smaller one.
+/// Row budgets of successive rounds. Each round tries the namespace's id index and then the shared index. Neither size
+/// is known in advance, so growing budgets keep the work close to that of the cheaper one.
 const ROUNDS: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
-/// An index with at most so many rows in the group is read first, unless the namespace has no more tasks there.
+/// A shared index with at most this many rows in the group is read first, unless the namespace has just as few tasks
+/// there.
 const FEW_ROWS: usize = 32;
-/// After so many states other work has its turn: this runs on the threads that send heartbeats.
+/// Number of task states that are read before yielding, because this code shares its threads with Raft heartbeats.
 const STATES_PER_TURN: usize = 128;
 
-/// Asks for tasks of a namespace, in the order of their rows. Sent between nodes: frozen.
+/// Asks one group for a page of a namespace's tasks, in storage order. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PageOf {
     pub(super) group: GroupId,
     pub(super) namespace: String,
-    /// Only the tasks that have it.
+    /// If set, only tasks with this secondary index entry, such as a label, are listed.
     pub(super) facet: Option<Facet>,
     pub(super) from: Vec<u8>,
     pub(super) is_linearizable: bool,
 }
 
-/// Asks for positions of a namespace's tasks in time. Sent between nodes: frozen.
+/// Asks one group for the next due times or the failure times of a namespace's tasks, in time order. Sent between
+/// nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PlacesOf {
     pub(super) group: GroupId,
@@ -48,23 +51,25 @@ pub(super) struct PlacesOf {
     pub(super) limit: usize,
 }
 
-/// Which instants of tasks are listed. Sent between nodes: append-only.
+/// The timestamp by which tasks are listed. Sent between nodes, so variants may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Timeline {
-    /// The start of the next fire.
+    /// The start time of each task's next run.
     Dues,
-    /// The ends of failed fires.
+    /// The end times of failed runs.
     Failures,
 }
 
-/// The best index of a node that cannot be asked for one namespace. `None`: all tasks are read, as they are by a linearizable read.
+/// Chooses the index to scan when a node of an older release cannot filter by namespace. `None` means scanning all
+/// tasks, which a linearizable read always does.
 pub(super) fn shared_index(namespace: &str, facet: Option<Facet>, consistency: Consistency) -> Option<Facet> {
     facet
         .or(facet_of(namespace))
         .filter(|_| consistency == Consistency::Stale)
 }
 
-/// The facet of all tasks of a namespace. Those of `default` have none.
+/// Returns the secondary index entry that all tasks of a namespace have. Returns `None` for the `default` namespace,
+/// which is not indexed.
 fn facet_of(namespace: &str) -> Option<Facet> {
     (namespace != DEFAULT).then(|| Facet::Label(secondary_index::namespace(namespace)))
 }
@@ -84,7 +89,8 @@ fn own_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Opt
     Ok(is_all.then(|| found.into_iter().map(|(_, key)| key).collect()))
 }
 
-/// The state of the `number`th task of a series.
+/// Reads a task's state inside a loop. `number` is the loop index, which is used to yield to other async tasks at
+/// regular intervals.
 async fn state_of(store: &GroupStore, number: usize, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
     if (number + 1).is_multiple_of(STATES_PER_TURN) {
         tokio::task::yield_now().await;
@@ -96,7 +102,7 @@ fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError
     Ok(own_keys(store, namespace, FEW_ROWS)?.is_some())
 }
 
-/// Wanted rows, and the row where the search continues.
+/// The matching rows, and the cursor at which the scan continues (`None` at the end).
 type Found = (Vec<TaskRow>, Option<Vec<u8>>);
 
 impl PageOf {
@@ -122,7 +128,8 @@ impl PageOf {
         Rows::of_states(store, Vec::new(), Some(from))
     }
 
-    /// All tasks with the facet, if it is rare.
+    /// Returns the keys of all tasks with the requested facet, if there are at most `FEW_ROWS`. Returns `None` if this
+    /// shortcut does not apply.
     fn few_keys(&self, store: &GroupStore) -> Result<Option<Vec<TaskKey>>, StoreError> {
         let Some(facet) = self.facet else { return Ok(None) };
         if has_few_tasks(store, &self.namespace)? {
@@ -137,7 +144,8 @@ impl PageOf {
         is_in(state, &self.namespace) && (self.facet).is_none_or(|facet| facets_of(state).any(|own| own == facet))
     }
 
-    /// Looks at `rows` rows of the best index that has any, or else of the states.
+    /// Scans up to `rows` rows for matching tasks. Uses the requested facet's index if there is one, else the
+    /// namespace's, else the table of all task states.
     async fn shared(&self, store: &GroupStore, from: &[u8], rows: usize) -> Result<Found, StoreError> {
         for facet in [self.facet, facet_of(&self.namespace)].into_iter().flatten() {
             if let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows + 1)? {
@@ -151,7 +159,8 @@ impl PageOf {
         Ok((states, next))
     }
 
-    /// The wanted ones of these tasks, as many as a page can have. `next` is the row behind them.
+    /// Reads the tasks in `keys`, and returns those that match, up to a full page. `next` is the cursor to return if
+    /// all keys were read.
     async fn among(&self, store: &GroupStore, keys: Vec<TaskKey>, next: Option<Vec<u8>>) -> Result<Found, StoreError> {
         let mut wanted = Vec::new();
         for (number, key) in keys.into_iter().enumerate() {
@@ -168,14 +177,14 @@ impl PageOf {
 impl PlacesOf {
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
         let (limit, mut dues, mut from) = (self.limit.min(LIST_TASKS_MAX), Vec::new(), self.from);
-        // Most groups have no failures.
+        // Return early if the failure index is empty, as it is in most groups.
         if self.timeline == Timeline::Failures
             && !has_few_tasks(store, &self.namespace)?
             && self.shared(store, from, 1)? == (Vec::new(), None)
         {
             return Ok(Dues::default());
         }
-        // Where one namespace has nearly all tasks, the first rows of the index are the answer.
+        // Start with a small scan: if the namespace owns nearly all tasks, the first rows of the index fill the page.
         for rows in [ROUNDS[0].min(limit + 1), ROUNDS[0], ROUNDS[1]] {
             if let Some(keys) = own_keys(store, &self.namespace, rows)? {
                 dues.extend(self.own(store, keys, from).await?);
@@ -204,7 +213,7 @@ impl PlacesOf {
         Ok(Dues { dues, known_to })
     }
 
-    /// All positions of these tasks from `from` on, in order.
+    /// Reads the given tasks, and returns their sorted positions on the timeline, starting at `from`.
     async fn own(&self, store: &GroupStore, keys: Vec<TaskKey>, from: DueCursor) -> Result<Vec<DueCursor>, StoreError> {
         let mut places = Vec::new();
         for (number, key) in keys.into_iter().enumerate() {
@@ -228,7 +237,8 @@ impl PlacesOf {
         Ok(places)
     }
 
-    /// The positions of all namespaces in `rows` rows of the index, and the position behind them.
+    /// Scans up to `rows` rows of the timeline's index, which covers all namespaces. Returns their positions, and the
+    /// cursor to continue from.
     fn shared(
         &self,
         store: &GroupStore,

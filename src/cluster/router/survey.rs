@@ -1,8 +1,8 @@
 //! Finds the unfinished work of a group without reading its pending timers.
 //!
-//! A task with unfinished work is in at least one [`WorkIndex`]. Leaders pass through these indexes in bounded steps
-//! (`fire/features/alerts/overdue.rs`), and leave the results in [`Surveys`]. A health report reads a short index itself, and takes the
-//! latest pass for a long one.
+//! A task with unfinished work is in at least one [`WorkIndex`]. Leaders scan these indexes in the background, in
+//! bounded steps (`fire/features/alerts/overdue.rs`), and leave the results in [`Surveys`]. A health report reads a
+//! short index directly, and uses the latest background scan for a long one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +30,7 @@ pub enum WorkIndex {
     Due,
 }
 
-/// Where a pass through an index goes on. The default is its start.
+/// The cursor of a scan through a [`WorkIndex`]. The default value is the start of the index.
 #[derive(Clone, Debug, Default)]
 pub struct IndexPosition {
     facet: Vec<u8>,
@@ -42,13 +42,13 @@ pub struct IndexPosition {
 #[non_exhaustive]
 pub struct WorkCandidate {
     pub key: TaskKey,
-    /// The instant and the flow of its entry, if it comes from the due index.
+    /// The time and flow of the task's due index entry. `None` if the task was found through another index.
     pub timer: Option<(u64, Target)>,
 }
 
 impl WorkIndex {
-    /// A task that is in several of these is counted in the first. All tasks with `period` are read, because a skipped due time
-    /// leaves a period owed without any change to the task.
+    /// All indexes to scan. A task that is in several is counted only in the first. Every task with `period` is read,
+    /// because a skipped due time leaves a period unfinished without changing the task.
     pub const ALL: [Self; 7] = [
         Self::Facet(Facet::Label(WITH_UNFINISHED_PERIOD)),
         Self::Facet(Facet::Label(WITH_PERIOD)),
@@ -59,7 +59,8 @@ impl WorkIndex {
         Self::Due,
     ];
 
-    /// Up to `limit` candidates, and the next position unless the index has ended. The due index ends at `before_ms`.
+    /// Reads up to `limit` candidates, and returns them with the next cursor (`None` at the end). The due index is read
+    /// only up to `before_ms`.
     pub fn read(
         self,
         store: &GroupStore,
@@ -102,7 +103,8 @@ impl WorkIndex {
         Ok((found.collect(), due.map(|_| IndexPosition { facet: Vec::new(), due })))
     }
 
-    /// Whether this is the one place at which the task is counted.
+    /// Whether the task should be counted at this index entry. A task can have several entries, and only its first
+    /// counts, so that it is not counted twice.
     pub fn counts(self, candidate: WorkCandidate, task: &SurveyedTask) -> bool {
         let has = |index: &Self| facets_of(&task.state).any(|facet| Self::Facet(facet) == *index);
         let first_timer = || {
@@ -121,19 +123,20 @@ fn starts_run(kind: TimerKind) -> bool {
     matches!(kind, TimerKind::Fire | TimerKind::Retry)
 }
 
-/// The rows that an [`Assessment`] needs.
+/// A task's definition and state, loaded for an [`Assessment`] of its unfinished work.
 pub struct SurveyedTask {
     task: Option<Task>,
     state: TaskState,
 }
 
 impl SurveyedTask {
-    /// `None` if the task does not exist, or has no unfinished work.
+    /// Loads a task for assessment. Returns `None` if the task does not exist or has no unfinished work.
     pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
-        // Reads never wait, so without this a long step would delay the runs on its thread.
+        // Store reads are synchronous, so yield now and then. Otherwise a long scan would delay the runs on this
+        // thread.
         tokio::task::coop::consume_budget().await;
         let state = store.state(key)?;
-        // One ledger can cost as much as hundreds of timers.
+        // Always yield for a task with a ledger, which can cost as much as hundreds of timers.
         if state.as_ref().is_some_and(|state| state.any_ledger().is_some()) {
             tokio::task::yield_now().await;
         }
@@ -159,21 +162,23 @@ impl SurveyedTask {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct GroupSurvey {
-    /// The latest complete pass through each index, and the pass that is under way.
+    /// The results of the latest finished scan of each index. `partial` has those of the scans in progress.
     pub complete: BTreeMap<WorkIndex, WorkSummary>,
     pub partial: BTreeMap<WorkIndex, WorkSummary>,
-    /// Tasks that were found ahead of those passes, in the current minute and in the one before.
+    /// Findings for tasks that were noticed before the regular scans reached them: one summary for the current minute,
+    /// and one for the previous minute.
     pub sighted: [WorkSummary; 2],
     /// This group's part of [`Surroundings::backlog_growth`].
     pub backlog_growth: BTreeMap<Target, i64>,
 }
 
-/// The surveys of the groups that this node leads.
+/// The results of the background scans for overdue work, for each group that this node leads.
 pub struct Surveys {
     pub groups: Mutex<BTreeMap<GroupId, GroupSurvey>>,
-    /// Set when the leaders' loops start.
+    /// This node's copy of the directory. Set when the leaders' background loops start.
     pub directory: OnceLock<watch::Receiver<Option<Arc<Directory>>>>,
-    /// One group is read for a report at a time, and namespaces alternate, so that no team's reports crowd out the others.
+    /// Lets health reports read one group at a time, alternating between namespaces, so that one team's reports cannot
+    /// starve the others.
     pub(super) readers: FairQueue,
 }
 
@@ -188,7 +193,8 @@ impl Default for Surveys {
 }
 
 impl Surveys {
-    /// `None` until this node knows the directory.
+    /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
+    /// loaded the directory.
     pub fn surroundings(&self, now_ms: u64) -> Option<Surroundings> {
         let mut around = Surroundings::new(now_ms, self.directory.get()?.borrow().clone()?);
         for (flow, growth) in self.groups.lock().values().flat_map(|survey| &survey.backlog_growth) {
@@ -197,7 +203,8 @@ impl Surveys {
         Some(around)
     }
 
-    /// The findings of one namespace, or of all, in the part of a group's survey that `part` selects.
+    /// Returns the findings in the summary that `part` selects from a group's survey, limited to the namespace `only`
+    /// if given. Returns `None` if there is no such summary yet.
     pub(super) fn findings(
         &self,
         group: GroupId,

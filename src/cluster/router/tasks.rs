@@ -1,4 +1,4 @@
-//! [`Tasks`] on top of the router.
+//! Implements the API's [`Tasks`] interface by routing each call to the right groups.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ impl Tasks for Router {
     }
 
     fn pause_per_write(&self) -> Duration {
-        // It doubles with each step, so the rate settles where the store keeps up, on any disk.
+        // The pause doubles with each unit of backlog, so the write rate settles at what the store can sustain, on any
+        // disk.
         Duration::from_micros((1 << self.0.replicas.groups().kv().backlog()) / 2)
     }
 
@@ -217,7 +218,7 @@ impl Tasks for Router {
 }
 
 impl Router {
-    /// The tasks of one group, and where to go on: in the same group, or in the next one.
+    /// Fetches a page of tasks from one group. The page's cursor continues in the same group, or in the next one.
     async fn rows(&self, group: GroupId, request: impl GroupRequest<Reply = Rows>) -> CallResult<Page> {
         let groups = self.groups().count();
         if group.0 >= groups.get() {

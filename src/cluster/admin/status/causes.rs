@@ -1,9 +1,9 @@
-//! The problems of links and stores: what keeps a node that runs from working. Part of `problems.rs`.
+//! Problem messages for running nodes whose network or store keeps them from working. Used by `problems.rs`.
 
 use crate::gossip::Health;
 use xcron_types::cluster::{ClusterStatus, NodeStatus};
 
-/// Each link that is cut, with its protocol.
+/// Returns a problem message for each broken link between nodes, saying whether TCP or UDP fails.
 pub(super) fn of_links(status: &ClusterStatus) -> Vec<String> {
     let mut problems = Vec::new();
     for node in status.nodes.iter().filter(|node| node.alive) {
@@ -44,7 +44,7 @@ fn leads_by_gossip(status: &ClusterStatus, node: &NodeStatus) -> bool {
         .any(|group| group.gossiped_leader.as_ref() == Some(&node.id))
 }
 
-/// The live nodes whose stores cannot work.
+/// Returns a problem message for each live node whose store is stalled or behind.
 pub(super) fn of_stores(status: &ClusterStatus) -> impl Iterator<Item = String> {
     let live = status.nodes.iter().filter(|node| node.alive);
     live.filter_map(|node| {
@@ -62,7 +62,7 @@ pub(super) fn of_stores(status: &ClusterStatus) -> impl Iterator<Item = String> 
     })
 }
 
-/// The live nodes that stand down because of their network.
+/// Returns a problem message for each live node that has given up its leaderships because of a network fault.
 pub(super) fn of_networks(status: &ClusterStatus) -> impl Iterator<Item = String> {
     status.nodes.iter().filter(|node| node.alive).filter_map(|node| {
         let why = if node.health == Health::LosingLeases.label() {

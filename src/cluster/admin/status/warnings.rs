@@ -3,7 +3,7 @@
 use xcron_core::plan::odd;
 use xcron_types::cluster::ClusterStatus;
 
-/// What groups with this many voters survive.
+/// Describes the fault tolerance of a group with this many voters, for use in a warning.
 fn risk(voters: usize) -> String {
     match voters.saturating_sub(1) / 2 {
         0 => "each write is on a single disk: losing it loses tasks permanently, and tasks do not run while their node is down"
@@ -13,7 +13,7 @@ fn risk(voters: usize) -> String {
     }
 }
 
-/// The warning for a change of the number of replicas, if it is lowered.
+/// Returns a warning if the number of replicas is being lowered.
 pub fn fewer_replicas(before: usize, after: usize) -> Option<String> {
     (after < before).then(|| {
         format!(
@@ -23,7 +23,7 @@ pub fn fewer_replicas(before: usize, after: usize) -> Option<String> {
     })
 }
 
-/// The warning for the removal of a node, if too few others are left to replace it.
+/// Returns a warning if removing the node would leave fewer live nodes than the wanted number of replicas.
 pub fn removal_warning(status: &ClusterStatus, removed: &str) -> Option<String> {
     let others = status.nodes.iter().filter(|node| node.id != removed);
     let left = others.filter(|node| node.alive && !node.draining).count();

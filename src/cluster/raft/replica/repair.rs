@@ -1,5 +1,5 @@
-//! A replica whose rows are damaged: it keeps its log and its vote, does not lead, and waits for a snapshot. Also the entry at which
-//! a leader has the replicas checked.
+//! Handles a replica whose rows are damaged: it keeps its log and its vote, does not lead, and waits for a snapshot.
+//! Also appends the blank entry at which a leader has the replicas verified.
 
 use crate::raft::records::{Content, LogId};
 use crate::raft::replica::Replica;
@@ -15,8 +15,10 @@ impl Replica {
         matches!(self.integrity, Integrity::Damaged(_))
     }
 
-    /// Returns whether it has changed. Only a snapshot brings a damaged replica back into service, and a verdict says nothing about
-    /// the rows of a snapshot that is being installed.
+    /// Records a verification result, and returns whether the replica's integrity has changed.
+    ///
+    /// Ignored if the replica is already damaged, because only a snapshot repairs it. Also ignored while a snapshot is
+    /// being installed, because the result describes the old rows.
     pub fn set_integrity(&mut self, integrity: Integrity) -> bool {
         if self.is_damaged() || self.is_installing || self.integrity == integrity {
             return false;
@@ -28,18 +30,19 @@ impl Replica {
         true
     }
 
-    /// Nothing is applied to the damaged rows any more, so a snapshot may replace them.
+    /// Allows a snapshot to replace the damaged rows. Call this once log entries are no longer applied to them.
     pub fn await_repair(&mut self) {
         self.awaits_repair = true;
     }
 
-    /// The node that this replica should ask for a snapshot now.
+    /// Returns the leader to ask for a repair snapshot. Returns `None` if no leader is known, no repair is needed, or a
+    /// snapshot is already being installed.
     pub fn repairer(&self) -> Option<NodeId> {
         self.known_leader()
             .filter(|_| self.awaits_repair && !self.is_installing)
     }
 
-    /// A follower has asked this leader for a snapshot.
+    /// On the leader, schedules a snapshot for the damaged follower `node`, which has asked for one.
     pub fn repair(&mut self, node: NodeId) {
         if let Some(follower) = self.leader.as_mut().and_then(|leader| leader.followers.get_mut(&node)) {
             follower.needs_repair = true;
@@ -47,12 +50,14 @@ impl Replica {
         }
     }
 
-    /// The end of the log, if this replica may append to it.
+    /// Returns the last log entry, after which a verification can start. Returns `None` unless this replica is the
+    /// acting leader.
     pub fn verifies_after(&self) -> Option<LogId> {
         self.acting_term().map(|_| self.log().last)
     }
 
-    /// `None` if this replica may not append.
+    /// Appends a blank entry, which marks the log position of a verification. Returns `None` unless this replica is the
+    /// acting leader.
     pub fn append_blank(&mut self) -> Option<()> {
         self.acting_term()?;
         self.append(Content::Blank);

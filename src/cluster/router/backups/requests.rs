@@ -8,11 +8,12 @@ use crate::router::{BackupCursor, BackupPage, CallResult, wire};
 use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 
-/// How long a later part may take. Without it the whole group is read again.
+/// Timeout for fetching each part of a group's backup after the first. If a part does not arrive, the whole group is
+/// read again.
 const PART_DEADLINE: Duration = Duration::from_secs(5);
 
 requests! { |replicas, group|
-    /// Takes a view of the group, and reads its first part.
+    /// Takes a consistent snapshot of the group, and returns the first part of its backup.
     StartBackup(id: GroupId) -> BackupPage {
         wire: ([18], wire::BACKUP_PAGE, Feature::Base),
         to: (Route::Linearizable, id),

@@ -21,7 +21,8 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: history(group, id, *before, *limit)?,
     }
-    /// When and why the task's leader has failed to connect to this flow's target in advance.
+    /// Asks the task's leader when and why it failed to pre-connect to the flow's target. `None` means no failure is
+    /// known.
     ReadUnreachable(id: TaskId, flow: Target) -> Option<(u64, Reason)> {
         wire: ([25, 1], [15, 1], Feature::Responses),
         to: (Route::Leader, id.key()),
@@ -35,7 +36,7 @@ requests! { |replicas, group|
 }
 
 fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
-    // The delete of a finished task leaves no outcome.
+    // Deleting a finished task records no outcome, so fall back on the end of the id's reservation minus the retention.
     let reserved_ms = state.reserved_until_ms().unwrap_or(0).saturating_sub(retention_ms);
     let cancelled = state.outcomes.last().filter(|last| last.reason == Reason::Deleted);
     let at_ms = cancelled.map_or(reserved_ms, |last| last.at_ms);
@@ -48,7 +49,7 @@ fn history(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Opti
     };
     let mut stored = Vec::new();
     for attempt in &state.details {
-        // It may have been removed since the state was read.
+        // The detail row may have been removed since the state was read.
         let detail = group.store().row(&attempt.row(id.key()))?;
         stored.extend(detail.map(|detail| (*attempt, detail)));
     }
@@ -63,7 +64,7 @@ impl Router {
         }
         let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
         let ended = self.fires(id, before, limit).await?;
-        // A run may have ended between the two calls.
+        // A run may have ended between the two reads. Do not list it as both finished and in progress.
         let new = ended
             .fires
             .iter()

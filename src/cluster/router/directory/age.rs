@@ -1,4 +1,4 @@
-//! How old this node's copy of the directory may be, and what that means.
+//! Tracks how stale this node's copy of the directory may be, and decides when it is too stale to authenticate tokens.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,12 +9,13 @@ use xcron_runtime::clock::Clock;
 use xcron_types::id::{NodeHex, NodeId};
 use xcron_types::limits::{DIRECTORY_OUTDATED_MS, DIRECTORY_STALE_MS_MAX};
 
-/// Cheap handle to the time at which the directory's leader has last confirmed this node's copy.
+/// Tracks when the directory's leader last confirmed this node's copy. Clones share the state.
 #[derive(Clone)]
 pub struct DirectoryAge {
     clock: Arc<dyn Clock>,
     started_ms: u64,
-    /// When a question was sent that the leader has answered, by the monotonic clock.
+    /// When this node sent the latest request to which the leader responded, on the monotonic clock. `None` before the
+    /// first response.
     confirmed_ms: Arc<Mutex<Option<u64>>>,
 }
 
@@ -35,28 +36,28 @@ impl DirectoryAge {
 
     pub(super) fn confirm(&self, asked_ms: u64) {
         let mut confirmed_ms = self.confirmed_ms.lock();
-        // Answers may overtake each other.
+        // Keep the maximum, because responses can arrive out of order.
         *confirmed_ms = Some(asked_ms).max(*confirmed_ms);
     }
 
-    /// Whether it was confirmed within this time, in milliseconds.
+    /// Whether the leader has confirmed this node's copy within the last `age_ms` milliseconds.
     pub(super) fn is_within(&self, age_ms: u64) -> bool {
         let confirmed_ms = *self.confirmed_ms.lock();
         confirmed_ms.is_some_and(|confirmed_ms| self.clock.monotonic_ms() < confirmed_ms + age_ms)
     }
 
-    /// Milliseconds since the last confirmation, or without one since the start.
+    /// Returns the milliseconds since the leader last confirmed the copy, or since startup if it never has.
     pub fn ms(&self) -> u64 {
         let since_ms = self.confirmed_ms.lock().unwrap_or(self.started_ms);
         self.clock.monotonic_ms().saturating_sub(since_ms)
     }
 
-    /// Whether the node accepts the tokens of its copy.
+    /// Whether this node's copy of the directory is recent enough to authenticate API tokens.
     pub fn accepts_tokens(&self) -> bool {
         self.is_within(DIRECTORY_STALE_MS_MAX)
     }
 
-    /// The line in the cluster's status for a node with a copy of this age, if that is out of date.
+    /// Returns a problem message for the cluster's status if a directory copy of age `age_ms` counts as outdated.
     pub fn problem(node: NodeId, age_ms: u64) -> Option<String> {
         (age_ms >= DIRECTORY_OUTDATED_MS).then(|| {
             format!(

@@ -23,19 +23,20 @@ requests! { |replicas, group|
         to: (Route::Linearizable, GroupId::DIRECTORY),
         serve: Some(group.store().directory()?),
     }
-    /// `None` unless it has a later revision.
+    /// Reads the directory if it is newer than `revision`. The reply is `None` otherwise.
     ReadDirectoryAfter(revision: u64, from_leader: bool) -> Option<Directory> {
         wire: ([21], DirectoryOr(14), Feature::DirectoryRevisions),
         to: (if *from_leader { Route::Linearizable } else { Route::Nearest }, GroupId::DIRECTORY),
         serve: (group.store().directory_revision()? > *revision).then(|| group.store().directory()).transpose()?,
     }
-    /// As the first release sends it.
+    /// Edits the directory without checking for concurrent edits. The first release sends this form.
     EditDirectory(edit: Edit) -> Option<Directory> {
         wire: ([6], DirectoryOr(6), edit.feature()),
         to: (Route::Write, GroupId::DIRECTORY),
         serve: replicas.edit(edit, None).await?,
     }
-    /// If the same thing was edited after the revision that the sender has `seen`, nothing is done, and the reply is the directory.
+    /// Edits the directory, and replies with `None`. If the same entry was edited after revision `seen`, changes
+    /// nothing and replies with the current directory.
     EditDirectoryAt(edit: Edit, seen: u64) -> Option<Directory> {
         wire: ([20], DirectoryOr(6), edit.feature().max(Feature::DirectoryRevisions)),
         to: (Route::Write, GroupId::DIRECTORY),
@@ -44,7 +45,7 @@ requests! { |replicas, group|
 }
 
 impl Router {
-    /// `None`: its leader has not responded.
+    /// Reads the directory linearizably. Returns `None` if the directory's leader does not respond.
     pub(in crate::router) async fn newest_directory(&self) -> Option<Directory> {
         self.call(ReadNewestDirectory()).await.ok()?
     }

@@ -1,4 +1,4 @@
-//! Asks the home of a flow for callbacks that may begin.
+//! Requests permission to send a rate-limited flow's callbacks from the flow's home group, which enforces the limits.
 
 use crate::raft::Group;
 use crate::router::call::Router;
@@ -22,14 +22,16 @@ requests! { |replicas, group|
 }
 
 impl Router {
-    /// Asks the home of a flow for callbacks. `None`: there was no answer.
+    /// Asks the group that enforces a flow's limits how many callbacks may start, and when. Returns `None` if there is
+    /// no response.
     pub async fn ask_flow(&self, flow: Target, asked: Asked) -> Option<Grant> {
         self.call(AskFlow(flow, asked)).await.ok()
     }
 }
 
 impl Replicas {
-    /// The turn of a slow flow is recorded before it is given.
+    /// Grants rate-limit slots of a flow. For a slow rate, the slot is committed to the log first, so that the next
+    /// leader knows when it was used.
     async fn grant(&self, group: &Group, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let (home, clock, store) = ((group.id(), lead.generation), self.0.clock.as_ref(), group.store());
@@ -45,7 +47,8 @@ impl Replicas {
             let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
             let until_ms = at_ms + grant.interval_us / 1_000;
             let recorded = self.propose(group, &Op::Turn(FlowTurn { flow, at_ms, until_ms })).await;
-            // The flow must not wait a whole interval for a turn that nobody has got.
+            // If the commit fails, release the slot, so that the flow does not wait a whole interval for a slot that
+            // was never granted.
             recorded.inspect_err(|_| self.0.flows.forget(flow))?;
         }
         Ok(grant)

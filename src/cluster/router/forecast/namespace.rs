@@ -1,5 +1,5 @@
-//! The forecast of one namespace in one group. The due index mixes all namespaces, so this reads the namespace's own tasks instead:
-//! all of them, or a sample that stands for the others.
+//! Forecasts the runs of one namespace in one group. The due index mixes all namespaces, so this reads the namespace's
+//! own tasks instead: all of them, or a sample from which it extrapolates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,13 @@ use xcron_types::limits::{FORECAST_KEYS_MAX, FORECAST_TASKS_MAX};
 
 /// Rows of an index that are read at once.
 const INDEX_ROWS: usize = 256;
-/// One-time tasks that stand for those of a large namespace. `DayCount` counts so few without relying on the spread of their keys.
+/// Number of one-shot tasks that are sampled in a large namespace. Small enough for `DayCount` to count them without
+/// assuming evenly distributed keys.
 const TIMERS_SAMPLED: u64 = 250;
-/// Most states that are read in a row to find them.
+/// Maximum number of task states that are scanned in search of a sample, before falling back on the namespace's index.
 const STATE_ROWS_MAX: usize = 2_048;
 
-/// Pending tasks, and their entries in the due index.
+/// The number of sampled pending tasks, and their entries in the due index.
 #[derive(Default)]
 struct Sample {
     tasks: u64,
@@ -91,7 +92,8 @@ pub(in crate::router) async fn count_of(
     Ok(forecast)
 }
 
-/// A sample of the one-time tasks. States lie in the order of hashes, so neighbours are a fair sample, and cheap in a store of any size.
+/// Samples the namespace's one-shot tasks. States are stored in hash order, so consecutive rows are an unbiased sample,
+/// and are cheap to read in a store of any size.
 async fn timers(store: &GroupStore, namespace: &str, recurring: &BTreeSet<TaskKey>) -> Result<Sample, Refusal> {
     let (mut sample, mut from) = (Sample::default(), Vec::new());
     for _ in 0..STATE_ROWS_MAX / INDEX_ROWS {
@@ -106,24 +108,26 @@ async fn timers(store: &GroupStore, namespace: &str, recurring: &BTreeSet<TaskKe
         from = next;
         tokio::task::yield_now().await;
     }
-    // The namespace has a small part of the group.
+    // The scan found too few, because the namespace has only a small part of the group's tasks. Use its index instead.
     let (mut keys, _) = shuffled(keys(store, namespace).await?);
     keys.retain(|key| !recurring.contains(key));
     Sample::of(store, namespace, keys, TIMERS_SAMPLED).await
 }
 
-/// Keys are hashes, so those that end alike are a fair sample. `DayCount` needs their beginnings to be evenly spread.
+/// Sorts task keys by their last bytes. Keys are hashes, so any prefix of the result is an unbiased sample whose first
+/// bytes are still evenly distributed, as `DayCount` requires. `is_whole` is passed through.
 fn shuffled((mut keys, is_whole): (Vec<TaskKey>, bool)) -> (Vec<TaskKey>, bool) {
     keys.sort_unstable_by_key(|key| u128::from_le_bytes(key.0));
     (keys, is_whole)
 }
 
-/// Keys of the namespace's tasks, and whether these are all.
+/// Returns up to `FORECAST_KEYS_MAX` keys of the namespace's tasks, and whether the list is complete.
 async fn keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>, bool), Refusal> {
     let (mut keys, mut from) = (Vec::new(), Vec::new());
     let other = Some(namespace).filter(|name| *name != DEFAULT);
     for _ in 0..FORECAST_KEYS_MAX / INDEX_ROWS {
-        // The order of a facet is that of hashes, which is fairer than that of the ids. `default` has no facet.
+        // Prefer the namespace's secondary index: its hash order gives a less biased sample than id order. The
+        // `default` namespace has no such index.
         let by_facet = other
             .map(|name| store.with_facet_bounded(Facet::Label(secondary_index::namespace(name)), &from, INDEX_ROWS));
         let rows = match by_facet.transpose()?.flatten() {

@@ -1,7 +1,8 @@
-//! The forecast of a cluster, within one budget of rows.
+//! Forecasts a day's runs for the whole cluster, reading a bounded number of rows.
 //!
-//! Each group counts what is cheap: a small day as a whole, or else its recurring tasks. Keys are hashes, so the rest of a few groups
-//! stands for that of all.
+//! Each group first counts what is cheap: all its runs if there are few, or else only those of recurring tasks. The
+//! remaining runs are counted in a few groups and extrapolated, which works because tasks are assigned to groups by
+//! hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,22 +18,24 @@ use xcron_core::secondary_index::{self, Facet};
 use xcron_storage::store::GroupStore;
 use xcron_types::id::{GroupId, TaskKey};
 
-/// A group with fewer entries in its day counts all of them at once.
+/// A group with fewer due index entries than this in the forecast day counts them all, without sampling.
 const SMALL_DAY_ROWS: usize = 64;
-/// With more, the recurring tasks are a part of the sample.
+/// If a group has this many recurring tasks or more, they are sampled with the other tasks instead of being counted
+/// separately.
 const RECURRING_MAX: usize = 500;
 /// No further group is sampled once this many rows were read.
 const SAMPLE_ROWS: usize = 20_000;
 const COUNTS_AT_ONCE: usize = 4;
 
 requests! { |replicas, group|
-    /// Also says whether there is a rest.
+    /// Counts a group's runs for the day if there are few, and otherwise only those of recurring tasks. The bool says
+    /// whether uncounted runs remain.
     CountCheaply(id: GroupId, from_ms: u64) -> (Forecast, bool) {
         wire: ([31, 3], [23, 3], Feature::Continuity),
         to: (Route::Leader, id),
         serve: count_cheaply(group.store(), *from_ms).await?,
     }
-    /// Also says how many rows it has read.
+    /// Counts the runs that `CountCheaply` has left out. The reply also has the number of rows read.
     CountRest(id: GroupId, from_ms: u64) -> (Forecast, usize) {
         wire: ([31, 4], [23, 4], Feature::Continuity),
         to: (Route::Leader, id),
@@ -40,7 +43,7 @@ requests! { |replicas, group|
     }
 }
 
-/// `None` if there are too many.
+/// Returns the keys of all recurring tasks in the group, or `None` if there are too many to read at once.
 pub(super) fn recurring(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>, Refusal> {
     let rows = store.with_facet_bounded(Facet::Label(secondary_index::periodic()), &[], RECURRING_MAX)?;
     let all = rows.filter(|rows| rows.found.len() < RECURRING_MAX && rows.stopped_at.is_none());
@@ -81,7 +84,7 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
         } else {
             dues.found.len()
         };
-        // The count steps over every kind but `Fire`.
+        // Relabel the entries that were already counted. The count ignores every kind except `Fire`.
         for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted.contains(key)) {
             entry.kind = xcron_core::apply::TimerKind::Retry;
         }

@@ -57,7 +57,8 @@ impl JobCalls for Router {
         report: StoredReport,
     ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
         Box::pin(async move {
-            // A node that has just started may not know the others' releases. A receiver must then retry, not start without a claim.
+            // Check the local groups too, because a node that has just started may not know its peers' releases. The
+            // receiver must then get a retryable error, instead of being told to start without a claim.
             if !self.supports(Feature::Tracking)
                 && !self
                     .groups()

@@ -1,7 +1,7 @@
-//! Serves the calls for long jobs from this node's replicas.
+//! Serves the requests for long jobs from this node's replicas.
 //!
-//! As with other writes, an answer without a log entry is given only after a read barrier, and an operation that has lost a race is
-//! decided again.
+//! As with other writes, a response that needs no log entry is sent only after a read barrier, and an operation that
+//! has lost a race is decided again.
 
 use crate::raft::Group;
 use crate::router::jobs::{CancelRuns, JobsReply};
@@ -23,7 +23,7 @@ use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
 /// Replaces the output of a job while the disk's reserve is in use.
 const NO_ROOM: &str = "[output dropped: the disk was nearly full]";
-/// How long the runs of a group are held up for a new generation.
+/// How long a group may pause its runs, waiting for those in flight, before it starts a new leader generation.
 const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
@@ -58,7 +58,7 @@ impl Replicas {
             return Ok(JobsReply::Untracked);
         }
         let mut is_settled = false;
-        // An adoption and a claim take a round each.
+        // Allow two extra rounds, because adopting the job and claiming it each take one.
         for _ in 0..READS_MAX + 2 {
             if let Some(has_succeeded) = report
                 .has_succeeded
@@ -111,7 +111,8 @@ impl Replicas {
         let (host, store) = (&self.0.jobs, group.store());
         let (state, task) = match (store.state(ticket.key)?, store.task(ticket.key)?) {
             (Some(state), Some(task)) => (state, task),
-            // Its task was created after the backup. Nothing says that its work is unwanted.
+            // The job's task was created after the restored backup was taken. Do not cancel the job, because its work
+            // may still be wanted.
             (None, _) if sender.is_from_before_restore => {
                 if let Some(has_succeeded) = given.has_succeeded {
                     tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
@@ -170,7 +171,7 @@ impl Replicas {
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
     }
 
-    /// Whether the operation has taken effect.
+    /// Proposes a job operation, and returns whether it took effect.
     async fn propose_job(&self, group: &Group, op: JobOp) -> Result<bool, Refusal> {
         let op = Op::Job(Box::new(op));
         let is_done = self.propose(group, &op).await? == Reply::Done;

@@ -1,4 +1,5 @@
-//! Prepares the decision of deletes and resolves: bars the sends of their tasks, and waits briefly for attempts in flight.
+//! Prepares deletes and resolves: sets fences that block their tasks' callbacks, and waits briefly for attempts in
+//! flight.
 
 use std::time::Duration;
 
@@ -9,33 +10,37 @@ use xcron_core::release::Feature;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::DELETE_WAIT_MS;
 
-/// How often a waiting delete looks again.
+/// How often a delete checks whether the in-flight attempt that it waits for has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
-/// The bars for the writes of one call in one group.
+/// The fences that block callbacks while one call's writes to one group are decided.
 pub(super) struct Bars {
-    /// `None` while only operations of release 0.1.0 may be proposed.
+    /// The leader generation that set the fences. `None` while only operations of release 0.1.0 may be proposed.
     generation: Option<u64>,
-    /// By the place of the write. Empty if no write needs a bar.
+    /// The fence of each write, by the write's index in the call. Empty if no write needs one.
     bars: Vec<Option<Bar>>,
 }
 
 impl Bars {
-    /// What the decision of this write may rely on.
+    /// Returns what is known about unrecorded attempts for the write at index `place`. Returns `None` while the cluster
+    /// must stay compatible with release 0.1.0.
     pub(super) fn sends(&self, place: usize) -> Option<Sends> {
         let bar = self.bars.get(place).and_then(Option::as_ref);
         bar.map(Bar::sends).or(self.generation.map(Sends::unknown))
     }
 
-    /// The bar that the proposal of this write must hold. Those that stay here are lifted when this is dropped.
+    /// Takes the fence of the write at index `place`, so that the write's proposal can hold it. Fences that are not
+    /// taken are lifted when `self` is dropped.
     pub(super) fn take(&mut self, place: usize) -> Option<Bar> {
         self.bars.get_mut(place)?.take()
     }
 }
 
 impl Replicas {
-    /// Bars the tasks that are deleted or resolved by the writes whose place `is_open`. All of them wait together, and no longer than
-    /// `waits_until`, which the first wait of a call sets.
+    /// Blocks the callbacks of the tasks that `writes` delete or resolve, and waits for their in-flight attempts. Only
+    /// the writes whose index satisfies `is_open` count.
+    ///
+    /// All writes share the deadline `waits_until`, which is set when the call first has to wait.
     pub(super) async fn bar(
         &self,
         group: &Group,
@@ -50,7 +55,8 @@ impl Replicas {
             ) && is_open(*place)
         };
         let mut open: Vec<usize> = (0..writes.len()).filter(needs_bar).collect();
-        // Only a bar needs the generation. If the leadership has ended, no operation with generation 0 is applied.
+        // Only fenced writes need the generation. If this node no longer leads, 0 is safe, because no operation with
+        // generation 0 is applied.
         let generation = || {
             open.first()
                 .and_then(|_| group.leads())
@@ -66,7 +72,7 @@ impl Replicas {
         while let Some(generation) = generation.filter(|_| !open.is_empty()) {
             bars.resize_with(writes.len(), || None);
             open.retain(|&place| {
-                // The new bar is set before the old one is lifted.
+                // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
                 bars[place] = group.bar(generation, writes[place].0);
                 bars[place].as_ref().is_none_or(Bar::is_in_flight)
             });
@@ -76,7 +82,8 @@ impl Replicas {
             let now = self.0.clock.monotonic();
             let end = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
             is_last = now >= end;
-            // On a slow disk the report may be proposed already. The delete would be committed behind it anyway.
+            // Before the last check, wait for pending proposals: on a slow disk the attempt's result may be among them.
+            // The delete would be committed after them anyway.
             if is_last && self.barrier(group).await.is_err() {
                 break;
             }

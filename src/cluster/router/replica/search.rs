@@ -1,4 +1,5 @@
-//! Decides writes so that the searches in their schedules hold up no other work of the node.
+//! Decides writes, moving expensive searches for a schedule's due times to another thread so that they block no other
+//! work.
 
 use std::time::Duration;
 
@@ -12,23 +13,25 @@ use xcron_schedule::steps;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::{BATCH_STEPS_MAX, QUICK_STEPS_MAX};
 
-/// Steps for each further write of a batch that has used up its budget: enough for a crontab line without exclusions.
+/// Search steps allowed for each remaining write once a batch has used up its budget: enough for a cron expression
+/// without exclusions.
 const PLAIN_STEPS_MAX: u64 = 1_000;
 
 pub(super) type Decided = Result<Decision, Undecided<StoreError>>;
 
-/// What the searches of one batch have taken, in all of its groups.
+/// The work that one batch has spent on schedule searches, across all its groups.
 #[derive(Default)]
 pub(super) struct Spent {
     steps: u64,
-    /// Their number when the batch last let other tasks run.
+    /// The value of `steps` when the batch last yielded to other async tasks.
     yielded_at: u64,
-    /// When its first long search began to wait, by the monotonic clock.
+    /// When the batch first queued for a long search, on the monotonic clock.
     waits_since: Option<Duration>,
 }
 
 impl Spent {
-    /// The result of `work`, if it is short.
+    /// Runs `work` with a small budget of search steps, and charges the steps to the batch. Returns `None` if the
+    /// budget runs out.
     pub(super) fn quickly<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
         let budget = if self.is_over() {
             PLAIN_STEPS_MAX
@@ -40,7 +43,8 @@ impl Spent {
         done
     }
 
-    /// Whether the short searches have added up, so that other tasks should run now.
+    /// Whether the batch has spent enough steps since its last yield that the caller must yield now. Returning `true`
+    /// restarts the count.
     pub(super) fn must_yield(&mut self) -> bool {
         let must = self.steps - self.yielded_at > QUICK_STEPS_MAX;
         if must {
@@ -55,7 +59,7 @@ impl Spent {
 }
 
 impl Replicas {
-    /// Decides a single write.
+    /// Decides a single write: inline if its schedule search is short, and otherwise on the search thread.
     pub(super) async fn decide(
         &self,
         group: &Group,
@@ -68,7 +72,8 @@ impl Replicas {
         }
     }
 
-    /// Decides a write that takes long, when its namespace has its turn.
+    /// Decides a write with an expensive schedule on the search thread, which namespaces share fairly. Fails if the
+    /// batch has used up its steps or its waiting time.
     pub(super) async fn decide_apart(
         &self,
         group: &Group,
@@ -83,7 +88,7 @@ impl Replicas {
             None => None,
         };
         let Some(turn) = turn else {
-            // Its time is over, so the rest of a batch must end soon too.
+            // Mark the budget as used up, so that the batch's remaining expensive writes fail quickly too.
             spent.steps = spent.steps.max(BATCH_STEPS_MAX);
             return Err(self.too_many_searches());
         };
@@ -95,7 +100,7 @@ impl Replicas {
     }
 
     fn too_many_searches(&self) -> Refusal {
-        // A node of an older release that has forwarded the write could not read the exact cause.
+        // The write may have been forwarded by a node of an older release, which cannot decode `Refusal::Searches`.
         if self.0.hints.supports(Feature::ExactCauses) {
             Refusal::Searches
         } else {

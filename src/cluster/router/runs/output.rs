@@ -13,10 +13,11 @@ use xcron_runtime::failure::Failure;
 use xcron_storage::store::{StoreError, key};
 use xcron_types::limits::RUNS_REMOVED_AT_ONCE;
 
-/// The newest output always fits.
+/// Minimum bytes of output that a namespace may keep in one group, so that the newest output always fits.
 const SHARE_MIN: u64 = 64 << 10;
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Scans for one namespace in one round. What is left waits for the next, after the other namespaces.
+/// Maximum number of scans for one namespace in one pruning round. The rest waits for the next round, so that other
+/// namespaces are not starved.
 const SCANS_MAX: usize = 256;
 
 impl Replicas {

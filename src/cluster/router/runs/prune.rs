@@ -17,19 +17,20 @@ use xcron_storage::store::{GroupStore, StoreError, key};
 use xcron_types::id::GroupCount;
 use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
 
-/// How soon a group that this node has begun to lead is looked at. It costs no read.
+/// How often the pruning loop wakes, and so how soon a new leader first prunes its group. A wake-up alone reads
+/// nothing.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is looked at after that.
+/// Minimum time between two pruning passes over a group.
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
-/// A group that has lost its majority holds up the others for no longer.
+/// Timeout for a pruning proposal, so that a group that has lost its majority cannot block the pruning of other groups.
 const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
-/// Namespaces whose usage is read at a time.
+/// Number of namespaces whose usage rows are read in one scan.
 const NAMESPACES_AT_ONCE: usize = 256;
 
-/// A group as the leader sees it.
+/// The operations that pruning needs from a group that this node leads.
 pub(super) trait Led {
     fn store(&self) -> &GroupStore;
-    /// Whether the operation was applied, and has done its work.
+    /// Proposes `op`, and returns whether it was applied and took effect.
     fn propose(&self, op: RunsOp) -> impl Future<Output = bool> + Send;
 
     fn turn(&self, _namespace: &str) -> impl Future<Output = impl Send> + Send {
@@ -62,12 +63,12 @@ impl Led for Group {
     }
 }
 
-/// What one list may keep.
+/// The retention limits for one list of runs. A group has one list per namespace and verdict.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bound {
     pub(super) runs: u64,
     pub(super) bytes: u64,
-    /// No run that ended earlier, in milliseconds since the Unix epoch.
+    /// Runs that ended before this time are removed. In milliseconds since the Unix epoch.
     pub(super) since_ms: u64,
 }
 
@@ -76,12 +77,14 @@ impl Bound {
         Self {
             runs: RUNS_KEPT_MAX / u64::from(groups.get()),
             bytes: RUNS_KEPT_BYTES_MAX / u64::from(groups.get()),
-            // It moves once an hour, so a steady trickle of runs needs one log entry an hour.
+            // Round the cutoff down to the hour, so that a steady trickle of runs needs only one log entry an hour for
+            // pruning.
             since_ms: now_ms.saturating_sub(RUNS_KEPT_MS) / HOUR_MS * HOUR_MS,
         }
     }
 
-    /// How many runs are too many, if they all have the same size.
+    /// Estimates how many runs must be removed to meet the count and byte limits, assuming that all runs have the same
+    /// size.
     fn surplus(self, list: &ListUsage) -> u64 {
         let average = list.bytes / list.runs.max(1);
         let by_bytes = list.bytes.saturating_sub(self.bytes).div_ceil(average.max(1));
@@ -98,7 +101,7 @@ impl Replicas {
 }
 
 async fn keep(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
-    // A test does not wait a second before its first run.
+    // Poll faster under a test clock, so that a test need not wait a second before its first run.
     let poll_interval = POLL_INTERVAL / parts.clock.frozen().map_or(1, |_| 500);
     let mut next_look = Duration::ZERO;
     loop {
@@ -106,7 +109,8 @@ async fn keep(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallib
         if let Some(start) = parts.hints.start_op(&group).filter(|_| group.may_act()) {
             group.commit(start).await;
         }
-        // Without the start, the runs that are skipped or cancelled before the group's first attempt would be missing.
+        // Start recording explicitly. Otherwise, runs that are skipped or cancelled before the group's first attempt
+        // would not be listed.
         if next_look <= parts.clock.monotonic()
             && group.may_act()
             && parts.hints.may_record(&group)
@@ -122,7 +126,8 @@ async fn keep(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallib
     }
 }
 
-/// Removes the older half of each list of the group, for a disk that is full. Ends early if the leadership does.
+/// Removes the older half of each of the group's lists of runs, to free space on a full disk. Stops early if this node
+/// loses the leadership.
 pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
     let half = |list: &ListUsage| Bound {
         runs: list.runs.div_ceil(2),
@@ -161,7 +166,7 @@ async fn prune_list(
     bound: Bound,
 ) -> Result<(), StoreError> {
     let (store, mut span_ms) = (group.store(), 1);
-    // Runs that end from now on are left for the next time, so that one list cannot hold up the others.
+    // Bound the rounds by the list's current size, so that a list that keeps growing cannot starve the others.
     for _ in 0..list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64) * 4 + 4 {
         let (wanted, before_ms) = match usize::try_from(bound.surplus(&list)).unwrap_or(usize::MAX) {
             _ if list.runs == 0 => break,
@@ -192,7 +197,8 @@ async fn prune_list(
     Ok(())
 }
 
-/// The search for the oldest runs of a list. A scan meets the newest first, so it searches for periods that have few enough.
+/// Searches for the oldest runs of a list. Scans return the newest runs first, so the search looks for time ranges that
+/// are small enough to read completely.
 struct Oldest<'s> {
     store: &'s GroupStore,
     prefix: Vec<u8>,
@@ -200,8 +206,11 @@ struct Oldest<'s> {
 }
 
 impl Oldest<'_> {
-    /// The oldest runs from `since_ms` on and before `before_ms`, at most `wanted`, and the instant before which there are no others.
-    /// `span_ms` is the length of the next period to try: it doubles while runs fit, and is halved when they do not.
+    /// Finds up to `wanted` of the oldest runs that ended in `since_ms..before_ms`. Returns their keys, and the time
+    /// before which no other runs remain.
+    ///
+    /// `span_ms` is the length of the next time range to try. It doubles while the runs fit, and is halved when they do
+    /// not.
     async fn find(
         &self,
         mut since_ms: u64,
@@ -221,11 +230,11 @@ impl Oldest<'_> {
             } else if end_ms - since_ms > 1 {
                 (before_ms, *span_ms) = (end_ms, (end_ms - since_ms) / 2);
             } else {
-                // They have all ended in the same millisecond.
+                // These runs all ended in the same millisecond, so the range cannot be narrowed further.
                 keys.extend(found.into_iter().take(room));
                 *span_ms = 1;
             }
-            // The rest is not worth more scans.
+            // Half a batch is enough. Filling it is not worth more scans.
             if self.wanted == RUNS_REMOVED_AT_ONCE && 2 * keys.len() >= self.wanted {
                 break;
             }
@@ -233,7 +242,7 @@ impl Oldest<'_> {
         Ok((keys, since_ms))
     }
 
-    /// Up to `limit` runs that ended from `since_ms` on and before `end_ms`.
+    /// Returns the keys of up to `limit` runs that ended in `since_ms..end_ms`.
     async fn between(&self, since_ms: u64, end_ms: u64, limit: usize) -> Result<Vec<AuxKey>, StoreError> {
         let position = |at_ms| [&self.prefix[..], &RunRow::boundary(at_ms)].concat();
         let (mut keys, mut next, end) = (Vec::new(), Some(position(end_ms)), position(since_ms));
@@ -247,7 +256,8 @@ impl Oldest<'_> {
     }
 }
 
-/// Removes counts before `first_hour`. If they are too many for one entry, the next time removes more.
+/// Removes a namespace's hourly run counts before `first_hour`. Rows that do not fit into one log entry are left for
+/// the next pass.
 async fn prune_counts(group: &impl Led, namespace: String, first_hour: u64) -> Result<(), StoreError> {
     let (prefix, mut rows) = (namespace_prefix(&namespace), Vec::new());
     let mut next = Some(Vec::new());

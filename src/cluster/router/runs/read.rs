@@ -11,10 +11,10 @@ use xcron_storage::store::{GroupStore, Scanned, StoreError, key};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
 
-/// The most rows that are read before other work has its turn: this runs on the threads that send heartbeats.
+/// Maximum number of rows that are read before yielding, because this code shares its threads with Raft heartbeats.
 const ROWS_PER_TURN: usize = 1_024;
 const STATES_PER_TURN: usize = 128;
-/// The length of the key of a state. The position of a run in progress begins with it.
+/// Length of the key of a task's state row. The cursor of a run in progress begins with that key.
 const STATE_KEY_BYTES: usize = 18;
 
 impl RunSelection {
@@ -25,7 +25,7 @@ impl RunSelection {
             && self.target.is_none_or(|wanted| wanted == target)
     }
 
-    /// Whether a list may have runs between two that match.
+    /// Whether the filter may reject rows, so that a scan must read more rows than it returns.
     fn is_sparse(&self) -> bool {
         self.task.is_some() || !self.labels.is_empty() || self.target.is_some()
     }
@@ -52,7 +52,7 @@ pub(in crate::router) async fn runs(store: &GroupStore, asked: &RunsOf) -> Resul
     Ok(found)
 }
 
-/// Adds the matching runs among the next `rows` of one list.
+/// Scans up to `rows` finished runs with one verdict, and adds those that match the filter to `found`.
 async fn finished(
     store: &GroupStore,
     RunsOf { selection, from, .. }: &RunsOf,
@@ -85,7 +85,8 @@ async fn finished(
     Ok(())
 }
 
-/// Adds the matching runs of the next tasks that have the facet. Their index is shared by all namespaces.
+/// Scans the index of running or retrying tasks (`facet`), and adds their matching runs to `found`. All namespaces
+/// share that index.
 async fn in_progress(
     store: &GroupStore,
     asked: &RunsOf,
@@ -160,7 +161,8 @@ fn live_runs(
             progress: job.and_then(|job| job.progress),
         };
         if let Some(mut summary) = RunSummary::new(state, fire, task.as_ref(), &text) {
-            // A report may come before the response to its request.
+            // A job can report before the response to its callback is recorded. Then its acceptance time serves as the
+            // start.
             summary.started_ms = summary.started_ms.or(job.map(|job| job.accepted_ms));
             runs.push(ListedRun {
                 position,

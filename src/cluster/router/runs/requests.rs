@@ -15,7 +15,8 @@ use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
 
-/// After this time no further round begins, and the page has the runs that were found.
+/// Time budget for one page of runs. After it, no further round of requests starts, and the page has the runs found so
+/// far.
 const PAGE_TIME: Duration = Duration::from_millis(300);
 
 requests! { |replicas, group|
@@ -32,7 +33,8 @@ requests! { |replicas, group|
 }
 
 impl Router {
-    /// Each round asks only the groups that may still have a run for this page, and each from where it has stopped.
+    /// Collects one page of runs from the groups, in rounds. Each round asks only the groups that may still have a run
+    /// for this page, and each continues from its own cursor.
     async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, limit: usize) -> CallResult<RunList> {
         self.require(Feature::Runs)?;
         let only = (selection.task.as_ref()).map(|task| self.group_of(task));
