@@ -1,4 +1,4 @@
-//! Who has sent a request, what they may do and see, and the audit log.
+//! Authentication, authorisation and the audit log.
 
 pub(crate) mod access;
 pub(crate) mod audit;

@@ -1,4 +1,5 @@
-//! What a node can tell of failures that are still ahead: targets that its settings block, and the end of its certificate.
+//! Warns of failures before they happen: tasks whose targets this node's settings block, and a certificate that expires
+//! soon.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,12 @@ use xcron_types::id::{GroupId, TaskId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
 
-/// Each group is read on once in this time, by so many rows of its due index and of its recurring tasks.
+/// Pause between rounds of the scan for blocked targets. Each round reads the next `DUE_ROWS` due index entries and
+/// `RECURRING_ROWS` recurring tasks of every group.
 const ROUND: Duration = Duration::from_secs(4);
 const DUE_ROWS: usize = 32;
 const RECURRING_ROWS: usize = 4;
-/// A target that was allowed is looked up again after this many rounds.
+/// A target that was found to be allowed is checked again after this many rounds.
 const TRUSTED_ROUNDS: u64 = 900;
 const TARGETS_MAX: usize = 16_384;
 const BLOCKED_MAX: usize = 256;
@@ -32,20 +34,21 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub struct Foresight {
     deliver: Option<Arc<dyn Deliver>>,
-    /// The certificate is one of `xcron setup`.
+    /// Whether the node's certificate was created by `xcron setup`.
     is_set_up: bool,
-    /// One task of each target, with its host.
+    /// For each blocked target, one task that uses it and the target's host name.
     blocked: Mutex<BTreeMap<Target, (TaskId, String)>>,
 }
 
-/// Where the sweep of a group goes on.
+/// The cursors at which the scan of one group continues.
 #[derive(Default)]
 struct Place {
     due: Option<(u64, TaskKey)>,
     recurring: Vec<u8>,
 }
 
-/// Other certificates may last only 90 days, and are renewed by their own tools.
+/// Returns a warning if the certificate expires soon: within 90 days if `xcron setup` created it, and otherwise within
+/// 7. Other certificates may last only 90 days in total, and are renewed by their own tools.
 pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_set_up: bool) -> Option<String> {
     let (days, remedy) = if is_set_up {
         (90, "Run 'xcron setup --renew' on each machine")
@@ -77,12 +80,13 @@ impl Foresight {
         }
     }
 
-    /// Only for a certificate that nothing else watches: a monitor must not begin to warn of one that is meant to be short-lived.
+    /// Returns an expiry warning, but only for a certificate from `xcron setup`, which nothing else watches. Other
+    /// certificates may be short-lived by design, and must not trigger monitoring.
     pub(crate) fn certificate_problem(&self, expiry_secs: u64, now_ms: u64) -> Option<String> {
         certificate_warning(expiry_secs, now_ms, true).filter(|_| self.is_set_up)
     }
 
-    /// The host of the task's callback, if it is blocked.
+    /// Returns the host of the task's callback URL if this node's target rules block it.
     pub(crate) async fn blocked_host(&self, task: &Task) -> Option<String> {
         let url = &task.definition.callback.url;
         let is_blocked = tokio::time::timeout(LOOKUP_TIMEOUT, self.deliver.as_ref()?.is_blocked(url)).await == Ok(true);
@@ -93,7 +97,7 @@ impl Foresight {
             .map(str::to_owned)
     }
 
-    /// A namespace, and a line for it, for each blocked target.
+    /// Returns a namespace and a problem message for each blocked target.
     pub(crate) fn problems(&self) -> Vec<(String, String)> {
         let line = |(id, host): &(TaskId, String)| {
             (
@@ -104,7 +108,8 @@ impl Foresight {
         self.blocked.lock().values().map(line).collect()
     }
 
-    /// Goes round the tasks of this node's replicas until it is dropped. A group that cannot be read stops the node by itself.
+    /// Scans the tasks of this node's replicas for blocked targets, and keeps their number in `count`, until the future
+    /// is dropped. Read errors are ignored here, because a storage fault stops the node anyway.
     pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, count: Gauge) {
         let (mut places, mut checked) = (BTreeMap::<GroupId, Place>::new(), BTreeMap::new());
         for round in 0_u64.. {
@@ -117,7 +122,7 @@ impl Foresight {
                 .map(|(target, (id, _))| (*target, id.key()))
                 .collect();
             for (target, key) in known {
-                // If this task is gone, the next one with its target takes its place.
+                // If this task is gone or no longer blocked, let the scan check the next task with the same target.
                 if !self.check(&groups, target, key).await {
                     checked.remove(&target);
                 }
@@ -139,7 +144,8 @@ impl Foresight {
         }
     }
 
-    /// Notes and returns whether this task is pending and blocked.
+    /// Returns whether the task is pending and its target is blocked, and updates the list of blocked targets
+    /// accordingly.
     async fn check(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
         let found = async {
             let store = groups.get(groups.group_of(key))?.store().clone();
@@ -169,7 +175,8 @@ impl Foresight {
     }
 }
 
-/// Recurring tasks have a turn of their own, so that millions of orders do not hide tonight's clearing.
+/// Reads the group's next few tasks with their targets, and advances the cursors. Recurring tasks have a cursor of
+/// their own, so that millions of one-shots do not delay the check of a nightly job.
 fn next_targets(group: &Group, place: &mut Place) -> Result<Vec<(Target, TaskKey)>, StoreError> {
     let store = group.store();
     let dues = store.dues_bounded(

@@ -1,7 +1,7 @@
-//! What all routes share: connections, limits on bodies and rates, errors, and the routes for monitoring.
+//! The HTTP layer that all routes share: connections, limits on bodies and rates, errors, and the monitoring routes.
 //!
-//! A handler is `async fn(State, inputs...) -> Result<impl Output, ApiError>`. [`Routes::route`] adds it with its [`Operation`], and
-//! the OpenAPI document is made from both.
+//! A handler is `async fn(State, inputs...) -> Result<impl Output, ApiError>`. [`Routes::route`] registers it with its
+//! [`Operation`], and the OpenAPI document is generated from both.
 
 pub(crate) use context::Context;
 pub(crate) use error::ApiError;

@@ -34,7 +34,8 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let scope = operation.scope;
     let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
     let has_entry = is_audited && audit.has_writes(scope);
-    // Their handlers say whether a person has overridden a ledger, which is always recorded.
+    // These operations can manually override a ledger, which is always audited. Their handlers signal an override by
+    // adding a `Change` to the response.
     let may_override = [
         "runTask",
         "resolvePeriod",
@@ -50,12 +51,12 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
         trail::DRY_RUN
     } else if operation.path.starts_with("/v1/tasks") || operation.path.starts_with("/v1/fires") {
-        // Each write of these has its own entry.
+        // These routes log each write separately, so the default result applies only if they wrote nothing.
         trail::NOTHING_DONE
     } else {
         trail::DONE
     };
-    // Boxed, so that the future of a request without an entry, which is copied several times, stays small.
+    // Box the audit path, to keep the future small for unaudited requests. That future is copied several times.
     let note = Box::pin(note(endpoint, context, &mut request)).await;
     if !has_entry {
         let response = Box::pin(next(request)).await;
@@ -74,7 +75,7 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
     pairs.find(|(name, _)| name == wanted).map(|(_, value)| value.into())
 }
 
-/// What the audit log says about a request.
+/// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
 async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
     let Endpoint { operation, signature } = endpoint;
     let in_path = request.extract_parts::<Path<String>>().await.ok();
@@ -92,7 +93,7 @@ async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> 
     let caller = identified.0.as_ref().ok();
     let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
     let party = Party::of(identified, query);
-    // An unknown parameter may be a secret that was sent by mistake.
+    // Log only known query parameters, because an unknown one may be a secret that was sent by mistake.
     let is_known = |pair: &&str| form_urlencoded::parse(pair.as_bytes()).any(|(name, _)| signature.has_query(&name));
     let query: Vec<&str> = query.split('&').filter(is_known).collect();
     let named = in_path("/v1/namespaces/{");
@@ -109,7 +110,8 @@ async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> 
                 .audit
                 .who(&caller.name, request.headers().get(crate::auth::audit::PERSON))
         }),
-        // A flood of task writes cannot push the creation of a token out of the log.
+        // Task writes get a separate share of the log, so that a flood of them cannot evict an entry such as a token's
+        // creation.
         share: format!(
             "{party}{}",
             if is_on_tasks {
@@ -135,7 +137,8 @@ async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> 
     }
 }
 
-/// One name for what several routes do.
+/// Returns an operation's action name for the audit log. Equivalent routes of the original API and of `/v1` get the
+/// same name.
 fn action(operation: &Operation) -> &'static str {
     match operation.id {
         "postTask" => "create",

@@ -1,4 +1,5 @@
-//! The schemas of the original API's requests. `request.rs` reads them field by field, because the order of its errors is fixed.
+//! The JSON Schemas of the original API's requests. They cannot be derived, because `request.rs` reads the requests
+//! field by field to keep the order of its errors.
 
 use std::borrow::Cow;
 
@@ -9,7 +10,8 @@ use xcron_core::form::read::OPTIONS;
 use xcron_types::limits::{CRON_BYTES_MAX, TIMEZONE_BYTES_MAX};
 use xcron_types::task::{Callback, Definition, ID_PATTERN};
 
-/// Adds the fields `shared` of `T`, and those of its fields that are in [`OPTIONS`] after `prefix`.
+/// Copies properties from the schema of `T` into `schema`: the one named `shared`, and those that [`OPTIONS`] lists
+/// directly under `prefix`.
 fn with_fields_of<T: JsonSchema>(
     mut schema: Schema,
     shared: &str,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use crate::config::Config;
 use xcron_core::release::{FIRST, PREVIOUS, RELEASE, VERSIONS};
 
-/// A release before this one, written as its version. The empty text is none.
+/// An earlier xcron release, parsed from a version such as `0.3.0`. An empty string means that none is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EarlierRelease(Option<u16>);
 
@@ -34,7 +34,8 @@ impl fmt::Display for EarlierRelease {
 }
 
 impl Config {
-    /// The release that this node claims to be, so that the cluster stores nothing newer.
+    /// Returns the release that this node announces to its peers. Announcing an earlier one keeps the cluster from
+    /// storing data that would prevent a downgrade.
     pub(crate) fn announced_release(&self) -> u16 {
         let implied = if self.allow_downgrade { PREVIOUS } else { RELEASE };
         self.downgrade_to.0.unwrap_or(implied)

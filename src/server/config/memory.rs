@@ -6,14 +6,16 @@ use crate::config::{Config, Store};
 use xcron_storage::store::fjall_kv::StoreMemory;
 
 const MIB: u64 = 1 << 20;
-/// Where nothing can be read.
+/// The memory budget if neither a cgroup limit nor the machine's memory size can be read.
 const BUDGET_DEFAULT: u64 = 1_024 * MIB;
-/// Version 1 of cgroups shows the lack of a limit as a number above this one.
+/// cgroups v1 reports "no limit" as a number above this one.
 const UNLIMITED: u64 = 1 << 50;
-/// What the program, its windows and its outcomes take in a burst.
+/// Memory that is set aside before the caches are sized: for the program itself, the in-memory due times, and the
+/// outcomes of a burst.
 const FIXED_BYTES: u64 = 256 * MIB;
 
-/// The lowest limit of this process's cgroups, or else a quarter of the machine, which others use too.
+/// Returns the bytes of memory that the node may use: the lowest limit of its cgroups, or else a quarter of the
+/// machine's memory, since other programs need some too.
 pub fn memory_budget() -> u64 {
     budget(|path| std::fs::read_to_string(path).ok())
 }
@@ -39,7 +41,7 @@ fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
             }
             _ => continue,
         };
-        // A container may see its own cgroup as the root.
+        // Check every ancestor up to the root, because a container may see its own cgroup mounted as the root.
         for cgroup in Path::new(path).ancestors() {
             limits.extend(
                 files
@@ -63,7 +65,8 @@ fn limit_in(text: &str) -> Option<u64> {
 }
 
 impl Config {
-    /// Sizes what `is_default`, by its key, from `memory_bytes`. Half of the budget is left to the allocator and to merges.
+    /// Derives the cache and buffer sizes from `memory_bytes`. Changes only the settings for whose key `is_default`
+    /// returns true. Half of the budget is left for the allocator and for compactions.
     pub fn divide_memory(&mut self, is_default: impl Fn(&str) -> bool) {
         if self.memory_bytes == 0 {
             self.memory_bytes = memory_budget();

@@ -11,7 +11,7 @@ use xcron_types::limits::REPORT_ORIGINS_MAX;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PublicOrigins(pub Vec<String>);
 
-/// The text is not a list of origins.
+/// The error from parsing a list of origins.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOrigins {
     #[error(

@@ -6,7 +6,7 @@ use crate::config::values::values;
 use crate::config::{Config, PrivateTargets, PublicOrigins};
 use xcron_core::target::bare_target;
 
-/// Stands for the nodes' own origins in a shared `public_url`.
+/// Placeholder for the origins of the cluster's nodes, in the `public_url` that is copied to new nodes.
 pub const NODE_ORIGINS: &str = "{nodes}";
 
 /// The settings that describe a machine. All others are shared, so that a new setting is copied unless it is listed here.
@@ -38,7 +38,7 @@ impl Config {
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
         let mut shared = self.clone();
         shared.public_url = PublicOrigins(self.shared_origins());
-        // The meaning of `auto` depends on the machine's `listen`.
+        // Resolve `auto` here, because its meaning depends on this machine's `listen` address.
         shared.fire.private_targets = if self.allows_private_targets() {
             PrivateTargets::Allow
         } else {

@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer};
 use crate::config::Config;
 use xcron_types::units::{read_bytes, read_millis, read_secs};
 
-/// The smallest plausible value of settings whose keys end like this, and the unit that a smaller one was probably meant in.
+/// Thresholds for the warning about a forgotten unit. Each entry has the suffix of a setting's key, the smallest
+/// plausible value, the setting's unit, and the unit that was probably meant.
 const PLAUSIBLE: [(&str, u64, &str, &str); 4] = [
     ("memory_bytes", 16 << 20, "bytes", "MiB"),
     ("_bytes", 64 << 10, "bytes", "MiB"),
@@ -15,7 +16,7 @@ const PLAUSIBLE: [(&str, u64, &str, &str); 4] = [
     ("keep_alive_ms", 100, "milliseconds", "s"),
 ];
 
-/// Gives a flag the parser for the unit in its declaration.
+/// Lets a flag accept units, by choosing its parser from its value name: `BYTES`, `MS` or `SECS`.
 pub(super) fn with_parser(flag: Arg) -> Arg {
     match flag.get_value_names() {
         Some([unit]) if unit == "BYTES" => flag.value_parser(read_bytes),
@@ -45,12 +46,13 @@ fn text<'de, D: Deserializer<'de>>(value: D) -> Result<String, D::Error> {
 }
 
 impl Config {
-    /// A sentence for each value that is valid, but so small that its unit was probably left out.
+    /// Returns a warning for each setting that is valid, but so small that its unit was probably left out.
     pub fn warnings(&self) -> Vec<String> {
         let warnings = self.numbers().into_iter().filter_map(|number| {
             let (key, value) = (number.key, number.value);
             let (_, least, unit, meant) = PLAUSIBLE.iter().find(|(end, ..)| key.ends_with(end))?;
-            // A setting that was lowered to its bound would repeat the bound's warning.
+            // Skip a value that is at its upper bound, because the setting that defines the bound gets the same
+            // warning.
             ((1..*least).contains(&value) && value != *number.range.end())
                 .then(|| format!("{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{meant}"))
         });

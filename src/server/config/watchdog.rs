@@ -8,8 +8,8 @@ use url::Url;
 
 const HIDDEN: &str = "***";
 
-/// The text of the setting; empty: no watchdog. Any text is taken, and checked later, because the parsers of flags and files repeat a
-/// value that they refuse.
+/// The raw value of `watchdog_url`; empty means no watchdog. Parsing accepts any text and validation comes later,
+/// because the flag and file parsers would print a rejected value, and this one is secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WatchdogUrl(String);
@@ -17,7 +17,7 @@ pub struct WatchdogUrl(String);
 xcron_types::as_text!(WatchdogUrl);
 
 impl WatchdogUrl {
-    /// The URL if one is set, or what is wrong with it.
+    /// Validates and returns the URL. Returns `Ok(None)` if none is set.
     pub(crate) fn url(&self) -> Result<Option<Url>, &'static str> {
         let is_http = |url: &Url| matches!(url.scheme(), "http" | "https");
         match Url::parse(&self.0).ok().filter(is_http) {
@@ -32,7 +32,8 @@ impl WatchdogUrl {
     }
 }
 
-/// An error of the TOML parser without what may be this URL in the line that it quotes, whose key may be misspelt.
+/// Redacts all URLs in the source lines that a TOML error quotes. Any of them could be the secret watchdog URL under a
+/// misspelt key.
 pub(super) fn without_urls(error: &str) -> String {
     let hidden = |line: &str| match line.split_once("://") {
         Some((before, _)) if before.contains(" | ") => format!("{before}://{HIDDEN}\n"),

@@ -1,4 +1,5 @@
-//! Lets viewers with the same permissions share a response of the API for a moment, so that its cost does not grow with their number.
+//! Briefly caches API responses for dashboard viewers with the same permissions, so that the load does not grow with
+//! the number of viewers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +19,14 @@ use xcron_runtime::clock::Clock;
 use xcron_runtime::recent::Recent;
 use xcron_types::id::Namespace;
 
-/// The age that [`ACCEPTS_RECENT`] allows.
+/// How long a response is cached: the maximum age that [`ACCEPTS_RECENT`] allows.
 const KEPT: Duration = Duration::from_secs(2);
-/// Responses that are kept, in all and for the tokens of one namespace, and the size of each. Others are not shared.
+/// Maximum number of cached responses. Further requests bypass the cache.
 const ENTRIES_MAX: usize = 128;
 const ENTRIES_PER_NAMESPACE_MAX: usize = 32;
 const BYTES_MAX: usize = 256 << 10;
 
-/// All that decides what a caller may read, and what is read.
+/// The cache key: the caller's permissions and the requested URI.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Key {
     scope: Scope,
@@ -35,7 +36,7 @@ pub(super) struct Key {
 
 struct Entry {
     key: Key,
-    /// By the monotonic clock.
+    /// When the entry was last requested, on the monotonic clock.
     used: Duration,
     response: Arc<Recent<Response<Bytes>>>,
 }
@@ -44,7 +45,8 @@ struct Entry {
 pub(super) struct SharedReads(Mutex<Vec<Entry>>);
 
 impl SharedReads {
-    /// `None` unless the request is a read that accepts a recent response, from a known caller.
+    /// Returns the request's cache key. Returns `None` unless it is a `GET` from an authenticated caller that accepts a
+    /// cached response.
     pub(super) fn key(request: &Request<Bytes>) -> Option<Key> {
         let accepts = request.headers().get(CACHE_CONTROL)? == ACCEPTS_RECENT && request.method() == Method::GET;
         let caller = Caller::of(request.extensions()).ok().filter(|_| accepts)?;

@@ -11,7 +11,8 @@ use crate::http::input::{Incoming, Input};
 use crate::http::output::Output;
 use crate::http::signature::Signature;
 
-/// `async fn(State<Arc<S>>, inputs...) -> Result<impl Output, ApiError>`. `Inputs` is the tuple of its [`Input`]s.
+/// A route handler of the form `async fn(State<Arc<S>>, inputs...) -> Result<impl Output, ApiError>`. `Inputs` is the
+/// tuple of its [`Input`] types.
 pub(crate) trait Handler<S, Inputs>: Copy + Send + Sync + 'static {
     fn signature() -> Signature;
 

@@ -11,7 +11,7 @@ use xcron_core::intent::Condition;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const KEY_BYTES_MAX: usize = 255;
 
-/// A digest of the header `Idempotency-Key`.
+/// A hash of the `Idempotency-Key` header, or `None` if the request has none.
 pub(crate) struct IdempotencyKey(pub(crate) Option<u128>);
 
 impl Input for IdempotencyKey {
@@ -36,13 +36,13 @@ impl Input for IdempotencyKey {
     }
 }
 
-/// The first half of a SHA-256 digest, but never 0, which stands for "no key".
+/// Derives an idempotency key from the first half of a SHA-256 digest. Never returns 0, which stands for "no key".
 pub(crate) fn key_of(digest: &[u8]) -> u128 {
     let half: [u8; 16] = digest[..16].try_into().expect("a digest has 32 bytes");
     u128::from_be_bytes(half).max(1)
 }
 
-/// The precondition of a write to a task that exists.
+/// The `If-Match` precondition of a write to an existing task.
 pub(crate) struct IfMatch(pub(crate) Condition);
 
 impl Input for IfMatch {
@@ -60,7 +60,7 @@ impl Input for IfMatch {
     }
 }
 
-/// The precondition of a write that may create the task.
+/// The `If-Match` or `If-None-Match` precondition of a write that may create the task.
 pub(crate) struct Conditions(pub(crate) Condition);
 
 impl Input for Conditions {
@@ -75,7 +75,8 @@ impl Input for Conditions {
     }
 }
 
-/// Refuses a precondition, which the client would otherwise believe to be checked.
+/// Rejects a request with `If-Match` or `If-None-Match`. Used by routes that do not check preconditions, so that a
+/// client cannot rely on one by mistake.
 pub(crate) struct NoConditions;
 
 impl Input for NoConditions {
@@ -103,7 +104,7 @@ fn condition(headers: &HeaderMap) -> Result<Condition, ApiError> {
     }
 }
 
-/// The revision in `If-Match`. `None` accepts any revision.
+/// Parses the revision in `If-Match`. Returns `None` if the header is absent or `*`, both of which accept any revision.
 fn if_match(headers: &HeaderMap) -> Result<Option<u32>, ApiError> {
     let mut all = headers.get_all(IF_MATCH).iter();
     let (first, second) = (all.next(), all.next());

@@ -25,7 +25,7 @@ use xcron_types::{json, query};
 
 /// An argument of a handler. Arguments are extracted from left to right, and the first error is the response.
 pub(crate) trait Input: Sized + Send {
-    /// Adds what it reads to the description of the operation.
+    /// Adds the parameters, headers or body that this argument reads to the operation's API description.
     fn describe(_: &mut Signature) {}
 
     fn extract(request: &mut Incoming) -> impl Future<Output = Result<Self, ApiError>> + Send;
@@ -36,7 +36,7 @@ pub(crate) struct Incoming {
     pub(crate) parts: Parts,
     pub(crate) context: Context,
     body: Body,
-    /// Counts the memory of the body until the handler returns, even if the handler drops the bytes.
+    /// Keeps the body charged against the memory limit until the handler returns, even if the handler drops the bytes.
     reservation: Option<Reservation>,
 }
 
@@ -54,7 +54,7 @@ impl Incoming {
         self.parts.uri.query().unwrap_or_default()
     }
 
-    /// Reads the whole body within the limits of size, time and memory. It is empty the second time.
+    /// Reads the whole body, within the limits on size, time and memory. A second call returns an empty body.
     pub(crate) async fn read_body(&mut self, bytes_max: usize) -> Result<Bytes, ApiError> {
         let body = std::mem::take(&mut self.body);
         let WholeBody { bytes, reservation } = read_body(body, &self.parts.headers, bytes_max, &self.context).await?;
@@ -62,18 +62,20 @@ impl Incoming {
         Ok(bytes)
     }
 
-    /// A copy that takes the unread body along, for a handler that reads it only after its own checks.
+    /// Clones the request and moves the unread body into the clone, for a handler that reads the body only after its
+    /// own checks.
     pub(crate) fn detach(&mut self) -> Self {
         Self::new(self.parts.clone(), std::mem::take(&mut self.body), self.context.clone())
     }
 
-    /// Drops all but the reservation. The headers keep the connection's buffer in memory.
+    /// Drops the request, and returns the body's memory reservation. Keeping the headers would keep the connection's
+    /// buffer in memory.
     pub(crate) fn finish(self) -> Option<Reservation> {
         self.reservation
     }
 }
 
-/// Leaves the error to the handler.
+/// Passes an extraction error to the handler, instead of responding with it immediately.
 impl<T: Input> Input for Result<T, ApiError> {
     fn describe(signature: &mut Signature) {
         T::describe(signature);
@@ -119,18 +121,18 @@ impl Input for HeaderMap {
     }
 }
 
-/// The part of the path in braces.
+/// Extracts a path parameter, such as `{id}` in `/v1/tasks/{id}`.
 pub(crate) struct Path<T>(pub(crate) T);
 
 pub(crate) trait PathParameter: Sized + Send {
     const DESCRIPTION: &str;
-    /// A test sends it.
+    /// An example value for the API reference. A test sends it, so it must be valid.
     const EXAMPLE: &str;
 
-    /// Which of the path's parameters it is.
+    /// The zero-based index of this parameter among the path's parameters.
     const PLACE: usize = 0;
 
-    /// `text` is percent-decoded.
+    /// Parses the parameter from `text`, which is already percent-decoded.
     fn parse(text: String) -> Result<Self, ApiError>;
 }
 
@@ -174,7 +176,7 @@ impl Input for TaskInPath {
     }
 }
 
-/// The query parameters that `T` has fields for. A handler may have several.
+/// Extracts the query parameters that `T` has fields for. A handler may take several `Query` arguments.
 pub(crate) struct Query<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + JsonSchema + Send> Input for Query<T> {
@@ -187,7 +189,8 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Query<T> {
     }
 }
 
-/// Like [`Query`], but a repeated parameter has its first value. For parameters that were released that way.
+/// Like [`Query`], but uses the first value of a repeated parameter. For parameters that an earlier release handled
+/// that way.
 pub(crate) struct QueryFirst<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + JsonSchema + Send> Input for QueryFirst<T> {
@@ -214,7 +217,7 @@ impl Input for Namespace {
 
 #[derive(Deserialize, JsonSchema)]
 struct NamespaceFilter {
-    /// Only this namespace. Default: the token's namespace, or all.
+    /// Restricts the request to this namespace. Default: the token's namespace, or all.
     #[schemars(example = &"billing")]
     namespace: Option<Namespace>,
 }
@@ -240,7 +243,7 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Json<T> {
     }
 }
 
-/// `None` if the body has no bytes.
+/// An optional JSON body: `None` if the body is empty.
 impl<T: DeserializeOwned + JsonSchema + Send> Input for Option<Json<T>> {
     fn describe(signature: &mut Signature) {
         signature.body::<T>(false);
@@ -265,7 +268,7 @@ impl<T: JsonSchema> Input for JsonBytes<T> {
     }
 }
 
-/// `None` if the body has no bytes.
+/// An optional unparsed JSON body: `None` if the body is empty.
 impl<T: JsonSchema> Input for Option<JsonBytes<T>> {
     fn describe(signature: &mut Signature) {
         signature.body::<T>(false);

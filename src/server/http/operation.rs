@@ -1,4 +1,4 @@
-//! What a handler's signature cannot say about its route.
+//! The metadata of a route that cannot be derived from its handler's signature, such as path, scope and error codes.
 
 use xcron_core::access::Scope;
 use xcron_types::problem::Code;
@@ -7,20 +7,21 @@ use xcron_types::problem::Code;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
     pub(crate) method: &'static str,
-    /// With the names of its parameters in braces.
+    /// The path template, with parameter names in braces.
     pub(crate) path: &'static str,
-    /// Stable: it is a metric label, and a method name in generated clients.
+    /// The OpenAPI operation id. Must not change, because it is a metric label and a method name in generated clients.
     pub(crate) id: &'static str,
     pub(crate) summary: &'static str,
-    /// Markdown.
+    /// The text for the API reference, in Markdown.
     pub(crate) description: &'static str,
     /// The scope that a token needs. `None`: no token is needed.
     pub(crate) scope: Option<Scope>,
-    /// Its problems, besides [`COMMON`] and those of reading a body.
+    /// The error codes that the operation can return, besides [`COMMON`] and those of reading a body.
     pub(crate) problems: &'static [&'static [Code]],
-    /// Valid request bodies. A test sends them.
+    /// Example request bodies for the API reference. A test sends them, so they must be valid.
     pub(crate) examples: &'static [&'static str],
-    /// Unknown parameters are named in a header, not refused. Only for reads that the first release accepted with them.
+    /// Whether unknown query parameters are ignored and listed in a response header, instead of being rejected. Only
+    /// for reads on which the first release accepted them.
     pub(crate) is_lenient: bool,
 }
 
@@ -64,12 +65,14 @@ impl Operation {
         }
     }
 
-    /// Whether its errors are problem documents. The others have the envelope of the original API.
+    /// Whether the operation is under `/v1/`, where errors are problem documents. Other operations use the error
+    /// envelope of the original API.
     pub(crate) fn is_v1(&self) -> bool {
         self.path.starts_with("/v1/")
     }
 
-    /// Whether it is in the request metrics. Administration and monitoring are not: their polling would dilute the error rate.
+    /// Whether the operation is included in the request metrics. Administration and monitoring are excluded, because
+    /// their polling would dilute the error rate.
     pub(crate) fn is_measured(&self) -> bool {
         const PREFIXES: [&str; 5] = ["/xcron/", "/v1/tasks", "/v1/fires", "/v1/schedules", "/v1/operations"];
         const PATHS: [&str; 6] = [
@@ -84,9 +87,9 @@ impl Operation {
     }
 }
 
-/// The problems of every operation under `/v1/`.
+/// The error codes that every operation under `/v1/` can return.
 pub(crate) const COMMON: &[Code] = &[
-    // An unknown parameter.
+    // Returned for an unknown query parameter.
     Code::Malformed,
     Code::TooManyRequests,
     Code::Unauthorised,
@@ -94,19 +97,19 @@ pub(crate) const COMMON: &[Code] = &[
     Code::BadHost,
     Code::ForeignOrigin,
     Code::ForeignHost,
-    // A path parameter that is empty or has a slash.
+    // Returned if a path parameter is empty or contains a slash.
     Code::NotFound,
     Code::MethodNotAllowed,
     Code::NotImplemented,
     Code::Unavailable,
 ];
-/// The problems of reading a request body.
+/// The error codes of operations that read a request body.
 pub(crate) const BODIES: &[Code] = &[Code::RequestTimeout, Code::TooLarge];
-/// The problems of reading from a group.
+/// The error codes of operations that read from a group.
 pub(crate) const READS: &[Code] = &[Code::Unknown];
-/// The problems of writing to a group.
+/// The error codes of operations that write to a group.
 pub(crate) const WRITES: &[Code] = &[Code::Unknown, Code::QuotaExceeded, Code::DiskReserve];
-/// The problems of a task definition.
+/// The error codes of operations that validate a task definition.
 pub(crate) const DEFINITIONS: &[Code] = &[
     Code::BadSchedule,
     Code::Past,

@@ -13,9 +13,9 @@ use url::form_urlencoded;
 
 use crate::http::signature::{JSON, NDJSON, Signature};
 
-/// What a handler returns on success.
+/// A value that a handler returns on success.
 pub(crate) trait Output {
-    /// Adds its statuses, bodies and headers to the description of the operation.
+    /// Adds this type's statuses, bodies and headers to the operation's API description.
     fn describe(signature: &mut Signature);
 
     fn into_response(self) -> Response;
@@ -90,7 +90,7 @@ media_outputs! {
     Ndjson NDJSON;
     /// Server-sent events.
     EventStream "text/event-stream";
-    /// Bytes.
+    /// A response of arbitrary binary data.
     Binary "application/octet-stream";
 }
 
@@ -141,7 +141,7 @@ impl<T: Serialize + JsonSchema> Output for Upserted<T> {
     }
 }
 
-/// Adds a task's revision as the `ETag`, unless it is 0.
+/// Wraps a response, and adds a task's revision as its `ETag` header. Revision 0 adds no header.
 pub(crate) struct Tagged<R>(pub(crate) u32, pub(crate) R);
 
 impl<R: Output> Output for Tagged<R> {
@@ -157,7 +157,7 @@ impl<R: Output> Output for Tagged<R> {
     }
 }
 
-/// Adds a `Link` to the next page, if there is one.
+/// Wraps a response, and adds a `Link` header if the path of a next page is given.
 pub(crate) struct Page<R>(pub(crate) R, pub(crate) Option<String>);
 
 impl<R: Output> Output for Page<R> {
@@ -172,7 +172,7 @@ impl<R: Output> Output for Page<R> {
     }
 }
 
-/// The path and query string of a request, with another `page_token`.
+/// Returns the link to the next page: the request's path and query string, with `page_token` set to `token`.
 pub(crate) fn next_page(uri: &Uri, token: &str) -> String {
     let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
     let query = form_urlencoded::Serializer::new(String::new())
@@ -182,7 +182,7 @@ pub(crate) fn next_page(uri: &Uri, token: &str) -> String {
     format!("{}?{query}", uri.path())
 }
 
-/// Forbids caching.
+/// Wraps a response, and adds `Cache-Control: no-store`.
 pub(crate) struct NoStore<R>(pub(crate) R);
 
 impl<R: Output> Output for NoStore<R> {
@@ -221,7 +221,7 @@ pub(crate) enum Either<A, B> {
 impl<A: Output, B: Output> Output for Either<A, B> {
     fn describe(signature: &mut Signature) {
         A::describe(signature);
-        // Keeps the headers of `B` off the responses of `A`.
+        // Describe `B` separately, so that its headers are not added to the responses of `A`.
         let mut right = Signature::default();
         B::describe(&mut right);
         signature.responses.append(&mut right.responses);

@@ -1,5 +1,5 @@
-//! The step of every route that charges the memory of its request and its response to the caller's namespace. `bodies.rs` has that
-//! memory.
+//! The middleware that charges the memory of a request and its response to the caller's namespace. `bodies.rs` does the
+//! accounting.
 
 use axum::response::Response;
 
@@ -22,14 +22,14 @@ pub(crate) const COLLECTING_CALLS: [&str; 10] = [
     "resolveFires",
 ];
 
-/// Runs the handler, unless there is no room for its response.
+/// Runs the handler within the tenant's share of response memory. Returns an error if the share is used up.
 pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     operation: &Operation,
     tenant: Tenant,
     mut request: Incoming,
     handler: impl FnOnce(Incoming) -> Fut,
 ) -> Result<Response, ApiError> {
-    // Health checks and revocations always get through.
+    // Exempt monitoring and deletes, so that health checks and token revocations always get through.
     if operation.method == "DELETE" || is_monitoring(operation.path) {
         return Ok(handler(request).await);
     }

@@ -1,4 +1,4 @@
-//! Runs the searches in schedules that a request needs, so that they hold up no thread of the API.
+//! Runs a request's searches for due times in a schedule, without blocking the API's threads.
 
 use crate::ApiState;
 use crate::http::error::ApiError;
@@ -8,7 +8,8 @@ use xcron_schedule::steps;
 use xcron_types::limits::{REQUEST_STEPS_MAX, SEARCH_WAIT_MS_MAX};
 use xcron_types::problem::Code;
 
-/// Does `work` at once if it is short. If not, does it again when the namespace has its turn. It must bound its own steps.
+/// Runs a schedule search inline if it is short. Otherwise queues for the search thread, and reruns `work` there.
+/// `work` must limit its own steps.
 pub(crate) async fn searched<T: Send + 'static>(
     api: &ApiState,
     namespace: &str,
@@ -22,7 +23,8 @@ pub(crate) async fn searched<T: Send + 'static>(
     turn.run(work).await
 }
 
-/// The result of `work`, if it takes no more steps than a request may.
+/// Runs a schedule search within the step limit of one request. If it exceeds the limit, returns an error that includes
+/// `advice`.
 pub(crate) fn bounded<T>(advice: &str, work: impl FnOnce() -> T) -> Result<T, ApiError> {
     steps::within(REQUEST_STEPS_MAX, work).ok_or_else(|| ApiError::new(Code::BadSchedule, too_many_steps(advice)))
 }

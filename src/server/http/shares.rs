@@ -5,15 +5,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::auth::access::{Identified, Unidentified};
 
-/// Whose share a request uses.
+/// The account to which the memory of a request and its response is charged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tenant {
-    /// Callers that are not known, as at the login.
+    /// Unauthenticated callers, such as those of the login page.
     #[default]
     Strangers,
-    /// Callers of the whole cluster that name no namespace.
+    /// Callers with cluster-wide access whose request names no namespace.
     Operators,
-    /// The hash of its name.
+    /// A namespace, identified by the hash of its name.
     Namespace(u64),
 }
 
@@ -22,7 +22,8 @@ impl Tenant {
         Self::Namespace(xxh3_64(namespace.as_bytes()))
     }
 
-    /// Only a caller that may use every namespace chooses one by the query string.
+    /// Returns the account that a request is charged to. Only a caller with access to all namespaces can choose one
+    /// with the `namespace` parameter.
     pub(crate) fn of(request: &Request) -> Self {
         let caller = match request.extensions().get() {
             Some(Identified(Ok(caller))) => caller,

@@ -11,7 +11,7 @@ pub(crate) const JSON: &str = "application/json";
 /// The media type of one JSON value per line.
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 
-/// Makes a schema. Only the OpenAPI document calls these, so a node that is never asked for it does not pay for them.
+/// Builds a JSON Schema lazily, so that a node pays for schemas only if its OpenAPI document is requested.
 pub(crate) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
 /// An operation and the signature of its handler.
@@ -36,7 +36,7 @@ pub(crate) enum Parameter {
         description: &'static str,
         example: &'static str,
     },
-    /// The fields of a struct.
+    /// Query parameters, one for each field of a struct.
     Query {
         names: &'static [&'static str],
         schema: SchemaFn,
@@ -53,7 +53,7 @@ pub(crate) enum Parameter {
 pub(crate) struct RequestBody {
     pub(crate) schema: SchemaFn,
     pub(crate) is_required: bool,
-    /// The schema is that of an array, whose items may also be sent as NDJSON.
+    /// Whether the body is an array whose items may also be sent as NDJSON.
     pub(crate) accepts_ndjson: bool,
 }
 
@@ -61,9 +61,9 @@ pub(crate) struct RequestBody {
 pub(crate) struct ResponseBody {
     pub(crate) status: u16,
     pub(crate) media_type: &'static str,
-    /// `None` unless it is JSON.
+    /// The body's schema, or `None` if the body is not JSON.
     pub(crate) schema: Option<SchemaFn>,
-    /// Names and descriptions.
+    /// The name and description of each response header.
     pub(crate) headers: Vec<(&'static str, &'static str)>,
 }
 

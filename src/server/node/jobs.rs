@@ -20,7 +20,8 @@ use xcron_types::limits::REPORT_ORIGINS_MAX;
 /// How often the membership is checked for nodes whose host is unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether this node knows where receivers reach the cluster.
+/// Whether this node knows an address at which receivers can reach the API: `public_url` is set, or the node listens on
+/// loopback.
 pub(super) fn has_public_url(config: &Config) -> bool {
     !config.public_url.0.is_empty() || config.listen.ip().to_canonical().is_loopback()
 }
@@ -54,7 +55,8 @@ fn origins<P>(config: &Config, world: &World<P>) -> Origins {
     let (view, clock, is_guess) = (world.view.clone(), world.clock.clone(), !has_public_url(config));
     let warned = LogLimit::<()>::default();
     Arc::new(move || {
-        // Another node has accepted the task, or the setting was removed since.
+        // A long job can exist without `public_url` if another node accepted the task, or if the setting was removed
+        // later.
         if is_guess && let Some(omitted) = warned.line((), clock.monotonic()) {
             tracing::warn!(
                 omitted,
@@ -72,7 +74,8 @@ fn of_nodes(view: &ClusterView, scheme: &str) -> Vec<String> {
         .collect()
 }
 
-/// This node, then the live ones, then the dead ones that may be back before a job ends.
+/// Returns the nodes that a job may report to, best first: this node, the live nodes, and then dead nodes that may
+/// return before the job ends.
 fn members(view: &ClusterView) -> Vec<&Member> {
     let is_gone = |member: &Member| {
         let name = member.facts.name.as_ref().filter(|name| !name.is_empty());
@@ -84,12 +87,14 @@ fn members(view: &ClusterView) -> Vec<&Member> {
     members
 }
 
-/// The origins of a cluster that `xcron setup` has made: the current members take the place of the nodes in `public_url`.
+/// Provides the origins for report URLs in a cluster created by `xcron setup`. The current members replace the nodes
+/// that `public_url` lists.
 ///
-/// Gossip has only IP addresses, but a node's certificate may cover only its host name. So each member is asked for its host.
+/// Gossip has only IP addresses, but a node's certificate may cover only its host name. So each member is asked for its
+/// host.
 pub(super) struct MemberOrigins {
     config: Config,
-    /// The result of [`Config::shared_origins`].
+    /// `public_url` with a placeholder for the nodes' origins, from [`Config::shared_origins`].
     template: Vec<String>,
     view: watch::Receiver<Arc<ClusterView>>,
     /// The origins by node and incarnation, because a node may restart on another host.
@@ -101,7 +106,8 @@ fn process_of(member: &Member) -> (NodeId, u64) {
 }
 
 impl MemberOrigins {
-    /// `None` if the operator has chosen the origins, and receivers may not reach the nodes directly.
+    /// Returns `None` if the operator has chosen the origins instead of `xcron setup`, because receivers may then be
+    /// unable to reach the nodes directly.
     pub(super) fn new<P>(config: &Config, world: &World<P>) -> Option<Arc<Self>> {
         let template = config.shared_origins();
         (config.is_set_up() && template.iter().any(|origin| origin == NODE_ORIGINS)).then(|| {

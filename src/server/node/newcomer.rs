@@ -1,5 +1,6 @@
-//! Keeps a node that began empty from passing `/readyz?scope=node` until dead voters have been replaced. Whoever replaces machines in
-//! turn stops the next one when this one is ready. See doc/decisions/062-node-names.md.
+//! Keeps a node that joined with an empty disk from passing `/readyz?scope=node` until dead voters have been replaced.
+//! This makes a rolling replacement of machines safe, because it stops the next machine as soon as this one is ready.
+//! See doc/decisions/062-node-names.md.
 
 use std::time::Duration;
 
@@ -11,16 +12,19 @@ use xcron_cluster::admin::Takeover;
 use xcron_storage::identity::{IdentityError, Stage};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Checks in a row that must find no dead voter. Followers learn of a change after their leader, and need the old voters until then.
+/// Number of consecutive checks that must find no dead voter. One is not enough: followers learn of a membership change
+/// after their leader, and need the old voters until then.
 const CHECKS_MIN: u32 = 3;
-/// Checks in a row after which groups without a leader are ignored. Before that they may be electing one in place of the dead node.
+/// Number of consecutive checks after which groups without a leader no longer block readiness. Until then, they may
+/// still be electing a successor to the dead node.
 const UNLED_CHECKS_MIN: u32 = 20;
 const CHECKING: &str = "it is checking that no dead node still votes";
 
-/// What the node waits for, if anything.
+/// The reason why a newly joined node is not ready yet, or `None` if it is not waiting.
 pub(super) type Awaited = Mutex<Option<String>>;
 
-/// Marks a joining node, so that a restart does not end its wait.
+/// Returns the initial state of the wait for dead voters. Marks a joining node on disk, so that the wait continues
+/// after a restart.
 pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     let is_joining = world.identity.stage == Stage::Joining;
     if is_joining {
@@ -30,8 +34,8 @@ pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     Ok(Mutex::new(waits.then(|| CHECKING.to_owned())))
 }
 
-/// Keeps `awaited` up to date until the wait is over for good: a later death must not make every node unready. Completes only if the
-/// mark cannot be removed.
+/// Updates `awaited` until all dead voters are replaced, and then clears it permanently, so that a later node failure
+/// does not make every node unready. Returns only if the on-disk marker cannot be removed.
 pub(super) async fn follow(node: &Node, awaited: &Awaited) -> IdentityError {
     if awaited.lock().is_none() {
         return std::future::pending().await;

@@ -1,4 +1,5 @@
-//! Brings a base up to a later time: applies the logs of a continuous backup in a scratch store with the original groups.
+//! Rolls a base backup forward, by replaying the logs of a continuous backup in a scratch store that has the original
+//! groups.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,15 +14,15 @@ use xcron_core::task::TaskView;
 use xcron_storage::store::fjall_kv::FjallKv;
 use xcron_storage::store::{GroupMeta, GroupStore, Kv, StoreError};
 
-/// All calls block.
+/// A scratch store in which logs are replayed on top of a base backup. All methods do blocking I/O.
 pub struct Replaying {
     kv: Arc<dyn Kv>,
-    /// Each with the last entry that it has.
+    /// Each group's store, its metadata, and the index of its last applied log entry.
     groups: Vec<(GroupStore, GroupMeta, u64)>,
 }
 
 impl Replaying {
-    /// Uses the settings of the store.
+    /// Opens the scratch store under `scratch`, with the memory and file limits from `config`.
     pub fn begin(scratch: &Path, config: &Config) -> Result<Self, RestoreError> {
         Ok(Self {
             kv: Arc::new(FjallKv::open_sized(
@@ -33,11 +34,11 @@ impl Replaying {
         })
     }
 
-    /// Takes the checked parts of the base, in order.
+    /// Loads one part of the base backup. Parts must be verified already, and added in order.
     pub fn add(&mut self, BackupPart { head, from, rows, .. }: BackupPart) -> Result<(), RestoreError> {
         if from.is_empty() {
             let (store, mut meta) = GroupStore::open(self.kv.clone(), head.groups, head.group)?;
-            // The log's outcomes name this generation.
+            // Keep the original leader generation, because the outcomes in the log refer to it.
             meta.state = GroupState {
                 pending: 0,
                 digest: 0,
@@ -49,7 +50,8 @@ impl Replaying {
         Ok(store.restore_exactly(meta, rows)?)
     }
 
-    /// Applies the entries that the base lacks, and compares the result with what the group's leader had.
+    /// Applies the log entries that are not in the store yet, and verifies each group's digest against the one that its
+    /// leader recorded.
     pub fn replay(&mut self, read: &LogRead) -> Result<(), RestoreError> {
         self.replay_with(read, None)
     }
@@ -79,7 +81,7 @@ impl Replaying {
         Ok(())
     }
 
-    /// The result, as a backup.
+    /// Returns the replayed state as the parts of a backup.
     pub fn parts(&self) -> Box<dyn Iterator<Item = Result<BackupPart, StoreError>> + '_> {
         Box::new(
             self.groups

@@ -8,10 +8,11 @@ use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::cluster::NodeSettings;
 
 pub(super) struct OwnSettings {
-    /// The part that changes only with a restart.
+    /// The settings and key fingerprints that change only with a restart.
     fixed: NodeSettings,
     secret: ClusterSecret,
-    /// The node never uses the backup's key, but a join file that is printed on this machine contains it.
+    /// The path of the backup key, on a machine prepared by `xcron setup`. The node never uses that key, but reports
+    /// its fingerprint because join files printed on this machine contain it.
     backup_key_file: Option<PathBuf>,
 }
 

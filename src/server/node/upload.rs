@@ -1,6 +1,7 @@
-//! Receives a backup on a waiting node, and founds the cluster from it.
+//! Receives a backup on a node that is waiting for a cluster, and bootstraps the cluster from it.
 //!
-//! The restore goes into a subdirectory, so one that breaks off leaves a node that still waits.
+//! An upload is a `Begin` step, any number of `Part` steps, and a `Finish` step. The data goes into a subdirectory
+//! until it is verified, so an interrupted restore leaves the node waiting as before.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -20,7 +21,7 @@ use xcron_runtime::secret::{ClusterSecret, PEM_REFUSAL};
 use xcron_storage::identity::{DataDirectory, Identity, IdentityError, Stage};
 use xcron_types::id::{GroupCount, NodeId};
 
-/// A restore is given up after this long without a step.
+/// A restore is abandoned if the client sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_mins(10);
 const STEPS_QUEUED_MAX: usize = 4;
 const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,12 +32,12 @@ const OTHER_SECRET: &str = "this node's secret is not that of the backup, so rec
 #[derive(Debug)]
 pub(super) struct Uploads {
     init: Init,
-    /// While the node waits.
+    /// The settings, data directory and secret to restore with. Set only while the node is waiting for a cluster.
     place: Mutex<Option<(Config, Arc<DataDirectory>, ClusterSecret)>>,
     node: OnceLock<NodeId>,
-    /// A new restore replaces it.
+    /// The latest upload. Starting a new restore replaces it.
     current: tokio::sync::Mutex<Option<Upload>>,
-    /// A verified restore, while it asks to found the cluster.
+    /// The directory and group count of a verified restore that is waiting to become the new cluster.
     ready: Mutex<Option<(PathBuf, GroupCount)>>,
     founding: tokio::sync::Mutex<()>,
 }
@@ -65,7 +66,7 @@ impl Uploads {
         }
     }
 
-    /// Also removes what an earlier process has left.
+    /// Starts accepting restores, and deletes the partial uploads that an earlier process has left.
     pub(super) fn open(&self, config: &Config, data: &Arc<DataDirectory>, secret: &ClusterSecret) {
         for file in std::fs::read_dir(data.path()).into_iter().flatten().flatten() {
             if file
@@ -80,7 +81,7 @@ impl Uploads {
         *self.place.lock() = Some((config.clone(), data.clone(), secret.clone()));
     }
 
-    /// The node has no data, and this id.
+    /// Sets the node id for the restored data. Called once the node is known to have no data of its own.
     pub(super) fn expect(&self, node: NodeId) {
         self.node.get_or_init(|| node);
     }
@@ -89,7 +90,8 @@ impl Uploads {
         self.place.lock().take();
     }
 
-    /// If a restore is ready, makes it the data of the node that founds the cluster.
+    /// Moves a verified restore into the data directory of the node that is bootstrapping the cluster. Returns `None`
+    /// if no restore is ready.
     pub(super) fn adopt(&self, identity: &mut Identity) -> Option<Result<(), IdentityError>> {
         let ((path, groups), (_, data, _)) = self.ready.lock().take().zip(self.place.lock().clone())?;
         (identity.groups, identity.stage) = (groups, Stage::Settled);
@@ -143,7 +145,8 @@ impl Uploads {
         })
     }
 
-    /// Blocks.
+    /// Writes the uploaded parts, verifies them, and bootstraps the cluster. Does blocking I/O although it is async, so
+    /// it must run on a blocking thread.
     async fn receive(
         &self,
         mut restoring: Restoring,
@@ -165,7 +168,7 @@ impl Uploads {
         *self.ready.lock() = Some((config.data.clone(), config.groups));
         let founded = self.init.found().await;
         match (self.ready.lock().take(), founded) {
-            // The node has founded an empty cluster by itself.
+            // The restore was not adopted, because the node has bootstrapped an empty cluster in the meantime.
             (Some(_), Ok(founded)) => Err(InitError::Member(founded.cluster)),
             (_, founded) => founded,
         }
@@ -184,7 +187,7 @@ impl Restores for Uploads {
         step: RestoreStep,
     ) -> BoxFuture<'static, Result<Option<Founded>, InitError>> {
         Box::pin(async move {
-            // The API listens before the node has looked at its directory.
+            // The API accepts requests before the node has inspected its data directory, so wait for that.
             for _ in (0..START_POLLS_MAX).take_while(|_| self.node.get().is_none()) {
                 tokio::time::sleep(START_POLL_INTERVAL).await;
             }
@@ -201,7 +204,7 @@ impl Restores for Uploads {
                 return Ok(None);
             };
             if number == upload.next {
-                // If the restore has ended, its result says why.
+                // Sending fails if the restore has already ended. Its result, returned below, gives the reason.
                 drop(upload.steps.send(step).await);
                 upload.next += 1;
             }

@@ -1,4 +1,5 @@
-//! Calls `watchdog_url` while every group can fire. A cluster that cannot fire cannot alert either, so its silence is the alert.
+//! Calls `watchdog_url` regularly while every group can start runs. A cluster that cannot start runs cannot send alerts
+//! either, so an external monitor must alert when the calls stop.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,10 +11,12 @@ use crate::node::readiness::Verdicts;
 use xcron_outbound::deliver::HttpDeliver;
 
 const INTERVAL: Duration = Duration::from_mins(1);
-/// How soon a call that was withheld is considered again, so that an election does not cost a whole interval.
+/// How soon the cluster is checked again after a watchdog call was withheld, so that a brief election does not cost a
+/// whole interval.
 const RECHECK: Duration = Duration::from_secs(2);
 
-/// Runs for as long as it is polled.
+/// Calls `watchdog_url`, if it is set, once a minute while the cluster can start runs. Runs until the future is
+/// dropped.
 pub(super) async fn run(node: &Node, verdicts: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
     let (Some(client), Ok(Some(url))) = (client, node.config.watchdog_url.url()) else {
         return std::future::pending().await;
@@ -36,7 +39,7 @@ where
     loop {
         let (mut last, mut logged) = (None, None);
         while let Some(reason) = obstacle().await {
-            // A start or an election is usually over by the next check.
+            // Warn only from the second failed check on, because a startup or an election is usually over by then.
             if last.replace(reason).is_some() && logged.replace(reason) != Some(reason) {
                 tracing::warn!(reason, "not calling watchdog_url");
             }

@@ -1,9 +1,9 @@
-//! An operation's first example, as a call with curl and with each SDK.
+//! Renders an operation's first example for the API reference, as a curl command and as a call with each SDK.
 
 use serde_json::Value;
 
-/// The id of an operation, and its call in Python, TypeScript and Rust. `@` stands for the name in the path, and `$` for the body.
-/// Without a method of its own, Python and TypeScript use `request`.
+/// Each operation's id, and its call templates for Python, TypeScript and Rust. `@` stands for the path parameter, and
+/// `$` for the body. With an empty template, Python and TypeScript use the generic `request` method.
 pub(super) const CALLS: [[&str; 4]; 61] = [
     ["postTask", "create_task($)", "tasks.create($)", "create_task($)"],
     ["getTask", "get_task(@)", "tasks.get(@)", "get_task(@)"],
@@ -128,7 +128,7 @@ pub(super) const CALLS: [[&str; 4]; 61] = [
     ["cluster", "", "", "cluster()"],
 ];
 
-/// The choices of the page, and their labels.
+/// The id and label of each language that readers can choose in the API reference.
 pub(super) const SDKS: [(&str, &str); 4] = [
     ("curl", "curl"),
     ("python", "Python"),
@@ -136,7 +136,7 @@ pub(super) const SDKS: [(&str, &str); 4] = [
     ("rust", "Rust"),
 ];
 
-/// A text for each of [`SDKS`]. An SDK that has no example gets that of curl.
+/// Returns an operation's code example for each of [`SDKS`]. An SDK without an example gets the curl command.
 pub(super) fn of(path: &str, method: &str, call: &Value) -> [String; 4] {
     let mut parameters = call["parameters"].as_array().into_iter().flatten();
     let named = parameters.find(|parameter| parameter["in"] == "path");
@@ -194,7 +194,7 @@ pub(super) fn of(path: &str, method: &str, call: &Value) -> [String; 4] {
     ]
 }
 
-/// The members of an object as Python's keyword arguments.
+/// Formats the members of a JSON object as Python keyword arguments.
 fn arguments(body: &Value) -> String {
     let argument = |(name, value)| format!("{name}={}", literal(value));
     body.as_object().map_or_else(
@@ -203,7 +203,7 @@ fn arguments(body: &Value) -> String {
     )
 }
 
-/// JSON as Python writes it.
+/// Formats a JSON value as a Python literal.
 fn literal(value: &Value) -> String {
     match value {
         Value::Null => "None".to_owned(),

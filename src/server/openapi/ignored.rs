@@ -1,17 +1,18 @@
-//! The headers that name what a request had and its endpoint has ignored.
+//! The response headers that list the parts of a request that the endpoint has ignored.
 
 use axum::response::Response;
 use hyper::header::{HeaderName, HeaderValue};
 
-/// Names the fields of a createTask.
+/// The response header that lists the ignored body fields of a createTask request.
 pub(crate) const FIELDS: HeaderName = HeaderName::from_static("xcron-ignored-fields");
-/// Names parameters of the query string.
+/// The response header that lists the ignored query parameters.
 pub(crate) const PARAMETERS: HeaderName = HeaderName::from_static("xcron-ignored-parameters");
-/// Limits of such a header: number of names, and characters of each name.
+/// Maximum number of ignored fields or parameters that one header lists.
 const NAMES_MAX: usize = 8;
 const NAME_CHARS_MAX: usize = 64;
 
-/// Adds the header if there are names: the first ones only, with a question mark for each character that a header cannot hold.
+/// Lists the first `NAMES_MAX` of `names` in a response header, replacing unsafe characters with `?`. Adds no header if
+/// `names` is empty.
 pub(crate) fn name_in(response: &mut Response, header: HeaderName, names: &[String]) {
     let plain = |name: &String| -> String {
         let kept = name.chars().take(NAME_CHARS_MAX);

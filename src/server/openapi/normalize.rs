@@ -4,13 +4,14 @@ use schemars::Schema;
 use schemars::transform::{Transform, transform_subschemas};
 use serde_json::{Map, Value, json};
 
-/// The transform for every schema of the document.
+/// Rewrites each schema of the OpenAPI document into a form that client generators handle well.
 #[derive(Clone, Debug)]
 pub(super) struct Normalize;
 
 impl Transform for Normalize {
     fn transform(&mut self, schema: &mut Schema) {
-        // Generators reject `true`. `false` appears only as `additionalProperties`, where they accept it.
+        // Client generators reject the schema `true`, so it becomes `{}`. `false` appears only as
+        // `additionalProperties`, where they accept it.
         if schema.as_bool() == Some(true) {
             schema.ensure_object();
         }
@@ -18,7 +19,7 @@ impl Transform for Normalize {
             join_constants(object);
             mark_timestamps(object);
             split_nullable_map(object);
-            // Rust's integer types are no OpenAPI formats. `minimum` and `maximum` remain.
+            // Remove formats such as `uint32`, which OpenAPI does not define. `minimum` and `maximum` remain.
             if object
                 .get("format")
                 .and_then(Value::as_str)
@@ -26,7 +27,7 @@ impl Transform for Normalize {
             {
                 object.remove("format");
             }
-            // A generated client would send it, and a default that the node applies must stay the node's.
+            // Remove defaults: a generated client would send them explicitly, and so override the server's own.
             object.remove("default");
             if let Some(Value::String(description)) = object.get_mut("description") {
                 *description = unwrap_lines(description);
@@ -73,7 +74,7 @@ fn join_constants(schema: &mut Map<String, Value>) {
     schema.insert("description".to_owned(), description.trim().into());
 }
 
-/// Writes a map that may be null as `anyOf`, like an object with a name that may be null, so that both have one form.
+/// Rewrites a nullable map as `anyOf` the map and null, which is the form that nullable named objects have.
 fn split_nullable_map(schema: &mut Map<String, Value>) {
     if schema.get("type") != Some(&json!(["object", "null"])) {
         return;
@@ -102,7 +103,7 @@ fn mark_timestamps(schema: &mut Map<String, Value>) {
     }
 }
 
-/// The schema of an optional field without its `null`, which a query string cannot express.
+/// Removes `null` from the schema of an optional field, because a query string cannot express it.
 pub(super) fn without_null(mut schema: Value) -> Value {
     if let Some([kind, null]) = schema["type"].as_array().map(Vec::as_slice)
         && null == "null"

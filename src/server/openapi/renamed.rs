@@ -1,8 +1,8 @@
-//! The schema names of earlier releases. Programs name the types that are generated from them.
+//! Keeps the schema names of earlier releases, because users' programs refer to the types generated from them.
 
 use serde_json::{Map, Value, json};
 
-/// Each name of release 0.1.0, and the present one.
+/// Pairs of a schema's name in release 0.1.0 and its current name.
 const RENAMED: &[(&str, &str)] = &[
     ("Audit", "AuditLog"),
     ("BatchResults", "BatchResponse"),
@@ -47,7 +47,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("WrittenOrExplained", "WriteResponse"),
 ];
 
-/// Adds them as deprecated copies. For a reference, Python's generator would make no class.
+/// Adds a deprecated copy of each renamed schema under its old name. A `$ref` would not do, because the Python
+/// generator creates no class for one.
 pub(super) fn add_to(schemas: &mut Map<String, Value>) {
     for (old, new) in RENAMED {
         let mut copy = schemas[*new].clone();

@@ -1,8 +1,8 @@
-//! The pages of the API reference, and their operations in the order of use. The document's tags stay as they are, because generated
-//! clients name their modules after them.
+//! Groups the operations into the pages of the API reference, in the order in which users need them. This is separate
+//! from the OpenAPI tags, which must not change because generated clients name their modules after them.
 
 pub(super) struct Resource {
-    /// The last part of its path.
+    /// The last segment of the page's URL path.
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     /// The ids of operations, or the names of webhooks, separated by spaces.

@@ -49,7 +49,7 @@ pub(super) fn routes() -> Routes {
         .route(&BACKFILL, backfill)
 }
 
-/// The problems of every action, besides those of a write.
+/// The error codes that every task action can return, besides those of any write.
 const ACTIONS: &[Code] = &[Code::TaskNotFound, Code::BadSchedule];
 
 type ActionResult = Result<Tagged<Json<TaskRevision>>, ApiError>;
@@ -257,7 +257,8 @@ async fn backfill(
         }));
         (more.periods.insert(periods).len(), None)
     } else {
-        // The schedule has yet to run its next due time, however late that is.
+        // End the range before the task's next due time, because the schedule will still run that one, however late it
+        // is.
         let ahead_ms = state.next_due_ms.filter(|_| state.pause.is_none());
         to_ms = to_ms.min(api.clock.wall_ms()).min(ahead_ms.unwrap_or(to_ms));
         let note = notes::of_backfill(&task.definition);
@@ -290,14 +291,14 @@ async fn backfill(
     Ok(Tagged(revision, Json(Widened::new(response, more))))
 }
 
-/// The request of an action: its task, and its body. An empty body counts as `{}`.
+/// Extracts the task and the parsed body of an action such as pause or run. An empty body counts as `{}`.
 pub(super) struct Action<T, const NEEDS_BODY: bool>(pub(super) ActionTarget, pub(super) T);
 
 pub(super) struct ActionTarget {
     id: TaskId,
     limit: Option<Duration>,
     key: Option<u128>,
-    /// The stored idempotency key covers these bytes.
+    /// The raw request body, which is hashed into the stored idempotency key.
     body: Bytes,
 }
 
@@ -319,7 +320,8 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
 }
 
 impl ActionTarget {
-    /// The wording for an action that has an effect each time it is applied.
+    /// Returns the error wording for an action that is not idempotent. Without an `Idempotency-Key`, it warns that a
+    /// retry may apply the action twice.
     fn words_if_repeatable(&self, done: &'static str) -> Words {
         match self.key {
             Some(_) => words(done),
@@ -327,7 +329,8 @@ impl ActionTarget {
         }
     }
 
-    /// `name` goes into the stored idempotency key.
+    /// Sends the action to the task's leader. `name` identifies the action, and is hashed into the stored idempotency
+    /// key.
     async fn write(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> Result<Written, ApiError> {
         let key = request_key(self.key, name, Condition::None, &self.body);
         drop(self.body);

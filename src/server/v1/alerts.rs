@@ -1,4 +1,4 @@
-//! `/v1/alerts`: the alert rules. `core/features/alerts/rule.rs` has their meaning.
+//! The routes under `/v1/alerts`, which manage alert rules. `core/features/alerts/rule.rs` defines how rules behave.
 
 use std::cmp::Reverse;
 
@@ -106,7 +106,7 @@ async fn messages(
     Ok(Json(AlertMessageList { messages }))
 }
 
-/// Gives the changed rules to every group, and returns those that may lack them.
+/// Sends the changed alert rules to every group, and returns the groups that did not confirm.
 async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
         let directory = api.directory.newest().await.ok()?;
@@ -131,7 +131,8 @@ impl Served for Rule {
     }
 
     fn accept(call: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
-        // A request that works before and after an upgrade must work during it.
+        // Leave `lost` out of the default conditions until every node supports it, so that a rule without `when` is
+        // also accepted during an upgrade.
         let may_have_lost = given.when.is_some() || call.api.tasks.supports(Feature::Tracking);
         let mut rule = Self::read(given, call.api.clock.wall_ms())?;
         rule.when.lost &= may_have_lost;

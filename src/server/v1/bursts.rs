@@ -1,4 +1,5 @@
-//! When bursts will end: for the forecast, and as a note in the response to a create that joins one.
+//! Estimates how long bursts of runs will take to send: for the forecast, and for a note in the response when a new
+//! task is due during a burst.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,17 +21,20 @@ use xcron_types::id::TaskId;
 use xcron_types::language::Language;
 
 const MINUTE_MS: u64 = 60_000;
-/// Most bursts in a forecast, and most entries of the due index that are read for each, and for a note.
+/// Maximum number of bursts in a forecast. The next two constants limit the due index entries that are read per burst,
+/// for a forecast and for a note.
 const BURSTS_MAX: usize = 10;
 const FORECAST_ROWS_MAX: usize = 32_768;
 const NOTE_ROWS_MAX: usize = 2_048;
-/// Runs are a burst if they take this long, in milliseconds. A forecast also shows so many, however fast they are.
+/// Runs count as a burst if sending them takes at least this long, in milliseconds. A forecast also shows any burst of
+/// `MANY_RUNS` or more, however fast it is.
 const SLOW_MS: u64 = 1_000;
 const MANY_RUNS: u64 = 1_000;
-/// The creates of a namespace count a burst this often, after a reserve of one second.
+/// Rate limit for estimating bursts on writes: one estimate per namespace in this interval, after an initial allowance
+/// of `COUNT_RESERVE`.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 const COUNT_RESERVE: Duration = Duration::from_secs(1);
-/// From so many namespaces on, those without recent creates are forgotten.
+/// Once this many namespaces are tracked, those without recent writes are evicted.
 const NAMESPACES_KEPT: usize = 256;
 
 #[derive(Default)]
@@ -39,16 +43,16 @@ pub(super) struct Bursts {
     namespaces: Mutex<BTreeMap<String, Noted>>,
 }
 
-/// What the creates of one namespace have counted.
+/// One namespace's rate limiter for burst estimates, and its cached note.
 #[derive(Default)]
 struct Noted {
-    /// Its counts so far have used up the monotonic time until then.
+    /// The monotonic time up to which the rate limit is used up. Each estimate adds `COUNT_INTERVAL`.
     used_until: Duration,
-    /// The latest note. It is repeated for the same burst until the next count.
+    /// The latest note and its burst. Reused for tasks in the same burst while estimates are rate-limited.
     last: Option<(Joined, String)>,
 }
 
-/// The second in which a task is due, and its flow.
+/// Identifies the burst that a task belongs to: the second in which it is due, its flow and its target.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Joined {
     second: u64,
@@ -56,11 +60,11 @@ pub(super) struct Joined {
     target: Target,
 }
 
-/// How a write gets its note.
+/// The note about a burst for a write's response: none, a cached text, or an estimate that is still to be made.
 pub(super) enum Note {
     None,
     Known(String),
-    /// With the key of the flow.
+    /// The burst must be estimated after the write. The string is the flow's key.
     ToCount(Box<(Joined, String)>),
 }
 
@@ -80,7 +84,8 @@ impl Bursts {
 }
 
 impl Note {
-    /// It takes what it needs of the task, so that the write can have the intent.
+    /// Decides whether a write gets a note about a burst. Copies what it needs from `intent`, so that the write can
+    /// consume the intent afterwards.
     pub(super) fn of(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
         let Some(definition) = may_meet(intent) else {
             return Self::None;
@@ -105,7 +110,7 @@ impl Note {
         joined(api, id, definition).map_or(Self::None, |joined| Self::ToCount(Box::new((joined, key()))))
     }
 
-    /// The notes for the response, after the write.
+    /// Returns the note for the response, if any, estimating the burst if necessary. Call this after the write.
     pub(super) async fn texts(self, api: &ApiState, id: &TaskId) -> Vec<String> {
         let (joined, flow_key) = match self {
             Self::None => return Vec::new(),
@@ -122,7 +127,8 @@ impl Note {
     }
 }
 
-/// The task that a write stores, unless such tasks do not meet at one instant.
+/// Returns the definition that a write stores, if the task could be part of a burst. Returns `None` for tasks with a
+/// relative delay or jitter, whose due times are spread out.
 fn may_meet(intent: &Intent) -> Option<&Definition> {
     let (Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..)) = intent else {
         return None;
@@ -131,7 +137,8 @@ fn may_meet(intent: &Intent) -> Option<&Definition> {
     (!is_spread).then_some(definition)
 }
 
-/// The last of the longest series of tasks with one schedule and flow.
+/// Finds the longest series of consecutive requests with the same schedule and flow, and returns the index of its last
+/// request.
 pub(super) fn most_usual(requests: &[Request]) -> Option<usize> {
     fn kind(request: &Request) -> Option<(&Schedule, &Option<String>)> {
         may_meet(&request.intent).map(|task| (&task.schedule, &task.flow))
@@ -163,12 +170,14 @@ fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Joined
     })
 }
 
-/// The largest bursts of the busiest targets, the earliest first. Each target's steepest minute comes before any second one.
+/// Returns the largest bursts of the busiest targets, earliest first. Every target's sharpest spike is considered
+/// before any target's second.
 pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
     let mut candidates = Vec::new();
     for (flow_key, target) in &outlook.targets {
         let runs_in = |minute: u16| target.minutes.get(&minute).copied().unwrap_or(0);
-        // By size alone, the ordinary minutes of steady orders would hide a smaller burst.
+        // Rank minutes by their rise over a neighbouring minute. By size alone, steady traffic would hide a smaller
+        // burst.
         let rise =
             |minute: u16| runs_in(minute).saturating_sub(runs_in(minute.wrapping_sub(1)).min(runs_in(minute + 1)));
         let several = target.minutes.iter().filter(|(_, runs)| **runs > 1);
@@ -202,7 +211,7 @@ pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> 
 
 async fn count(api: &ApiState, flow_key: &str, span_ms: std::ops::Range<u64>, effort: (usize, bool)) -> Option<Burst> {
     let (dispatcher, directory) = (api.forecast.bursts.dispatcher.as_ref()?, api.directory.known()?);
-    // A group that cannot be read stops the node by itself.
+    // A read error is ignored here, because a storage fault stops the node anyway.
     (dispatcher
         .burst((&directory, flow_key), span_ms, effort, Language::English)
         .await)

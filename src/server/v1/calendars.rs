@@ -1,4 +1,5 @@
-//! `/v1/calendars`: calendars of business days. `schedule/calendar.rs` has their meaning.
+//! The routes under `/v1/calendars`, which manage calendars of business days. `schedule/calendar.rs` defines how
+//! calendars behave.
 
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/calendars/{name}")
 };
 
-/// Gives every group the newest version, and returns those that may lack it.
+/// Sends the calendar's newest version to every group, and returns the groups that did not confirm.
 async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
         let (directory, key) = (api.directory.newest().await.ok()?, call.key());
@@ -100,7 +101,7 @@ impl Served for xcron_schedule::Calendar {
     async fn written(&self, call: &ResourceCall, shown: &mut Self::Shown) -> Result<(), ApiError> {
         shown.unconfirmed_groups = spread(call).await?;
         if let Some(old) = call.find::<Self>().ok().filter(|old| old.days != self.days) {
-            // The write is done, so a failed read is no error.
+            // The write has already succeeded, so a failure of this read only omits the notes.
             let read = within(
                 call.editor.limit,
                 Box::pin(dry_run::tasks(&call.api, &call.editor, &call.name, [old, self])),
@@ -109,7 +110,7 @@ impl Served for xcron_schedule::Calendar {
             shown.fields.notes = read.and_then(Result::ok).unwrap_or_default().2;
         }
         if call.find::<Self>().is_ok_and(|old| old.days != self.days) && call.api.test_clock.is_none() {
-            // Until the change has taken effect in the last group.
+            // Delay the response until the change has taken effect in the last group.
             tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
         }
         Ok(())
@@ -132,7 +133,7 @@ impl Served for xcron_schedule::Calendar {
         spread(call).await
     }
 
-    /// The dates are too many for a line of the audit log.
+    /// Summarises the calendar for the audit log with counts, because the dates would not fit on one line.
     fn audited(&self) -> Change {
         let shown = self.show();
         let counts = serde_json::json!({

@@ -1,4 +1,5 @@
-//! `/v1/channels`: where alerts are sent. `core/features/alerts/channel.rs` has their meaning.
+//! The routes under `/v1/channels`, which manage the destinations of alerts. `core/features/alerts/channel.rs` defines
+//! how channels behave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,14 +29,14 @@ use xcron_types::resources::Owned;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
 
-/// How long a test waits for the service: less than clients wait for a response by default.
+/// How long a test message waits for the channel's service. Shorter than the default timeout of API clients.
 const TEST_TIME: Duration = Duration::from_secs(7);
 
-/// What the API needs for channels.
+/// The dependencies of the routes for alert channels.
 #[derive(Clone, Debug)]
 pub struct ChannelParts {
     pub messenger: Arc<dyn Messenger>,
-    /// Encrypt the secrets of channels.
+    /// The keys that encrypt the secrets of channels.
     pub header_keys: HeaderKeys,
 }
 
@@ -95,7 +96,7 @@ static TEST: Operation = Operation {
     ..Operation::post("/v1/channels/{name}/test")
 };
 
-/// The body is read, so that its limits apply, and ignored.
+/// Sends a test message to a channel. The request body is ignored, but still read so that the usual limits apply.
 async fn test(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<channel::Channel>>,
@@ -122,7 +123,7 @@ async fn test(
     Ok(Extended(Json(result), Some(change)))
 }
 
-/// Each has its own id, so that no receiver drops it as a repeat.
+/// Builds a test alert with a random id, so that no receiver drops it as a duplicate.
 fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
     let (key, now_ms) = (
         TaskKey(random_key(api.entropy.as_ref()).to_be_bytes()),
@@ -137,7 +138,7 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
     }
 }
 
-/// What a service has replied is only for those who may see the responses to callbacks.
+/// Removes the services' replies from delivery errors, unless the caller may see the responses to callbacks.
 pub(super) fn as_seen(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delivery> {
     for failure in deliveries
         .iter_mut()
@@ -191,7 +192,8 @@ impl Served for channel::Channel {
         }
     }
 
-    /// A secret that is kept gets the current key.
+    /// Validates a channel and encrypts its secrets. A secret kept from the stored channel is re-encrypted with the
+    /// current key.
     fn accept(call: &ResourceCall, given: ChannelDefinition) -> Result<Self, Invalid> {
         let new = read(given, opened(call, call.find().ok()).as_ref())?;
         Ok(call.api.channels.header_keys.seal_channel(&call.key(), new))

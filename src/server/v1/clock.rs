@@ -1,4 +1,4 @@
-//! `/v1/clock`: a node's time, and the advance of the test clock.
+//! The routes under `/v1/clock`, which read a node's time and advance the test clock.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
 const WAIT: Duration = Duration::from_secs(10);
-/// Lines that wait for the client. Beyond them, the clock does.
+/// Maximum number of response lines buffered for the client. When the buffer is full, the test clock stops advancing
+/// until the client reads.
 const LINES_MAX: usize = 256;
 
 pub(super) fn routes() -> Routes {
@@ -31,7 +32,8 @@ static READ: Operation = Operation {
     ..Operation::get("/v1/clock")
 };
 
-/// With the parameter `namespace`, a team's token may call it.
+/// Returns the node's time. The unused `namespace` parameter allows tokens that are restricted to a namespace to call
+/// this route.
 async fn read(State(api): Shared, _: Option<xcron_types::id::Namespace>) -> Result<Json<ClockReading>, ApiError> {
     Ok(Json(ClockReading {
         now: Timestamp::from_millis(api.clock.wall_ms()),
@@ -86,7 +88,7 @@ async fn advance(
     };
     let lines = stream::poll_fn(move |task| events.poll_recv(task));
     let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
-    // The response drives the advance, so both end together.
+    // Poll the advance as part of the response stream, so that closing the connection stops the clock.
     let lines = stream::select(lines, advancing.into_stream().filter_map(async |()| None));
     let lines = lines.take_until(async move { context.stopped().await });
     Ok(NoStore(Ndjson(Body::from_stream(lines.map(Ok::<_, Infallible>)))))

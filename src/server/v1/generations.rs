@@ -1,4 +1,5 @@
-//! `POST /v1/cluster/generations:raise`: lets receivers that fence accept the tasks of another cluster from this one.
+//! `POST /v1/cluster/generations:raise`: raises the leader generations, so that receivers that use them as fencing
+//! tokens accept the callbacks of tasks imported from another cluster.
 
 use axum::extract::State;
 

@@ -63,7 +63,7 @@ async fn report(
             .into_iter()
             .map(|name| of_settings(&api, &directory, name, sight)),
     );
-    // Operators stop the next node once this report is clean, so their status must not come from the cache.
+    // Bypass the status cache for operators, because they stop the next node as soon as this report is clean.
     let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
     let (work, fresh, observed, (nodes, differences), settings) = join5(
         api.health.work(only),
@@ -118,7 +118,8 @@ async fn report(
     Ok(Json(HealthReport::new(only.map(str::to_owned), findings)))
 }
 
-/// Each node's findings about itself, and the findings from comparing the nodes' settings.
+/// Returns each node's findings about itself, by node id, and the findings from comparing the nodes' settings. Settings
+/// are compared only if `sees_cluster` is set.
 async fn ask_nodes(api: &ApiState, sees_cluster: bool) -> (BTreeMap<String, Vec<HealthFinding>>, Vec<HealthFinding>) {
     if !sees_cluster {
         return (api.cluster.node_findings().await, Vec::new());
@@ -165,7 +166,8 @@ fn of_nodes(
     findings
 }
 
-/// A team's token learns only of the problems that keep its tasks from running, without the names of nodes.
+/// Returns the findings about the cluster as a whole. A token restricted to a namespace (`sees_cluster` is false) gets
+/// only the problems that keep its tasks from running, without node names.
 fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, sees_cluster: bool) -> Vec<HealthFinding> {
     let finding = |kind, severity, line: String| {
         let mut finding = HealthFinding::new(kind, None, line);
@@ -209,7 +211,7 @@ fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, see
     findings
 }
 
-/// The calendars of a namespace that run out, and its channels that fail.
+/// Returns findings for a namespace's calendars that are running out of dates, and for its failing alert channels.
 async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sight: Sight) -> Vec<HealthFinding> {
     let (mut findings, now_ms) = (Vec::new(), api.clock.wall_ms());
     for (name, calendar) in directory.calendars_of(namespace).collect::<Vec<_>>() {
@@ -221,7 +223,8 @@ async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sig
         finding.since =
             runs_out_after(&calendar.days, now_ms).map(|day| Timestamp::from_millis(day.0.unsigned_abs() * 86_400_000));
         if calendar.days.valid_until.is_none() {
-            // The end is only inferred from the holidays, so it must not change the exit code of `xcron check`.
+            // Without `valid_until`, the calendar's end is only inferred from its holidays, so it must not change the
+            // exit code of `xcron check`.
             finding.severity = FindingSeverity::Note;
             if api.calendars.users(CalendarId::of(namespace, name)).await == Ok(0) {
                 continue;
@@ -247,7 +250,8 @@ async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sig
     findings
 }
 
-/// The flows that hold up their runs. They are notes, because their runs are reported when they become overdue.
+/// Returns findings for paused and unresponsive flows. These are only notes, because the delayed runs are reported
+/// separately once they are overdue.
 fn of_flows(directory: &Directory, observed: &Observation) -> Vec<HealthFinding> {
     let paused = directory.user_flows().filter(|(_, limits)| limits.pause.is_some());
     let silent = observed

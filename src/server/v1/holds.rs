@@ -1,4 +1,5 @@
-//! Holds on the whole cluster: a freeze, and the end of the hold after a restore.
+//! The routes that stop and resume all runs: freezing and unfreezing the cluster, and reviewing and resuming runs after
+//! a restore.
 
 use axum::extract::State;
 use xcron_types::backup::OverdueRun;
@@ -42,7 +43,8 @@ async fn freeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Js
             "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
         ));
     }
-    // The directory comes first here and last in an unfreeze, so that the status shows a freeze that has broken off.
+    // The directory is marked first in a freeze and cleared last in an unfreeze, so that the status still shows a
+    // freeze if either is interrupted.
     edit(&api, limit, Edit::frozen(Some(api.entropy.next_u64()))).await?;
     let mut status = FreezeStatus::default();
     (status.frozen, status.draining) = (
@@ -131,7 +133,7 @@ async fn resume_firing(
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = known(&api)?;
         if let Some(held_ms) = directory.firing_held_ms {
-            // A recovery leaves no mark of its own.
+            // Unlike a restore, a recovery stores no `Restored` record, so start from the default.
             let restored = directory.restored().unwrap_or_default();
             edit(
                 &api,

@@ -37,11 +37,11 @@ use xcron_types::limits::{
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
 
-/// What the routes of long jobs need.
+/// The shared state of the routes for long jobs.
 pub struct Jobs {
     calls: Arc<dyn JobCalls>,
     urls: ReportUrls,
-    /// Whether the node knows where receivers reach the cluster.
+    /// Whether the node knows an address at which receivers can reach the API.
     has_public_url: bool,
     rate: RequestRate,
 }
@@ -65,12 +65,12 @@ impl Jobs {
         self.urls.headers(ticket)
     }
 
-    /// Refuses a task whose jobs would not know where to report.
+    /// Rejects a task with `completion` if the node has no public URL to which its jobs could report.
     pub(crate) fn check(&self, definition: &Definition) -> Result<(), ApiError> {
         self.check_if(|| definition.callback.completion().is_some())
     }
 
-    /// The same for a merge patch that sets `completion`.
+    /// Like [`Self::check`], for a merge patch that may set `completion`.
     pub(crate) fn check_patch(&self, patch: &str) -> Result<(), ApiError> {
         let sets_completion = |patch: Value| patch["callback"]["completion"].is_object();
         self.check_if(|| serde_json::from_str(patch).is_ok_and(sets_completion))
@@ -136,7 +136,7 @@ async fn cancel_run(
     Ok(Tagged(revision, Json(TaskRevision { id, revision })))
 }
 
-/// The run that the optional body names.
+/// The run to cancel, from `fire_id` in the optional body. `None` means all running and retrying runs.
 struct Cancelled(Option<FireId>);
 
 impl Input for Cancelled {
@@ -187,7 +187,8 @@ async fn report(
     result.map(Json)
 }
 
-/// Checks the URL before it reads the body, so that a forged one costs nothing but its signature.
+/// Validates a job's report, and forwards it to the task's leader. The URL is verified before the body is read, so that
+/// a forged request costs only a signature check.
 async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let (jobs, limit) = (&api.jobs, request.context.limit);
     let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
@@ -201,7 +202,7 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<C
     }
     let given = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
     let (sender, report) = (sender_of(&given, own.is_none())?, checked(given, token)?);
-    // A flood of heartbeats must not keep the outcome out.
+    // Rate-limit heartbeats and outcomes separately, so that a flood of heartbeats cannot block the outcome.
     let job = format!(
         "{} {} {}",
         ticket.fire_id(),
@@ -268,7 +269,8 @@ fn sender_of(report: &ClaimedReport, is_from_before_restore: bool) -> Result<Rep
     })
 }
 
-/// A job that prints its environment must not show `token` to everyone who reads an alert.
+/// Validates a report, and converts it for storage. Redacts the secret `token` from its texts, because a job that
+/// prints its environment would otherwise show it to everyone who reads an alert.
 fn checked(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
     let has_succeeded = match request.status {
         ReportStatus::Running if request.output.is_some() => {
@@ -318,7 +320,7 @@ impl PathParameter for Token {
     }
 }
 
-/// The request, for a handler that reads the body itself.
+/// A report request with its body still unread, so that the handler can verify the URL first.
 struct UnreadReport(Incoming);
 
 impl Input for UnreadReport {

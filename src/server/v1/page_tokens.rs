@@ -1,8 +1,9 @@
-//! The tokens by which a client continues a list. A token shows nothing, and is valid only for the list that it came from.
+//! Pagination tokens. A token is opaque, and valid only for the list that it came from.
 //!
-//! Release 0.1.0 has plain tokens: a checksum of the list, a dot, and the position. They are handed out while such a node is in the
-//! cluster, because the next request may reach it. They are always accepted, so a list goes on across an upgrade. That gives nothing
-//! away: a position only says where to begin, and the filter comes from the request.
+//! Release 0.1.0 uses plain tokens: a checksum of the list, a dot, and the position. These are issued while such a node
+//! is in the cluster, because the next request may reach it. They are always accepted, so that pagination continues
+//! across an upgrade. Accepting them is safe: a position only says where to begin, and the filter comes from the
+//! request.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,22 +12,23 @@ use crate::ApiState;
 use crate::http::ApiError;
 use xcron_core::release::Feature;
 
-/// A position is filled up to a multiple of this many bytes, so that the length of a token says nothing.
+/// A position is padded to a multiple of this many bytes, so that a token's length reveals nothing.
 const BLOCK_BYTES: usize = 64;
 
-/// The tokens of one list.
+/// Creates and reads the pagination tokens of one list.
 pub(crate) struct PageTokens<'a> {
     api: &'a ApiState,
     list: String,
 }
 
 impl<'a> PageTokens<'a> {
-    /// `list` names the cluster, the namespace, the filter and the order. Other nodes must make the same text, so it is frozen.
+    /// Binds tokens to `list`, a text that identifies the cluster, namespace, filter and order. Its format is frozen,
+    /// because other nodes must produce the same text.
     pub(crate) fn new(api: &'a ApiState, list: String) -> Self {
         Self { api, list }
     }
 
-    /// The token for a position in its text form.
+    /// Returns the token for a position. The token is encrypted, unless a node of release 0.1.0 may have to read it.
     pub(crate) fn token(&self, position: &str) -> String {
         if !self.api.tasks.supports(Feature::NamespaceLists) {
             return format!("{}.{position}", self.checksum());
@@ -34,13 +36,14 @@ impl<'a> PageTokens<'a> {
         self.sealed(position)
     }
 
-    /// The same, whatever releases are in the cluster.
+    /// Returns an encrypted token for a position, regardless of which releases are in the cluster.
     pub(crate) fn sealed(&self, position: &str) -> String {
         let filled = format!("{position:0$}", position.len().next_multiple_of(BLOCK_BYTES));
         URL_SAFE_NO_PAD.encode(self.api.secret.seal_position(self.list.as_bytes(), filled.as_bytes()))
     }
 
-    /// The position in a token. `parse` reads its text form.
+    /// Extracts the position from a plain or encrypted token, and parses it with `parse`. Fails if the token is invalid
+    /// or belongs to another list.
     pub(crate) fn read<T>(&self, token: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, ApiError> {
         let position = match token.split_once('.') {
             Some((checksum, position)) => (checksum == self.checksum()).then(|| position.to_owned()),
@@ -54,7 +57,7 @@ impl<'a> PageTokens<'a> {
         })
     }
 
-    /// The text form of the position in a sealed token.
+    /// Decrypts a token, and returns its position. Returns `None` if the token is not valid for this list.
     pub(crate) fn open(&self, token: &str) -> Option<String> {
         let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
         let filled = self.api.secret.open_position(self.list.as_bytes(), &sealed)?;

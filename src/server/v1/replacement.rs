@@ -54,13 +54,15 @@ fn looks_like_old_deploy(request: &Incoming) -> bool {
 }
 
 impl Replacement {
-    /// The new definition, and a note if it has kept the stored `period`.
+    /// Parses the new definition. If the body omits `period` and the stored one is kept, also returns a note that says
+    /// so.
     pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
         let (body, now_ms) = (&self.json.bytes, api.clock.wall_ms());
         let given = read::whole(body, id.namespace(), now_ms);
         let may_keep = match &given {
             Ok(definition) => !excludes_period(definition),
-            // `needs` and the placeholders of a period are valid once the stored `period` is added.
+            // An error about a missing `period`, caused by `needs` or a placeholder, may go away once the stored
+            // `period` is added.
             Err(invalid) => invalid.message.ends_with("`period`"),
         };
         if may_keep && self.leaves_period_open() {

@@ -20,7 +20,8 @@ use xcron_types::json::Invalid;
 use xcron_types::problem::Code;
 use xcron_types::resources::{Owned, ResourceQuery};
 
-/// What a [`Resource`] adds to the shared routes.
+/// The type-specific behaviour of a [`Resource`], such as a calendar or a channel, in the generic list, get, put and
+/// delete routes.
 pub(super) trait Served: Resource<Definition: JsonSchema + Send> + Send + Sync {
     const NAME: &'static str;
     const EXAMPLE: &'static str;
@@ -30,7 +31,7 @@ pub(super) trait Served: Resource<Definition: JsonSchema + Send> + Send + Sync {
 
     fn shown(&self, call: &ResourceCall, name: &str) -> Self::Shown;
 
-    /// Adds what only the groups know.
+    /// Adds live status to the response, such as delivery failures, which the groups store instead of the directory.
     fn add_status(_call: &ResourceCall, _shown: &mut [Owned<Self::Shown>]) -> impl Future<Output = ()> + Send {
         async {}
     }
@@ -39,17 +40,17 @@ pub(super) trait Served: Resource<Definition: JsonSchema + Send> + Send + Sync {
         Self::read(given, call.api.clock.wall_ms())
     }
 
-    /// Adds to the response of a dry run what it would change.
+    /// Adds the effects that the write would have to the response of a dry run.
     fn preview(&self, _call: &ResourceCall, _shown: &mut Self::Shown) -> impl Step<()> {
         async { Ok(()) }
     }
 
-    /// Follows a stored write.
+    /// Called after the resource has been stored, for follow-up work such as sending it to the groups.
     fn written(&self, _call: &ResourceCall, _shown: &mut Self::Shown) -> impl Step<()> {
         async { Ok(()) }
     }
 
-    /// Deletes it, and returns the groups that may not know yet.
+    /// Deletes the resource, and returns the groups that have not confirmed the delete.
     fn delete(call: &ResourceCall) -> impl Step<Vec<u16>> {
         async { call.edit(Self::remove(call.key())).await.map(|()| Vec::new()) }
     }

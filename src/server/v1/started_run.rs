@@ -1,7 +1,7 @@
-//! Finds the run that a request to run a task has started.
+//! Finds the run that a "run now" request has started.
 //!
-//! The task remembers the run under the request's idempotency key, so a repeated request finds the same one. Beside a node of release
-//! 0.2.0 it remembers only the time of the write, at which the run is due.
+//! The task records the run under the request's idempotency key, so a retried request finds the same run. While a node
+//! of release 0.2.0 is in the cluster, the task records only the time of the write, which is also the run's due time.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tasks::StartedRun;
 
-/// `key` is the stored idempotency key of the write. `None` if the task has moved on so far that it no longer knows the run.
+/// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
+/// longer identifies that run.
 pub(super) async fn find(
     api: &ApiState,
     limit: Option<Duration>,
@@ -23,7 +24,7 @@ pub(super) async fn find(
     key: u128,
 ) -> Result<Option<StartedRun>, ApiError> {
     let task = id.key();
-    // The read's own error would claim that nothing was done.
+    // Replace the read's error, which would wrongly tell the client that nothing was done.
     let view = show(api, limit, id, Consistency::Linearizable, "id")
         .await
         .map_err(|_| {
@@ -52,7 +53,11 @@ pub(super) async fn find(
         }))
 }
 
-/// `writes` has keys and times, oldest first. Runs that were started in one millisecond are numbered in that order.
+/// Matches the write with `key` to its manual run by timestamp. Returns the run and its revision, or `None` if there is
+/// no certain match.
+///
+/// `writes` has idempotency keys and times, oldest first. Runs started in the same millisecond are numbered in that
+/// order.
 fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
     let &(_, at_ms) = writes.iter().find(|(request, _)| *request == key)?;
     let writes: Vec<u128> = writes
@@ -63,7 +68,7 @@ fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) 
     runs.retain(|(fire, _)| fire.trigger == Trigger::Manual && fire.due_ms == at_ms);
     runs.sort_unstable();
     let position = writes.iter().position(|request| *request == key)?;
-    // Otherwise another kind of write, or a run that is gone, leaves it open.
+    // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
     (runs.len() == writes.len()).then(|| runs[position])
 }
 

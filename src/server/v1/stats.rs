@@ -15,7 +15,7 @@ use xcron_types::limits::RUNS_KEPT_MS;
 use xcron_types::runs::{Stats, StatsBucket, StatsQuery, VerdictCounts};
 
 const DEFAULT_PERIOD_MS: u64 = 24 * HOUR_MS;
-/// Up to this period, and the minute that rounding adds, the default step is a minute.
+/// The longest time range for which `step` defaults to a minute: three hours, plus the minute that rounding can add.
 const BY_MINUTE_MS: u64 = 3 * HOUR_MS + MINUTE_MS;
 
 pub(super) fn routes() -> Routes {
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use xcron_types::query;
 
-    /// The period for this query at 2026-03-10T12:30:20Z.
+    /// Formats the time range and step that `query` selects when the time is 2026-03-10T12:30:20Z.
     fn text(query: &str) -> Result<String, String> {
         let now: Timestamp = "2026-03-10T12:30:20Z".parse().expect("a timestamp");
         let query = query::parse(query).expect("a query");

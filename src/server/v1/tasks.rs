@@ -51,7 +51,7 @@ pub(super) fn routes() -> Routes {
         .route(&undelete::UNDELETE, undelete::undelete)
 }
 
-/// The problems of a write with a precondition.
+/// The error codes of a write with a precondition.
 const CONDITIONS: &[Code] = &[Code::TaskNotFound, Code::Outdated, Code::Exists];
 
 static CREATE: Operation = Operation {
@@ -147,7 +147,8 @@ async fn replace(
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
-    // With keys, two clients that send the same task can be told apart.
+    // An idempotency key distinguishes a retry from another client that sends an identical task. With `Unclaimed`, only
+    // the retry succeeds.
     let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
     let condition = if has_own_key && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed
@@ -228,7 +229,7 @@ async fn delete(
     ))
 }
 
-/// What a create, a replace and an update have in common.
+/// The options that create, replace and update share: the timeout, the idempotency key and `dry_run`.
 #[derive(Clone, Copy)]
 struct WriteOptions {
     limit: Option<Duration>,
@@ -292,7 +293,7 @@ async fn change(
     }
     let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
     let has_period = intent.period().is_some();
-    // Restarts come in floods, and are for one-shots.
+    // Skip the extra read for notes on a debounce restart: restarts are very frequent, and are meant for one-shots.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
@@ -329,7 +330,7 @@ async fn ledger_notes(api: &ApiState, limit: Option<Duration>, mut view: TaskVie
         .map_or_else(|_| vec![LEDGER_UNREAD.to_owned()], |preview| preview.notes)
 }
 
-/// What the edit with this key has done to runs.
+/// Rereads the task, and returns notes on how the edit with the idempotency key `key` has affected its runs.
 async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
     match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
         Ok(TaskView { state, task })

@@ -37,20 +37,21 @@ use xcron_types::task::{Capture, Definition, Schedule};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::webhook;
 
-/// How long a test waits for the receiver: less than clients wait for a response by default.
+/// How long a test call waits for the receiver. Shorter than the default timeout of API clients.
 const TEST_TIME: Duration = Duration::from_secs(7);
 /// A permit is held for at least this long, which bounds the rate.
 const PERMIT_TIME: Duration = Duration::from_secs(1);
 
-/// What the API needs for test calls.
+/// The HTTP client and the rate limiter for test calls.
 #[derive(Debug)]
 pub struct TestCalls {
     deliver: Arc<dyn Deliver>,
-    /// The namespace of each permit, and its end by the monotonic clock.
+    /// The namespace of each permit in use, and its expiry on the monotonic clock. The expiry is `Duration::MAX` while
+    /// the call is running.
     permits: Mutex<Vec<(Namespace, Duration)>>,
 }
 
-/// One of [`TEST_CALLS_MAX`].
+/// Permission to make one test call. A node has at most [`TEST_CALLS_MAX`] at a time.
 pub(super) struct Permit<'a> {
     calls: &'a TestCalls,
     namespace: &'a Namespace,
@@ -79,7 +80,8 @@ impl TestCalls {
         })
     }
 
-    /// Like [`Self::permit`], but waits out the rate, so that a script can test all its channels in a row.
+    /// Like [`Self::permit`], but waits a second and retries if the limit is reached, so that a script can test all its
+    /// channels in a row.
     pub(super) async fn wait_for_permit<'a>(
         &'a self,
         namespace: &'a Namespace,
@@ -199,7 +201,8 @@ async fn test(
     Ok(Extended(Json(result), Some(change)))
 }
 
-/// A task with this callback, checked like any other. It has the state of the stored task, if there is one.
+/// Builds and validates a temporary task for the callback under test. If the request names an existing task, that
+/// task's state is used.
 async fn tested_task(
     api: &ApiState,
     limit: Option<Duration>,
@@ -268,14 +271,15 @@ fn compose(
     callback: &Callback,
     fire: FireKey,
 ) -> (Attempt, Extras) {
-    // No task has this key, so no run has the same id, and a report changes nothing.
+    // Use a random task key, so that the call's id matches no real run and a job's report changes nothing.
     let key = random_id(api, namespace).key();
     let (fire_id, task, due_ms) = (
         fire.id(key, JobTicket::TEST_REVISION).of_test(),
         &view.task.id,
         fire.due_ms,
     );
-    // A receiver that fences refuses a lower one than it has seen.
+    // Use the task's highest known generation, because a receiver that uses fencing rejects a lower one than it has
+    // seen.
     let generation = view
         .state
         .attempts

@@ -1,4 +1,4 @@
-//! What the writes to tasks share: their idempotency keys, their ids, and the wording of their errors.
+//! Helpers for all task writes: idempotency keys, ids, and the wording of errors.
 
 use sha2::{Digest, Sha256};
 
@@ -36,9 +36,10 @@ pub(super) fn words_with(done: &'static str, if_unknown: String) -> Words {
     }
 }
 
-/// The stored key of a request. It covers the whole request, so another request with the same `Idempotency-Key` counts as a new one.
+/// Returns the idempotency key to store, or `None` if the client sent none. It is a hash of the whole request, so a
+/// different request with the same `Idempotency-Key` counts as a new one.
 ///
-/// A retry may reach a node of another release, so each `name` is frozen.
+/// Each `name` is frozen, because a retry may reach a node of another release.
 pub(super) fn request_key(key: Option<u128>, name: &str, condition: Condition, body: &[u8]) -> Option<u128> {
     let mut digest = Sha256::new();
     digest.update(key?.to_be_bytes());
@@ -47,13 +48,14 @@ pub(super) fn request_key(key: Option<u128>, name: &str, condition: Condition, b
     Some(key_of(&digest.finalize()))
 }
 
-/// The id of a task that has none but an idempotency key, so that a retry finds the same task.
+/// Derives a task id from the idempotency key of a create that gives no id, so that a retry finds the same task.
 pub(super) fn id_from_key(key: u128, namespace: &Namespace) -> TaskId {
     let id = TaskId::parse(&format!("{key:032x}")).expect("32 hexadecimal digits");
     id.within(namespace)
 }
 
-/// The error of a create whose id comes from [`id_from_key`]. Its client knows of no id.
+/// Rewords an "id taken" error as a reuse of the `Idempotency-Key`. For ids from [`id_from_key`], which the client has
+/// never seen.
 pub(super) fn key_reused(mut error: ApiError) -> ApiError {
     if error.code == Code::IdTaken {
         let cause = "this Idempotency-Key has already created a task, which has another definition or was deleted since: use a \
@@ -63,7 +65,7 @@ pub(super) fn key_reused(mut error: ApiError) -> ApiError {
     error
 }
 
-/// What a task has that will have no effect.
+/// Returns notes about the options in a task's definition that will have no effect.
 pub(super) fn idle_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
     let has_limits = |flow: &str| {
         api.directory
@@ -73,7 +75,7 @@ pub(super) fn idle_notes(api: &ApiState, id: &TaskId, task: &Definition, languag
     explain::without_effect(task, has_limits, language)
 }
 
-/// What a write does that people often mean otherwise.
+/// Returns notes about likely mistakes in a write: a schedule that is often misunderstood, or options without effect.
 pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<String> {
     let of_patch = |patch: &str| {
         let schedule = parse(
@@ -98,7 +100,7 @@ pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<S
     }
 }
 
-/// Checks the task id in a field or a parameter.
+/// Parses a task id within a namespace. `name` is the field or parameter to mention in the error.
 pub(super) fn task_id(name: &str, id: &str, namespace: &Namespace) -> Result<TaskId, ApiError> {
     let id = TaskId::parse(id).map_err(|error| ApiError::malformed(format!("`{name}` {error}")))?;
     Ok(id.within(namespace))
@@ -112,7 +114,8 @@ pub(super) fn location(collection: &str, id: impl std::fmt::Display, namespace: 
     }
 }
 
-/// A person's note must say `what`.
+/// Checks that a user's note is neither blank nor too long. `what` tells the user, in the error, what the note should
+/// explain.
 pub(super) fn check_note(note: &str, what: &str) -> Result<(), Invalid> {
     if note.trim().is_empty() || note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be(

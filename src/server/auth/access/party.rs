@@ -1,4 +1,4 @@
-//! Who is charged for what a request takes of a node: its connection, and its room in the audit log.
+//! Decides whose share of a node's connections and audit log space a request counts against.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use crate::auth::access::Unidentified;
 use crate::auth::access::{ANYBODY, Identified};
 use xcron_types::id::Namespace;
 
-/// Those who have one share together.
+/// A set of callers that together get one share of a node's connections and audit log space.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Party {
-    /// All callers that are confined to this namespace. More tokens get no larger share.
+    /// All callers whose tokens are restricted to this namespace. Creating more tokens does not enlarge the share.
     Team(Namespace),
     /// The reports of this namespace's jobs. They have a share of their own, so that a busy client cannot fail a healthy job.
     Jobs(Namespace),
-    /// A token of the whole cluster.
+    /// One cluster-wide token, identified by its name.
     Token(Arc<str>),
     /// The requests for this namespace on a node that needs no token.
     Open(Namespace),
@@ -23,7 +23,8 @@ pub(crate) enum Party {
 }
 
 impl Party {
-    /// The party of a request with this query string.
+    /// Returns the party that a request is charged to. The query string supplies the namespace on a node that needs no
+    /// token.
     pub(crate) fn of(Identified(caller): &Identified, query: &str) -> Self {
         let caller = match caller {
             Ok(caller) => caller,
@@ -41,7 +42,7 @@ impl Party {
         Self::Open(named.unwrap_or_default())
     }
 
-    /// Whether its callers may use every namespace.
+    /// Whether this party's callers may use every namespace.
     pub(crate) fn is_of_cluster(&self) -> bool {
         matches!(self, Self::Token(_) | Self::Open(_))
     }

@@ -1,7 +1,8 @@
-//! Collects what one request does, and turns it into entries of the audit log.
+//! Collects the actions of one request, and turns them into audit log entries.
 //!
-//! A handler runs with its trail as a task-local value, so that the one function through which single writes go (`call.rs`) finds it,
-//! whichever route has led there. A write is noted as unknown before it is sent. If its request is dropped, that is what is recorded.
+//! A handler runs with its trail in a task-local variable, so that the function through which all single writes go
+//! (`call.rs`) can find it from any route. Each write is noted with the result "unknown" before it is sent. That result
+//! is what gets logged if the request is cancelled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,14 +24,14 @@ pub(crate) const BEGUN: &str = "begun";
 pub(crate) const DRY_RUN: &str = "dry_run";
 pub(crate) const NOTHING_DONE: &str = "nothing_done";
 
-/// The status of a request that has ended without an answer, as nginx logs it.
+/// The status that is logged for a request that ended without a response, following nginx's convention.
 const NO_ANSWER: u16 = 499;
 
 tokio::task_local! {
     static CURRENT: Trail;
 }
 
-/// Cheap handle to the trail of a request that is recorded.
+/// Collects the actions of one audited request. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Trail(Arc<Inner>);
 
@@ -38,7 +39,7 @@ struct Inner {
     audit: Audit,
     clock: Arc<dyn Clock>,
     note: Note,
-    /// What is not recorded yet.
+    /// The request's actions that have not been written to the audit log yet.
     deeds: Mutex<Vec<Deed>>,
     is_answered: AtomicBool,
 }
@@ -54,12 +55,13 @@ impl Trail {
         }))
     }
 
-    /// That of the running handler, if its request is recorded.
+    /// Returns the trail of the running handler, or `None` if its request is not audited.
     pub(crate) fn current() -> Option<Self> {
         CURRENT.try_with(Self::clone).ok()
     }
 
-    /// Runs a handler, and records what it has done. `success` is the result of one that succeeds without having noted anything.
+    /// Runs a handler, and writes its actions to the audit log. `success` is the result to log if the handler succeeds
+    /// without noting any action.
     pub(crate) async fn follow(self, success: &str, handler: impl Future<Output = Response>) -> Response {
         let answer = CURRENT.scope(self.clone(), handler).await;
         self.0.is_answered.store(true, Ordering::Relaxed);
@@ -87,19 +89,20 @@ impl Trail {
         answer
     }
 
-    /// Notes something for the time of the answer, or for the end of the request if there is none. Returns its index.
+    /// Adds an action, to be logged when the handler responds or the request is cancelled. Returns the action's index
+    /// in the trail.
     pub(crate) fn note(&self, deed: Deed) -> usize {
         let mut deeds = self.0.deeds.lock();
         deeds.push(deed);
         deeds.len() - 1
     }
 
-    /// Takes back what was noted.
+    /// Removes and returns the actions that have been noted but not logged yet.
     pub(crate) fn take(&self) -> Vec<Deed> {
         std::mem::take(&mut self.0.deeds.lock())
     }
 
-    /// Records something at once.
+    /// Writes an action to the audit log immediately.
     pub(crate) fn record(&self, status: u16, deed: &Deed) {
         self.0.record(status, deed);
     }
@@ -125,7 +128,7 @@ impl Drop for Inner {
 }
 
 impl Deed {
-    /// A write whose result has not come.
+    /// Creates the audit record of a write whose result is not known yet.
     pub(crate) fn unknown(task: Option<&TaskId>) -> Self {
         Self {
             task: task.map(|task| task.id().to_owned()),
@@ -135,7 +138,7 @@ impl Deed {
     }
 }
 
-/// A single write of the running handler.
+/// The audit record of one write in progress. Its result stays "unknown" until `end` is called.
 pub(crate) struct Begun(Option<(Trail, usize)>);
 
 impl Begun {
@@ -146,7 +149,7 @@ impl Begun {
         }))
     }
 
-    /// Notes the result, and passes it on.
+    /// Stores the write's result in its audit record, and returns `written` unchanged.
     pub(crate) fn end<T>(self, written: Result<T, ApiError>) -> Result<T, ApiError> {
         if let Some((trail, index)) = self.0
             && let Some(deed) = trail.0.deeds.lock().get_mut(index)
@@ -157,7 +160,7 @@ impl Begun {
     }
 }
 
-/// The result of a write, as an entry has it.
+/// Returns a write's result as the audit log shows it: `done`, or the error code.
 pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &str {
     written.as_ref().map_or_else(|error| error.code.name(), |_| DONE)
 }

@@ -1,5 +1,6 @@
-//! The fields of a createTask that the original API lacks. Its clients may send a field of the same name with a meaning of their own,
-//! such as `"retry": 3`. So a value that is not valid here is ignored, as an unknown field is.
+//! Reads the optional createTask fields that xcron has added to the original API. Existing clients may send a field of
+//! the same name with another meaning, such as `"retry": 3`. An invalid value is therefore ignored, like an unknown
+//! field.
 
 use serde_json::value::RawValue;
 
@@ -14,7 +15,8 @@ const SECRET_HEADERS: &str = "callback.secret_headers";
 /// One of [`OPTIONS`], with its value.
 type Given<'a> = (&'static str, &'a RawValue);
 
-/// Reads the valid ones of these fields into the definition. Returns the paths of the others.
+/// Applies the valid options among `fields` to the definition. Returns the paths of the invalid options, which are
+/// ignored.
 pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
     let find = |path| {
         fields
@@ -22,7 +24,7 @@ pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definit
             .find(|(other, _)| other == path)
             .map(|(_, value)| (path, *value))
     };
-    // Each option is tried alone, except the one that names headers.
+    // Validate each option on its own. Only `secret_headers` is validated together with `headers`, to which it refers.
     let (given, headers) = (OPTIONS.into_iter().filter_map(find), find(HEADERS));
     let is_valid = |option: &Given<'_>| {
         let tried: Vec<_> = headers
@@ -37,7 +39,7 @@ pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definit
     Ok(invalid.into_iter().map(|(path, _)| path.to_owned()).collect())
 }
 
-/// A request that has only these options.
+/// Builds a JSON request body that contains only the given options.
 fn request_of(options: &[Given<'_>]) -> Vec<u8> {
     let (mut outer, mut inner) = (Vec::new(), Vec::new());
     for (path, value) in options {

@@ -1,7 +1,8 @@
-//! The memory that all responses may use together, with a share for each namespace (`shares.rs`).
+//! Limits the total memory of responses, with a share for each namespace (`shares.rs`).
 //!
-//! A response counts until the last of its bytes is written to the connection. A call that collects many tasks reserves the most that it
-//! may need before it begins, so such calls take turns. They have a share of their own: a namespace's lists hold up none of its other requests.
+//! A response counts until its last byte is written to the connection. A list request reserves its worst-case memory
+//! before it starts, so such requests may have to queue. Lists have a separate share, so that they do not block a
+//! namespace's other requests.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,19 +25,19 @@ use xcron_types::limits::{
 };
 use xcron_types::problem::Code;
 
-/// How long a list waits for clients to read their responses.
+/// How long a list request waits for memory that is held by responses which clients have not read yet.
 const PATIENCE: Duration = Duration::from_millis(900);
 const LIMIT: (usize, usize) = (ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT);
 const RETRY_AFTER_MS: u64 = 1_000;
 
-/// A cheap handle to the shared limit.
+/// Enforces the node's memory limit for responses. Clones share the accounting.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ResponseMemory(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     shares: Mutex<FairShare<Account>>,
-    /// The calls of a tenant wait at its gate, in the order of their arrival.
+    /// One first-in, first-out queue per tenant, for list requests that wait for memory.
     gates: InUse<Tenant, Gate>,
     released: Notify,
 }
@@ -44,11 +45,11 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Gate {
     first: tokio::sync::Mutex<()>,
-    /// Each call that is collecting has a copy.
+    /// Each running list handler holds a clone, so the reference count shows whether any is running.
     collecting: Arc<()>,
 }
 
-/// The memory of one response. Dropping it releases the memory.
+/// The memory reservation of one response. Released on drop.
 #[derive(Debug)]
 struct Held {
     shared: Arc<Shared>,
@@ -56,7 +57,7 @@ struct Held {
     bytes: usize,
 }
 
-/// The bytes of a response, for as long as the connection has any of them.
+/// A response body that keeps its memory reservation until the connection has dropped the last of its bytes.
 struct Counted {
     bytes: Bytes,
     _held: Held,
@@ -69,7 +70,7 @@ enum Account {
 }
 
 impl ResponseMemory {
-    /// Runs the handler of a list when it is its turn. `limit` is the longest wait for that.
+    /// Reserves memory for a list request, and then runs its handler. `limit` is the longest wait for the memory.
     pub(crate) async fn collect(
         &self,
         tenant: Tenant,
@@ -82,7 +83,8 @@ impl ResponseMemory {
         Ok(self.count(Account::Lists(tenant), handler.await).await)
     }
 
-    /// Runs the handler of a write. It can be refused only before it is done, when the size of its response is not known.
+    /// Runs the handler of a write, unless the tenant's share is already exceeded. A completed write cannot be
+    /// rejected, so its response is counted whatever its size.
     pub(crate) async fn write(
         &self,
         tenant: Tenant,
@@ -94,7 +96,7 @@ impl ResponseMemory {
         Ok(self.count(Account::Others(tenant), handler.await).await)
     }
 
-    /// Counts the response to a read, or drops it if there is no room.
+    /// Reserves memory for the response to a read. If it does not fit, drops the response and returns an error.
     pub(crate) async fn read(&self, tenant: Tenant, response: Response) -> Result<Response, ApiError> {
         let Some(bytes) = counted_bytes(&response) else {
             return Ok(response);
@@ -103,7 +105,7 @@ impl ResponseMemory {
         Ok(holding(response, held).await)
     }
 
-    /// Counts a response, whether there is room or not.
+    /// Charges a response to `account`, even if that exceeds the limit.
     async fn count(&self, account: Account, response: Response) -> Response {
         let Some(bytes) = counted_bytes(&response) else {
             return response;
@@ -112,8 +114,9 @@ impl ResponseMemory {
         holding(response, held).await
     }
 
-    /// Waits for the memory in which a page is collected. The tenant's other pages will be done soon, so it waits for those until
-    /// `limit`. Clients may never read theirs.
+    /// Waits for the memory to build one page of a list. Waits up to `limit` while the tenant's other list handlers are
+    /// running, because they finish soon. Gives up after one `UNREAD_WAIT` if unread responses hold the memory, because
+    /// clients may never read them.
     async fn turn(&self, gate: &Gate, account: Account, limit: Option<Duration>) -> Result<Held, ApiError> {
         let mut reserved = pin!(async {
             let _first = gate.first.lock().await;
@@ -158,13 +161,14 @@ impl ResponseMemory {
     }
 }
 
-/// The size of a response that counts. `None` for a small one, and for a stream, which is made as fast as it is read.
+/// Returns the bytes to charge for a response. Returns `None` for a small response, and for a stream, which is produced
+/// only as fast as it is read.
 fn counted_bytes(response: &Response) -> Option<usize> {
     let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
     (bytes > ANSWER_UNCOUNTED_BYTES_MAX).then_some(bytes)
 }
 
-/// The same response, whose bytes release `held`.
+/// Attaches the reservation `held` to the response's body, so that it is released when the bytes are dropped.
 async fn holding(response: Response, held: Held) -> Response {
     let (parts, body) = response.into_parts();
     let whole = body.collect().await.expect("a body of a known size is in memory");
@@ -236,7 +240,7 @@ mod tests {
         assert!(page(&responses, B).await.is_ok());
         assert!(responses.read(A, response(LIST_PAGE_BYTES_MAX)).await.is_ok());
         assert!(responses.write(A, ready(response(0))).await.is_ok());
-        // The connection has taken the bytes, and has not written the last one.
+        // Simulate a connection that has written all of the body except one byte.
         let body = unread.pop().expect("there").expect("a page").into_body();
         let last = body.collect().await.expect("bytes").to_bytes().slice(..1);
         assert!(page(&responses, A).await.is_err());

@@ -5,11 +5,11 @@ use hyper::header::ACCEPT;
 
 use xcron_runtime::metrics::PageFormat;
 
-/// How much a format is wanted: its weight, and then how exactly it is named.
+/// A client's preference for a format: the `q` weight, and then how specific the matching media range is.
 type Wish = (f32, u8);
 
-/// `OpenMetrics`, unless the client prefers the older format. A client that accepts neither gets `OpenMetrics` too, and no 406: scripts
-/// send all kinds of types without meaning them.
+/// Chooses `OpenMetrics`, unless the client prefers the Prometheus text format. A client that accepts neither also gets
+/// `OpenMetrics` instead of a 406, because scripts often send arbitrary `Accept` headers.
 pub(super) fn format(headers: &HeaderMap) -> PageFormat {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let ranges: Vec<_> = values.flat_map(|value| split(value, ',')).collect();
@@ -23,14 +23,16 @@ pub(super) fn format(headers: &HeaderMap) -> PageFormat {
     }
 }
 
-/// The range that names the type most exactly decides.
+/// Returns the client's preference for a media type, taken from the most specific matching range. The weight is 0 if
+/// none matches.
 fn wish(ranges: &[&str], media_type: (&str, &str), versions: &[&str]) -> Wish {
     let matching = ranges.iter().filter_map(|range| of_range(range, media_type, versions));
     let best = matching.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0)));
     best.unwrap_or((0.0, 0))
 }
 
-/// `None` if the range is malformed, or is for another type or version.
+/// Returns the weight and specificity of one media range of `Accept`. Returns `None` if the range is malformed, or is
+/// for another type or version.
 fn of_range(range: &str, (kind, subtype): (&str, &str), versions: &[&str]) -> Option<Wish> {
     let range = range.to_ascii_lowercase();
     let mut parts = split(&range, ';');

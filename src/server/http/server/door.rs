@@ -1,4 +1,5 @@
-//! What happens to every request before and after its route: who has sent it, whether it may pass, and its place.
+//! Admission of requests: identifies the caller, applies the guard and the concurrency limits, calls the route, and
+//! completes the response.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -26,7 +27,7 @@ use crate::http::waiting::{INIT, RESTORE};
 use xcron_runtime::log_limit::LogLimit;
 use xcron_types::problem::Code;
 
-/// What the connections of a server share.
+/// Admits requests and passes them to the routes. Shared by all connections of a server.
 pub(super) struct Door {
     pub(super) parts: ServerParts,
     shares: Shares,
@@ -107,7 +108,8 @@ impl Door {
         })
     }
 
-    /// Loopback needs no token because only this machine reaches it. A proxy ends that.
+    /// Logs a rate-limited warning that a proxy exposes this node without authentication. A node on loopback needs no
+    /// token only because other machines cannot reach it.
     fn warn_of_proxy(&self, peer: SocketAddr) {
         let ServerParts { clock, audit, .. } = &self.parts;
         if let Some(omitted) = self.forwarded.line((), clock.monotonic()) {
@@ -122,7 +124,7 @@ impl Door {
     }
 }
 
-/// The response to a request beyond its caller's share.
+/// Builds the 429 response for a caller that has reached its limit of concurrent requests or event streams.
 fn no_place(why: &NoPlace, path: &str, id: Uuid) -> Response {
     let error = ApiError::new(Code::TooManyRequests, why.to_string());
     error.retry_after(1_000).refusal(path, id)

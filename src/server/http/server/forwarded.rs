@@ -1,7 +1,7 @@
-//! Where a request comes from if a reverse proxy has passed it on: `X-Forwarded-For` and `X-Forwarded-Proto`.
+//! Determines the client behind a reverse proxy, from `X-Forwarded-For` and `X-Forwarded-Proto`.
 //!
-//! `Forwarded` (RFC 7239) is not read. A proxy passes on unchanged what it does not set itself, so with two headers to choose from a
-//! client could name any address in the other one.
+//! `Forwarded` (RFC 7239) is deliberately not read. A proxy passes on the headers that it does not set itself, so if
+//! both were accepted, a client could forge its address in the one that the proxy ignores.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -14,24 +14,26 @@ const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// A client that its proxy has not named. It must not get the rights of the proxy's own address.
+/// Placeholder address for a client whose proxy gave no valid address. Such a client must not inherit the rights of the
+/// proxy's own address.
 const UNNAMED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Source {
-    /// With port 0 if a proxy has told none.
+    /// The client's address. The port is 0 if a proxy did not provide one.
     pub(super) client: SocketAddr,
     /// Whether the client speaks TLS.
     pub(super) is_secure: bool,
-    /// It has a header that proxies add, whether or not it is believed.
+    /// Whether the request has any header that proxies add, even from an untrusted sender.
     pub(super) is_forwarded: bool,
-    /// A trusted proxy has forwarded it.
+    /// Whether a trusted proxy has forwarded the request.
     pub(super) is_trusted: bool,
 }
 
 impl Source {
-    /// `peer` has sent the request, over TLS if `has_tls`.
+    /// Determines the client of a request that arrived from `peer`, over TLS if `has_tls`. Forwarding headers are used
+    /// only if `peer` is in `proxies`.
     pub(super) fn of(headers: &HeaderMap, peer: SocketAddr, has_tls: bool, proxies: &Networks) -> Self {
         let marks = [FOR, PROTO, HOST, REAL_IP, FORWARDED, VIA];
         let is_forwarded = headers.keys().any(|name| marks.contains(name));
@@ -44,7 +46,7 @@ impl Source {
         };
         if is_trusted {
             source.client = client(headers, proxies);
-            // The first proxy has spoken with the client.
+            // Use the first value, which comes from the proxy that the client connected to.
             if let Some(scheme) = list(headers, PROTO).next() {
                 source.is_secure = scheme.eq_ignore_ascii_case(b"https");
             }
@@ -53,8 +55,8 @@ impl Source {
     }
 }
 
-/// Each proxy appends the address of its peer. So the last one that is no trusted proxy is the client, which may have written all that
-/// stands before it.
+/// Returns the last address in `X-Forwarded-For` that is not a trusted proxy. Each proxy appends its peer's address, so
+/// that one is the client, and the client could have forged everything before it.
 fn client(headers: &HeaderMap, proxies: &Networks) -> SocketAddr {
     let mut client = UNNAMED;
     for hop in list(headers, FOR).rev() {
@@ -67,14 +69,14 @@ fn client(headers: &HeaderMap, proxies: &Networks) -> SocketAddr {
     client
 }
 
-/// The elements of all headers with this name.
+/// Returns the comma-separated elements of all headers with this name.
 fn list(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     let elements = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     elements.map(<[u8]>::trim_ascii).filter(|element| !element.is_empty())
 }
 
-/// Some balancers add the port.
+/// Parses an IP address with an optional port, which some load balancers add.
 fn address(text: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(text).ok()?;
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));

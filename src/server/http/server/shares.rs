@@ -1,7 +1,8 @@
-//! Divides the connections that have a request among their callers, and limits event streams.
+//! Shares the limit on concurrent requests fairly among callers, and limits event streams.
 //!
-//! A party gets another place only while it holds fewer than are free. So one alone takes half, the next one half of the rest, and
-//! nobody needs to know how many there are. Idle connections need no share: they are closed for new ones (`slots.rs`).
+//! A party gets another permit only while it holds fewer than are free. So the first party can take half, the next one
+//! half of the rest, and the number of parties need not be known. Idle connections need no permit, because they are
+//! closed to make room for new ones (`slots.rs`).
 
 use std::sync::Arc;
 
@@ -18,23 +19,24 @@ use xcron_types::limits::{
 };
 
 const EVENTS_PATH: &str = "/v1/events";
-/// A `DELETE` below it revokes a token.
+/// A `DELETE` request under this path revokes a token.
 const TOKENS_PATH: &str = "/v1/tokens/";
 
-/// The places of one server.
+/// One server's pools of permits for concurrent requests and event streams.
 #[derive(Clone, Debug)]
 pub(super) struct Shares(Arc<Pools>);
 
 #[derive(Debug)]
 struct Pools {
     requests: Arc<Pool<Party>>,
-    /// Half of the reserved connections. The others are left for health checks, and for telling callers that they are refused.
+    /// Extra permits for token revocations: half of the reserved connections. The other half is left for health checks
+    /// and for sending rejections.
     revocations: Arc<Pool<Party>>,
     streams: Arc<Pool<Party>>,
     token_streams: Arc<Pool<Arc<str>>>,
 }
 
-/// What a request holds until its response has ended.
+/// The permits that a request holds until its response has ended.
 #[derive(Debug, Default)]
 pub(super) struct Places {
     _request: Option<Place<Party>>,
@@ -42,7 +44,7 @@ pub(super) struct Places {
     _token_stream: Option<Place<Arc<str>>>,
 }
 
-/// Why a request gets no place.
+/// The concurrency limit that a rejected request has reached.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoPlace {
     #[error("too many concurrent requests for {0}: its share of `connections_max` on this node is in use")]
@@ -67,10 +69,10 @@ impl Shares {
         }))
     }
 
-    /// The places for a request of this caller.
+    /// Acquires the permits for a request, or returns the limit that the caller has reached.
     pub(super) fn take<B>(&self, request: &Request<B>, caller: &Identified, party: &Party) -> Result<Places, NoPlace> {
         let (pools, path) = (&self.0, request.uri().path());
-        // They read no body, and are answered at once.
+        // Health checks need no permit, because they read no body and respond immediately.
         if [ALIVE_PATH, READY_PATH].contains(&path) {
             return Ok(Places::default());
         }
@@ -101,11 +103,11 @@ impl Shares {
     }
 }
 
-/// A number of places, and who holds them.
+/// The total number of permits, and how many of them each holder has.
 #[derive(Debug)]
 struct Pool<K>(usize, Mutex<FairShare<K>>);
 
-/// Dropping it frees the place.
+/// One permit from a [`Pool`]. Released on drop.
 #[derive(Debug)]
 struct Place<K: Ord> {
     pool: Arc<Pool<K>>,
@@ -117,7 +119,8 @@ impl<K: Ord + Clone> Pool<K> {
         Arc::new(Self(places, Mutex::default()))
     }
 
-    /// `fits` is told how many places the holder has, and how many are free.
+    /// Takes a permit if one is free and `fits(held, free)` allows it. A holder's first permit does not depend on
+    /// `fits`.
     fn take(pool: &Arc<Self>, holder: &K, fits: impl FnOnce(usize, usize) -> bool) -> Option<Place<K>> {
         let mut shares = pool.1.lock();
         let (held, free) = (shares.held_by(holder), pool.0 - shares.used());
@@ -152,7 +155,7 @@ mod tests {
         }))
     }
 
-    /// Sends a request so many times. Returns the places, and the last refusal.
+    /// Sends a request `times` times. Returns the permits that were granted, and the last rejection message.
     fn ask(shares: &Shares, caller: &Identified, line: &str, times: usize) -> (Vec<Places>, String) {
         let (method, uri) = line.split_once(' ').expect("a method and a path");
         let request = Request::builder().method(method).uri(uri).body(()).expect("a request");

@@ -1,23 +1,25 @@
-//! The entries of the audit log that wait for the disk. A share may add one while it holds less than is free.
+//! Buffers audit log entries until they are written to disk. Each entry belongs to a share, such as one team's task
+//! writes. A share may add entries only while it uses less of the buffer than is free, so a flood loses only its own
+//! entries.
 
 use std::collections::BTreeMap;
 
-/// Most shares whose losses are counted apart. Further ones are counted together.
+/// Maximum number of shares whose dropped entries are counted separately. Further shares use one common counter.
 const LOSERS_MAX: usize = 1_000;
 
 pub(super) struct Queue {
     bytes_max: usize,
     lines: String,
-    /// The bytes of each share.
+    /// The number of buffered bytes for each share.
     held: BTreeMap<String, usize>,
-    /// For each share that has had no room: its latest entry, and the number of those before it that are lost.
+    /// For each share that has overflowed: its latest entry, and how many entries were dropped before that one.
     lost: BTreeMap<String, (String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
     Kept,
-    /// It is the first of its share to be lost since the disk has taken some.
+    /// An entry was dropped, for the first time in this share since the queue was last drained.
     FirstLost,
     Lost,
 }
@@ -32,7 +34,8 @@ impl Queue {
         }
     }
 
-    /// `line` is a JSON object.
+    /// Queues `line`, a JSON object, and returns whether an entry was dropped. An overflowing share keeps only the
+    /// latest of its excess entries.
     pub(super) fn push(&mut self, share: &str, line: &str) -> Pushed {
         let (bytes, free) = (line.len() + 1, self.bytes_max - self.lines.len());
         let held = self.held.get(share).copied().unwrap_or(0);
@@ -52,7 +55,8 @@ impl Queue {
         }
     }
 
-    /// All lines. The first entry behind a gap has the size of the gap in `lost_before`.
+    /// Drains the queue, and returns its lines. An entry that follows dropped ones gets their number in the field
+    /// `lost_before`.
     pub(super) fn take(&mut self) -> String {
         let Self { mut lines, lost, .. } = std::mem::replace(self, Self::new(self.bytes_max));
         for (line, lost) in lost.into_values() {
@@ -72,7 +76,7 @@ mod tests {
     #[test]
     fn a_flood_loses_only_its_own_entries_and_the_file_says_how_many() {
         let mut queue = Queue::new(200);
-        // Ten bytes with the end of the line.
+        // Each entry takes ten bytes, including the newline.
         let pushed: Vec<_> = (100..200).map(|n| queue.push("a", &format!("{{\"n\":{n}}}"))).collect();
         assert_eq!(pushed[10..13], [Pushed::Kept, Pushed::FirstLost, Pushed::Lost]);
         assert_eq!(queue.push("b", r#"{"n":"b"}"#), Pushed::Kept);

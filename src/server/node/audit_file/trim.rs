@@ -1,4 +1,5 @@
-//! Joins a full file of the audit log with the one before it. What does not fit is dropped from the largest shares, the oldest first.
+//! Rotates a full audit log file by merging it into the previous one. To fit the size limit, the callers (shares) that
+//! use the most space lose their oldest entries.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -7,14 +8,15 @@ use std::path::Path;
 
 use crate::node::audit_file::share_of;
 
-/// Afterwards there is no file at `path`, and the one with `.1` has its entries.
+/// Rotates the log at `path`: merges its entries into the `.1` file, which is trimmed to `bytes_max`, and removes
+/// `path`.
 pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
     let (older, joined) = (path.with_extension("log.1"), path.with_extension("log.tmp"));
     if !older.exists() {
         return fs::rename(path, older);
     }
     if let Err(error) = join([&older, path], &joined, bytes_max) {
-        // A full disk must not stop the log.
+        // Fall back on a plain rename, so that a full disk does not stop the audit log.
         drop(fs::remove_file(&joined));
         tracing::warn!(%error, path = %older.display(), "cannot trim this audit log file; dropping all of it");
         return fs::rename(path, older);
@@ -66,7 +68,8 @@ fn for_each_line(files: [&Path; 2], mut visit: impl FnMut(&[u8]) -> io::Result<(
     Ok(())
 }
 
-/// The most that any share may keep, so that all fit into `room`.
+/// Returns the highest cap on each share's bytes at which the total fits into `room`. Returns `u64::MAX` if everything
+/// fits.
 fn level(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     sizes.sort_unstable();
     for (size, sharing) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {

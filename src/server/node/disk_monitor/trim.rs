@@ -1,7 +1,7 @@
-//! Trims the history of tasks and the list of runs while a replica's disk is in its reserve.
+//! Trims task histories and the list of runs while a replica's disk is full except for its reserve.
 //!
-//! Creates are refused then, but fires go on, and each adds to the history. Replicas must stay equal, so the leader of a group does it,
-//! by operations in the log, whichever replica is short of space. Started by `assemble.rs`.
+//! New tasks are rejected then, but runs continue, and each adds to the history. Replicas must stay identical, so the
+//! group's leader trims through the log, whichever replica is short of space. Started by `assemble.rs`.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -24,13 +24,16 @@ use xcron_storage::store::StoreError;
 use xcron_types::id::NodeId;
 use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
 
-/// A disk counts as short if it is in its reserve at two polls in a row: a file that fills it for a moment costs no history.
+/// How often disk space is checked. Trimming starts only if a disk is nearly full at two consecutive checks, so that a
+/// short-lived file does not cost any history.
 pub(in crate::node) const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// Most tasks, and about the most pages, of the operations that are proposed at once.
+/// Maximum number of tasks whose histories are trimmed in one batch of proposals. `PAGES_AT_ONCE` roughly limits the
+/// batch's history pages.
 const TASKS_AT_ONCE: usize = 64;
 const PAGES_AT_ONCE: u32 = 4_096;
 
-/// Runs for as long as it is polled.
+/// Trims the history of each group that this node leads whenever one of its replicas is short of disk space. Runs until
+/// the future is dropped.
 pub(in crate::node) async fn run(
     groups: Groups,
     space: Space,
@@ -73,15 +76,16 @@ async fn keep(
     }
 }
 
-/// The nodes whose disks are in their reserve.
+/// Returns the nodes whose disks are full except for the reserved space.
 fn in_reserve(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
     let told = view.live().filter(|member| member.facts.health == Health::DiskReserve);
-    // A node without gossip tells nothing.
+    // Check the local disk directly, because a node that runs without gossip does not publish its health.
     let own = (!space.takes_more()).then_some(view.me);
     told.map(|member| member.facts.node).chain(own).collect()
 }
 
-/// Whether a replica is short of space, and all of them are known to read the operation. One that cannot would stop.
+/// Whether any replica is short of space, and every replica is known to support the trim operation. A replica that
+/// could not decode the operation would stop.
 fn must_trim(
     replicas: &BTreeSet<NodeId>,
     short: &BTreeSet<NodeId>,
@@ -93,7 +97,8 @@ fn must_trim(
             .all(|node| release_of(*node) >= Some(Feature::HistoryTrim.since()))
 }
 
-/// Removes the older half of each task's pages, and returns their number. Ends early if the leadership does.
+/// Removes the older half of each task's history pages, and returns the number of pages removed. Stops early if this
+/// node loses the leadership.
 pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
     let (store, mut next, mut removed) = (group.store(), Some(Vec::new()), 0);
     while next.is_some() {

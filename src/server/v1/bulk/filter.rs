@@ -17,7 +17,8 @@ enum Scalar {
     Bool(bool),
 }
 
-/// The filter as a query string in the client's order, and parsed. `confirm` tokens and audit entries depend on that string.
+/// Converts a JSON filter to a query string, and returns that string with the parsed filter. The string keeps the
+/// client's member order; `confirm` tokens and audit entries depend on it.
 pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Filter), ApiError> {
     let invalid = || {
         must_be(
@@ -32,7 +33,7 @@ pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Fi
     for (name, value) in &members {
         let one = |_| serde_json::from_str(value.get()).map(|one| vec![one]);
         let values: Option<Vec<Scalar>> = serde_json::from_str(value.get()).or_else(one).ok();
-        // A program that forgets to fill in a value would reach every task.
+        // Reject empty values, so that a program that forgets to fill one in does not match every task.
         let is_empty = |value: &Scalar| *value == Scalar::String(String::new());
         if values.as_ref().is_some_and(|values| values.iter().all(is_empty)) {
             return Err(malformed(format!("`filter.{name}` must not be empty; omit it to match all tasks")).into());

@@ -20,7 +20,7 @@ use xcron_types::calendars::{CalendarEffect, RunChange};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::{CALENDAR_DRY_RUN_CHANGES_MAX, CALENDAR_DRY_RUN_TASKS_MAX, REQUEST_STEPS_MAX};
 
-/// After this time the dry run goes on with the tasks that it has.
+/// Time limit for reading a calendar's tasks. After it, the dry run uses the tasks read so far.
 const READ_TIME: Duration = Duration::from_secs(2);
 const NOTES_MAX: usize = 20;
 
@@ -60,7 +60,8 @@ pub(super) async fn effect(
     Ok((searched(api, editor.namespace.as_str(), search).await?, notes))
 }
 
-/// Pending tasks that name the calendar, without their bodies, whether there may be more, and what the new version does to their past dates.
+/// Reads the pending tasks that use a calendar. Returns the tasks without their callback bodies, whether there may be
+/// more, and notes on how the new version affects their past dates.
 pub(super) async fn tasks(
     api: &ApiState,
     editor: &Editor,

@@ -1,4 +1,5 @@
-//! Compares the settings and keys of the nodes. Any node may lead a task's group, so a difference makes tasks behave by chance.
+//! Compares the settings and keys of the nodes. Any node may lead a task's group, so a difference makes a task's
+//! behaviour depend on its current leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use xcron_runtime::secret::PEM_WARNING;
 use xcron_types::cluster::NodeSettings;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 
-/// A difference in these makes callbacks or peer connections fail.
+/// Settings and key files that must be equal on all nodes, or else callbacks or peer connections fail.
 const MUST_MATCH: &[&str] = &[
     "fire.allow_targets",
     "fire.deny_targets",
@@ -15,7 +16,7 @@ const MUST_MATCH: &[&str] = &[
     NodeSettings::SECRET,
     NodeSettings::HEADER_KEYS,
 ];
-/// A difference in these is probably a mistake, but stops no work by itself.
+/// Settings and key files for which a difference between nodes is probably a mistake, but stops no work by itself.
 const SHOULD_MATCH: &[&str] = &[
     "compat_without_token",
     "failed_retention_secs",
@@ -33,7 +34,8 @@ const SHOULD_MATCH: &[&str] = &[
     NodeSettings::BACKUP_KEYS,
 ];
 
-/// Both maps are keyed by node id. The findings quote no values, because a `read` token may see them.
+/// Returns findings for settings that differ between nodes, and for publicly known keys. Both maps are keyed by node
+/// id. The findings quote no values, because a `read` token may see them.
 pub(super) fn findings(nodes: &BTreeMap<String, NodeSettings>, names: &BTreeMap<String, String>) -> Vec<HealthFinding> {
     let mut nodes: Vec<_> = nodes
         .iter()
@@ -88,7 +90,7 @@ fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str) -> Option<HealthFind
     Some(finding(message, MUST_MATCH.contains(&key)))
 }
 
-/// The value without the differences that do not matter: the order of a list, and the path of a file.
+/// Normalises a node's setting for comparison, ignoring the order of a list and the path of a file.
 fn comparable<'a>(node: &'a NodeSettings, key: &str) -> Vec<&'a str> {
     match node.settings.get(key).map(|value| value.trim_matches('"')) {
         None => node.keys_in(key).iter().map(|key| key.id.as_str()).collect(),

@@ -1,4 +1,4 @@
-//! What a list adds to its tasks on request: more outcomes, and the schedule in words.
+//! The optional details in a list of tasks: more outcomes, and the schedule in words.
 
 use std::time::Duration;
 
@@ -15,11 +15,13 @@ use xcron_core::task::{Outcome, TaskView};
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::tasks::{ListDetails, TaskInfo};
 
-/// A history needs its group's leader, and the list does not. After this time, the remaining tasks keep the outcomes of their state.
+/// Time limit for reading the listed tasks' histories, which need a group leader although the list itself does not.
+/// After it, the remaining tasks show only the outcomes kept in their state.
 const HISTORY_TIME: Duration = Duration::from_secs(1);
 const HISTORIES_AT_ONCE: usize = 32;
 
-/// The latest outcomes of each task, oldest first. `None`: those of its state are all that is needed or known.
+/// Reads the latest outcomes of each task from its history, oldest first. An entry is `None` if the outcomes in the
+/// task's state are enough, or if the history could not be read.
 pub(super) async fn outcomes(api: &ApiState, views: Vec<&TaskView>, details: ListDetails) -> Vec<Option<Vec<Outcome>>> {
     let (wanted, mut all) = (wanted(details), vec![None; views.len()]);
     let mut reads = Vec::new();

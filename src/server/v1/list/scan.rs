@@ -9,12 +9,13 @@ use xcron_cluster::router::{Cursor, Failed};
 use xcron_core::task::TaskView;
 use xcron_types::id::GroupId;
 
-/// Each reply may have a megabyte, and all count as one list in the memory for responses.
+/// Number of groups that are read concurrently. Kept low, because each reply may take a megabyte and all share one
+/// list's memory reservation.
 const GROUPS_AT_ONCE: u16 = 8;
 
 #[derive(Default)]
 pub(super) struct Scanned {
-    /// It has stopped at its limit.
+    /// Whether the scan stopped at its limit, so that more tasks may match.
     pub(super) has_more: bool,
     /// The groups that could not be read to their end.
     pub(super) failed: Vec<(GroupId, Failed)>,
@@ -46,7 +47,7 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
             scanned.has_more = true;
             break;
         }
-        // A group on this node responds without yielding.
+        // Yield explicitly, because reading from a group on this node never does.
         tokio::task::yield_now().await;
     }
     scanned

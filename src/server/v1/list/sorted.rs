@@ -1,5 +1,5 @@
-//! The orders of `GET /v1/tasks` that have no index. Each page reads all tasks that the filter finds, and keeps the first ones after
-//! its beginning.
+//! The sort orders of `GET /v1/tasks` that have no index. Each page scans all matching tasks, and keeps the first ones
+//! from its cursor on.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ async fn sorted<P: Ord>(
     position: fn(P) -> Position,
 ) -> Sorted {
     let mut first: BTreeMap<P, TaskView> = BTreeMap::new();
-    // `next` is the first place that has not fitted.
+    // `next` is the lowest sort key that did not fit into the page.
     let (mut bytes, mut next) = (0, None);
     let keep = |task: TaskView| {
         let fits = |place: &P| *place >= from && next.as_ref().is_none_or(|next| place < next);
@@ -70,7 +70,7 @@ async fn sorted<P: Ord>(
         }
     };
     let mut scanned = scan(api, filter, SORTED_TASKS_MAX, keep).await;
-    // Without one group the order would be wrong on all pages.
+    // Fail if any group is unreadable, because its tasks could belong on any page.
     if let Some((_, failed)) = scanned.failed.pop() {
         return Err(read_error(failed, "id"));
     }

@@ -6,12 +6,13 @@ use xcron_core::task::Definition;
 use xcron_types::json::Duration;
 use xcron_types::tasks::ReplaceQuery;
 
-/// `None` for a plain replace.
+/// The `revive`, `restart` and `max_wait` parameters of a replace. Holds `None` for a plain replace.
 #[derive(Clone, Copy)]
 pub(super) struct ArmingOptions(Option<Arming>);
 
 impl ArmingOptions {
-    /// The name of the request in its stored key. Frozen.
+    /// Returns the request name that is hashed into the stored idempotency key. The format is frozen, because a retry
+    /// may reach a node of another release.
     pub(super) fn name(self) -> String {
         self.0.map_or("PUT".to_owned(), |arming| {
             let max_wait_ms = arming.max_wait_ms.unwrap_or(0);

@@ -28,7 +28,8 @@ use xcron_types::ledgers::LedgerPreview;
 use xcron_types::problem::Code;
 use xcron_types::tasks::WriteResponse;
 
-/// `id` is `None` if the node would generate one. `done` is the verb for error messages.
+/// Simulates a write, and describes the task that it would produce. `id` is `None` if the node would generate one.
+/// `done` is the verb for error messages, such as "created".
 pub(super) async fn explain(
     api: &ApiState,
     limit: Option<Duration>,
@@ -58,7 +59,8 @@ pub(super) async fn explain(
         && let Intent::Arm(definition, _, arming) = request.intent.bare()
         && !arming.revives
     {
-        // A read does not tell a deleted id from a free one. A write for revision 0, which no task has, does, and changes nothing.
+        // A read cannot distinguish a deleted id from an unused one, but the rejection of a write can. This write
+        // changes nothing, because it requires revision 0, which no task has.
         let probe = intent::Request {
             intent: Intent::Put(definition.clone(), Condition::Revision(0)),
             ..request.clone()
@@ -101,7 +103,7 @@ pub(super) async fn explain(
     describe(api, view, id.as_ref(), old).await
 }
 
-/// The response for the task as the write would leave it. `old` is the stored task.
+/// Builds the response to a dry run. `view` is the task as the write would leave it, and `old` is the stored task.
 async fn describe(
     api: &ApiState,
     view: TaskView,
@@ -165,7 +167,8 @@ pub(super) async fn delete(
     searched(api, id.namespace(), search).await
 }
 
-/// [`effect::of_write`], within the bounds of a search in a schedule.
+/// Computes a write's effect on the task's periods with [`effect::of_write`], under the usual limits for schedule
+/// searches.
 pub(super) async fn ledger_effect(
     api: &ApiState,
     view: &TaskView,

@@ -1,4 +1,5 @@
-//! What a person needs to know before acting on a task: the request of one of its runs, and what a delete has found.
+//! Routes for inspecting a task before acting on it: the HTTP request of one of its runs, and whether its callback was
+//! sent before its delete.
 
 use axum::extract::State;
 use xcron_cluster::router::Consistency;

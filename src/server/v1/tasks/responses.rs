@@ -13,7 +13,7 @@ use xcron_types::tasks;
 pub(super) struct WriteResponse {
     #[serde(flatten)]
     pub(super) task: tasks::WriteResponse,
-    /// In a dry run for a task with a ledger: what the write means for its periods.
+    /// How the write would affect the task's periods. Present only in a dry run for a task with a ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) periods: Option<LedgerEffect>,
 }
@@ -21,10 +21,10 @@ pub(super) struct WriteResponse {
 /// The response to a delete.
 #[derive(Default, Serialize, JsonSchema)]
 pub(super) struct TaskDeleted {
-    /// `true`, except in a dry run.
+    /// Whether the task was deleted: always `true`, except in a dry run.
     pub(super) deleted: bool,
-    /// Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with
-    /// release 0.1.0: treat that as `maybe`.
+    /// Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
+    /// compatible with release 0.1.0: treat that as `maybe`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fired: Option<tasks::Fired>,
     #[serde(flatten)]

@@ -13,7 +13,7 @@ use xcron_types::problem::Code;
 
 const IMPORT: &str = "Xcron-Import";
 
-/// Whether the limits apply to a request.
+/// Enforces the callback size limits on a request, unless the request is an import.
 #[derive(Clone, Copy)]
 pub(super) struct SizeLimits {
     is_import: bool,
@@ -27,7 +27,7 @@ impl Input for SizeLimits {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        // Otherwise every team could lift the limits for itself.
+        // Only callers with cluster-wide access may use the header. Otherwise every team could lift its own limits.
         let is_import = request.parts.headers.get(IMPORT).is_some_and(|value| value == "true")
             && Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.namespace.is_none());
         Ok(Self { is_import })
@@ -35,7 +35,8 @@ impl Input for SizeLimits {
 }
 
 impl SizeLimits {
-    /// Reads the stored task only if the callback exceeds a limit.
+    /// Checks a callback against the size limits. If it exceeds one, it is checked again against the stored task,
+    /// because an existing task may stay oversized.
     pub(super) async fn check(
         self,
         api: &ApiState,

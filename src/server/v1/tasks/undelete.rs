@@ -101,7 +101,7 @@ pub(super) async fn undelete(
     Ok(Json(response))
 }
 
-/// The stored state of the id, and the time of the delete if that state is a tombstone.
+/// Returns the stored state for `id`, if any, and the time of the delete if that state is a tombstone.
 async fn read_tombstone(
     api: &ApiState,
     limit: Option<Duration>,
@@ -112,7 +112,7 @@ async fn read_tombstone(
         if state.as_ref().is_none_or(|state| state.life != Life::Deleted) {
             return Ok((state, None));
         }
-        // Without a deletion, the tombstone has expired or was revived between the two reads.
+        // If no deletion is found, the tombstone expired or the task was revived between the two reads.
         let (at_ms, _) = api.tasks.deletion(id.clone()).await?.ok_or(Failed::Unknown)?;
         Ok((state, Some(at_ms)))
     };
