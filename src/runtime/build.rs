@@ -1,4 +1,4 @@
-//! Tells the program the commit that it is built from: `XCRON_COMMIT`, or else what git says.
+//! Embeds the commit hash in the binary, from the variable `XCRON_COMMIT` or else from git.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -7,7 +7,8 @@ use std::process::Command;
 fn main() -> io::Result<()> {
     let mut cargo = io::stdout();
     writeln!(cargo, "cargo::rerun-if-env-changed=XCRON_COMMIT")?;
-    // Other builds would be made again after every commit. A copy of the sources may lie in another project's repository.
+    // Ask git only in release builds, so that other builds are not invalidated by every commit. Require our own `.git`,
+    // because the sources may be vendored in another project's repository.
     let asks_git =
         std::env::var("PROFILE").is_ok_and(|profile| profile == "release") && Path::new("../../.git").exists();
     if !asks_git || std::env::var_os("XCRON_COMMIT").is_some() {

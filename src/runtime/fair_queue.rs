@@ -1,4 +1,4 @@
-//! Permits for which namespaces take turns.
+//! A semaphore that is fair between namespaces.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -6,8 +6,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A namespace waits for and holds no more permits than there are, and its further work queues apart. So one alone can use all of them, and
-/// another still gets the next that is freed.
+/// A semaphore that is fair between namespaces.
+///
+/// Each namespace can hold or wait for at most the total number of permits, and its further requests wait in a queue of
+/// its own. So a single namespace can use all permits, but another namespace still gets the next one that is released.
 #[derive(Debug)]
 pub struct FairQueue {
     permits: usize,
@@ -15,7 +17,7 @@ pub struct FairQueue {
     own: InUse<String, Semaphore>,
 }
 
-/// Dropping it frees its permits.
+/// Permits acquired from a [`FairQueue`]. They are released on drop.
 pub type FairPermit = [OwnedSemaphorePermit; 2];
 
 impl FairQueue {
@@ -27,7 +29,7 @@ impl FairQueue {
         }
     }
 
-    /// Dropping the future leaves the queue.
+    /// Waits for `permits` permits on behalf of a namespace. Dropping the future cancels the wait.
     pub async fn acquire(&self, namespace: &str, permits: u32) -> FairPermit {
         let own = self.own.get(namespace.to_owned(), || Semaphore::new(self.permits));
         let own = own.acquire_many_owned(permits).await;
@@ -35,7 +37,7 @@ impl FairQueue {
     }
 }
 
-/// One value for each key, for as long as somebody holds it.
+/// A map of shared values that are created on demand, and forgotten once no caller holds them.
 #[derive(Debug)]
 pub struct InUse<K, V>(Mutex<BTreeMap<K, Weak<V>>>);
 

@@ -1,5 +1,5 @@
-//! A hash map for the path of every run, where the standard hasher costs a tenth of the time.
+//! A hash map for the hot path of every run, where the standard hasher would take a tenth of the time.
 //!
-//! Its seed is random, and a simulation does not control it: no result may depend on the order of its entries.
+//! The seed is random even in a simulation, so no result may depend on the iteration order.
 
 pub type FastMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;

@@ -1,4 +1,5 @@
-//! What every part of a node needs from its process: time, random numbers, threads, metrics, disk space, open files and secrets.
+//! Process-level services for all parts of a node: time, random numbers, threads, metrics, disk space, open files and
+//! secrets.
 
 pub mod blocking;
 pub mod clock;

@@ -1,8 +1,9 @@
-//! Runs long searches in schedules on a thread for blocking work, one at a time. Namespaces take turns.
+//! Runs expensive searches for a schedule's due times on a blocking thread, one at a time, alternating between
+//! namespaces.
 //!
-//! A caller first tries its work with [`steps::quickly`], which is enough for nearly all. So a thread that serves the API, sends
-//! heartbeats or fires never searches for long, and a namespace waits for at most one search of each other one.
-//! See doc/decisions/044-searches.md.
+//! A caller first tries its search inline with [`steps::quickly`], which is enough for nearly all schedules. So the
+//! threads that serve the API, send heartbeats or start runs never search for long, and a namespace waits for at most
+//! one search of each other namespace. See doc/decisions/044-searches.md.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use crate::fair_queue::{FairPermit, FairQueue};
 use xcron_schedule::steps;
 use xcron_types::limits::SEARCH_WAIT_MS_MAX;
 
-/// The name of the limit, for a request that has not got its turn.
+/// The limit's name in the error for a request that timed out in the search queue.
 pub const LIMIT: &str = "schedule_searches";
-/// How long a request waits for its turn.
+/// How long a request may wait in the search queue.
 pub const WAIT_MAX: Duration = Duration::from_millis(SEARCH_WAIT_MS_MAX);
 
-/// Cheap handle to the searches of one node.
+/// A node's queue for expensive schedule searches. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Searches(Arc<Queues>);
 
@@ -27,7 +28,7 @@ struct Queues {
     queue: FairQueue,
 }
 
-/// The right to make one search.
+/// A permit to run one schedule search on the blocking thread.
 #[derive(Debug)]
 pub struct SearchTurn {
     blocking: Arc<dyn Blocking>,
@@ -42,7 +43,7 @@ impl Searches {
         }))
     }
 
-    /// Waits for a turn of the namespace. Dropping the future leaves the queue.
+    /// Waits for a permit to run one search for the namespace. Dropping the future cancels the wait.
     pub async fn turn(&self, namespace: &str) -> SearchTurn {
         SearchTurn {
             blocking: self.0.blocking.clone(),
@@ -50,12 +51,13 @@ impl Searches {
         }
     }
 
-    /// A turn for a request. `None` after `wait`: its client may have left.
+    /// Like [`Self::turn`], but gives up and returns `None` after `wait`, because the request's client may have gone.
     pub async fn turn_within(&self, namespace: &str, wait: Duration) -> Option<SearchTurn> {
         tokio::time::timeout(wait, self.turn(namespace)).await.ok()
     }
 
-    /// Does work for a stored task, however many steps it takes. The input is copied only if the work is long.
+    /// Runs a schedule search for a stored task, without a limit on its steps. Tries `work` inline first; only if that
+    /// takes too long are the inputs cloned and `work` rerun on the blocking thread.
     pub async fn patiently<A, B, T>(
         &self,
         namespace: &str,
@@ -70,7 +72,7 @@ impl Searches {
         if let Some(done) = steps::quickly(|| work(a, b)) {
             return done;
         }
-        // Boxed, so that the futures of all other fires stay small.
+        // Box this rare path, so that the futures of ordinary runs stay small.
         Box::pin(async move {
             let (a, b) = (a.clone(), b.clone());
             self.turn(namespace).await.run(move || work(&a, &b)).await
@@ -80,7 +82,7 @@ impl Searches {
 }
 
 impl SearchTurn {
-    /// Runs the search. The turn lasts until it has ended, even if the future is dropped.
+    /// Runs the search on the blocking thread. The permit is held until the search ends, even if the future is dropped.
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let blocking = self.blocking.clone();
         let search = move || {

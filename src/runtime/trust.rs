@@ -1,5 +1,5 @@
-//! Which certificates of servers are trusted: those that an authority of this machine or of a file has signed, and those in the file
-//! themselves. Used for callbacks and by commands.
+//! Verifies TLS server certificates, for callbacks and for the command line. A certificate is trusted if it is signed
+//! by a system CA or a CA in the configured file, or if it is itself in that file.
 
 use std::sync::Arc;
 
@@ -12,18 +12,20 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
-/// The verifier of the machine, which also accepts the self-signed certificates that it was given.
+/// The platform's certificate verifier, extended to accept the configured self-signed certificates.
 ///
-/// `openssl req -x509` marks a certificate as that of an authority, and the usual verifier never accepts such a one from a server.
+/// `openssl req -x509` marks a certificate as a CA, and the standard verifier never accepts a CA certificate as a
+/// server's own.
 #[derive(Debug)]
 pub struct Trust {
     usual: Verifier,
     given: Vec<CertificateDer<'static>>,
 }
 
-/// The certificates in the bytes of a PEM file. `None` if it has none, or a broken one.
+/// Parses the certificates of a PEM file. Returns `None` if there are none, or if one is malformed.
 pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    // The parser silently skips a block whose first line has anything in front: a byte order mark, an indent, the end of another block.
+    // Normalise the text first. The parser silently skips a block if anything precedes `-----BEGIN` on its line: a byte
+    // order mark, an indent, or the end of another block.
     let text = String::from_utf8_lossy(&xcron_types::text_file::as_text_if_possible(pem.to_vec()))
         .replace("-----BEGIN", "\n-----BEGIN");
     if text.contains("BEGIN TRUSTED CERTIFICATE") {
@@ -38,15 +40,17 @@ pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
 }
 
 impl Trust {
-    /// Reads the root certificates of the machine. Fails if one of `given` cannot be used, or if there are none at all.
+    /// Creates a verifier that trusts the system's root certificates and `given`. Fails if one of `given` is unusable,
+    /// or if there are no roots at all.
     pub fn new(given: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
         let usual = Verifier::new_with_extra_roots(given.clone(), provider)?;
         Ok(Self { usual, given })
     }
 }
 
-/// Whether the certificate was refused because it is that of an authority. The verifier checks the dates before that, so they are
-/// right; tests of callbacks hold it to this order. rustls has no variant for this error, and passes it on by name.
+/// Whether a server's certificate was rejected for being a CA certificate. The verifier checks the validity dates
+/// first, so this error implies valid dates; the callback tests pin that order. rustls has no variant for the error, so
+/// it is matched by name.
 fn is_of_an_authority(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.to_string() == "CaUsedAsEndEntity")
 }

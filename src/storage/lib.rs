@@ -1,4 +1,4 @@
-//! What a node keeps on disk: the write-ahead log, the state of its groups, and its identity.
+//! A node's data on disk: the write-ahead log, the state of its groups, and its identity.
 
 pub mod header_keys;
 pub mod identity;

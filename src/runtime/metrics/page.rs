@@ -1,13 +1,13 @@
-//! The forms of the page `/metrics`: two formats, with or without the deprecated names of renamed metrics.
+//! Renders `/metrics` in either of two formats, with or without the deprecated names of renamed metrics.
 //!
-//! Pure. It rewrites the text of the registry, because the library writes only `OpenMetrics`.
+//! The metrics library writes only `OpenMetrics`, so this module rewrites its text. Does no I/O.
 
 use std::fmt::Write;
 
 use crate::metrics::registry::CONTENT_TYPE;
 
-/// Metrics that are counted in a fraction of a second, and shown in seconds too: the deprecated name, its unit, how many of that
-/// make a second, and the new name. Prometheus wants base units.
+/// Metrics that are recorded in milliseconds or microseconds and also exported in seconds, because Prometheus prefers
+/// base units. Each entry has the deprecated name, its unit, the units per second, and the new name.
 const RENAMED: [(&str, &str, f64, &str); 5] = [
     (
         "xcron_api_batch_pause_ms",
@@ -44,7 +44,7 @@ const RENAMED: [(&str, &str, f64, &str); 5] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageFormat {
     OpenMetrics,
-    /// The text format 0.0.4.
+    /// The Prometheus text format, version 0.0.4.
     Prometheus,
 }
 
@@ -65,7 +65,8 @@ impl PageFormat {
         }
     }
 
-    /// The page for `encoded`, the text of a [`Registry`](crate::metrics::Registry).
+    /// Converts `encoded`, the output of a [`Registry`](crate::metrics::Registry), to this format. With
+    /// `has_deprecated`, renamed metrics also appear under their old names.
     pub fn page(self, encoded: &str, has_deprecated: bool) -> String {
         let mut page = String::with_capacity(encoded.len());
         for Family {
@@ -102,7 +103,8 @@ impl PageFormat {
     }
 
     fn write(self, page: &mut String, name: &str, help: &str, kind: &str, series: &[impl AsRef<str>]) {
-        // The older format describes a metric under the name of its series, and lacks the kind `info`.
+        // In the Prometheus format, HELP and TYPE lines use the series name with its suffix, and there is no `info`
+        // type.
         let (suffix, kind) = match (self, kind) {
             (Self::Prometheus, "counter") => ("_total", kind),
             (Self::Prometheus, "info") => ("_info", "gauge"),
@@ -118,7 +120,8 @@ impl PageFormat {
     }
 }
 
-/// The encoder begins each metric with its help. Series before the first one are a family without a name.
+/// Splits the registry's output into metric families, each starting at a `# HELP` line. Series before the first such
+/// line form a family without a name.
 fn families(encoded: &str) -> Vec<Family<'_>> {
     let (mut all, mut family) = (Vec::new(), Family::default());
     for line in encoded.lines() {

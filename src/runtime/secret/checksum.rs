@@ -1,6 +1,8 @@
-//! The checksum in a generated key: `xcron-key-`, the random part, and the CRC-32 of that part in eight hexadecimal digits.
+//! Detects corruption in generated keys. Such a key is `xcron-key-`, a random part, and the CRC-32 of that part in
+//! eight hexadecimal digits.
 //!
-//! It is part of the key, so it goes wherever the key is copied. A key that somebody has chosen has none.
+//! The checksum is part of the key, so it goes wherever the key is copied. Keys that users have chosen have no
+//! checksum.
 
 const PREFIX: &str = "xcron-key-";
 const RANDOM_DIGITS: usize = 64;
@@ -9,7 +11,8 @@ pub(super) fn with_checksum(random: &str) -> String {
     format!("{PREFIX}{random}{:08x}", crc32fast::hash(random.as_bytes()))
 }
 
-/// Whether this was a generated key, and is changed. A change leaves either its checksum right, or its prefix and its digits nearly so.
+/// Whether `key` looks like a generated key that has been corrupted: either its checksum matches but its prefix is
+/// wrong, or it has the prefix and nearly all hexadecimal digits but a wrong checksum.
 pub(super) fn is_damaged(key: &str) -> bool {
     let Some((prefix, rest)) = key.split_at_checked(PREFIX.len()) else {
         return false;

@@ -1,7 +1,9 @@
-//! Seals the position in a list, so that a client can neither read nor change it, and every node of the cluster can open it.
+//! Encrypts list cursors, so that a client can neither read nor change them, and every node of the cluster can decrypt
+//! them.
 //!
-//! A sealed text is `tag 16 | ciphertext | Poly1305 tag 16`. The first tag is an HMAC of the list and the position, and gives the key of
-//! this text alone. So no random number is needed, and one position always has the same text.
+//! The format is `tag 16 | ciphertext | Poly1305 tag 16`. The first tag is an HMAC of the list and the position, from
+//! which a single-use encryption key is derived. So no random nonce is needed, and the same position always gives the
+//! same token.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
@@ -9,12 +11,13 @@ use ring::hmac::{self, HMAC_SHA256};
 use crate::secret::{ClusterSecret, Key};
 
 const TAG_BYTES: usize = 16;
-/// The first byte of what is signed, for each use of the key.
+/// HMAC input prefix for computing the tag. It differs from `FOR_CIPHER`, to separate the two uses of the key.
 const FOR_TAG: &[u8] = &[1];
 const FOR_CIPHER: &[u8] = &[2];
 
 impl ClusterSecret {
-    /// Seals `position` with the first key. It opens only for the same `list`.
+    /// Encrypts and authenticates a list cursor with the first key. The result can be decrypted only with the same
+    /// `list`.
     pub fn seal_position(&self, list: &[u8], position: &[u8]) -> Vec<u8> {
         let key = self.keys.borrow().pages[0];
         let tag = sign(&key, &[FOR_TAG, &(list.len() as u64).to_be_bytes(), list, position]);
@@ -24,7 +27,8 @@ impl ClusterSecret {
         [tag, &sealed].concat()
     }
 
-    /// The reverse, with any of the keys. `None` for anything that was not sealed for this list.
+    /// Decrypts the result of [`Self::seal_position`], trying each key. Returns `None` if it is invalid or belongs to
+    /// another list.
     pub fn open_position(&self, list: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (tag, sealed) = sealed.split_at_checked(TAG_BYTES)?;
         self.keys.borrow().pages.iter().find_map(|key| {
@@ -44,7 +48,7 @@ fn cipher(key: &Key, tag: &[u8]) -> LessSafeKey {
     LessSafeKey::new(key.expect("HMAC-SHA256 gives a key's 32 bytes"))
 }
 
-/// Each key encrypts one text.
+/// Returns an all-zero nonce. This is safe because each derived key encrypts only one plaintext.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
@@ -68,7 +72,8 @@ mod tests {
         assert_eq!(open(&[NEW]), None);
     }
 
-    /// Nodes of two releases open each other's tokens. Computed with an independent implementation.
+    /// The format must not change, because nodes of different releases read each other's tokens. The expected bytes
+    /// come from an independent implementation.
     #[test]
     fn the_bytes_are_frozen() {
         let sealed = secret(&[OLD]).seal_position(b"list", b"position");

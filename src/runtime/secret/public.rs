@@ -1,10 +1,10 @@
-//! Recognises key files whose lines anybody can know. Each line of a key file is a key of its own, so the `BEGIN` line of a PEM
-//! file opens everything, however secret the other lines are.
+//! Detects key files that contain publicly known lines. Each line of a key file is a separate key, so the `BEGIN` line
+//! of a PEM file would grant full access, however secret the other lines are.
 
-/// Why a new cluster or backup cannot use a file for which [`has_public_key`] holds.
+/// The error message when a new cluster or backup is given a key file for which [`has_public_key`] is true.
 pub const PEM_REFUSAL: &str = "a PEM or SSH key file cannot be used: each line counts as a key, and lines such as BEGIN are public. \
     Make a key with 'xcron key generate'";
-/// The warning for an existing cluster or backup, which depends on such a file.
+/// The warning for an existing cluster or backup that already depends on a key file with publicly known lines.
 pub const PEM_WARNING: &str = "this key is public and must be rotated: each line of a PEM or SSH key file counts as a key, even \
     BEGIN. Make a new key with 'xcron key generate' (doc/security.md)";
 
@@ -16,7 +16,7 @@ const SSH_PREFIXES: [&str; 4] = [
     "b3BlbnNzaC1rZXktdjE",
 ];
 
-/// Whether any line of the text is public knowledge.
+/// Whether any line of a key file is publicly known, such as a PEM boundary or an SSH public key.
 pub fn has_public_key(text: &str) -> bool {
     text.split(['\n', '\r']).any(|line| {
         let line = line.trim_start_matches('\u{feff}').trim().trim_matches(['"', '\'']);

@@ -7,13 +7,15 @@ use crate::secret::ClusterSecret;
 const TAG_BYTES: usize = 32;
 
 impl ClusterSecret {
-    /// Appends a signature by the first key. It is valid only in this `cluster`, because two clusters may share a secret.
+    /// Returns `ticket` followed by its signature with the first key. The signature covers the `cluster` id, because
+    /// two clusters may share a secret.
     pub fn sign_report_url(&self, cluster: u128, ticket: &[u8]) -> Vec<u8> {
         let key = hmac::Key::new(HMAC_SHA256, &self.keys.borrow().reports[0]);
         [ticket, hmac::sign(&key, &message(cluster, ticket)).as_ref()].concat()
     }
 
-    /// The reverse, with any of the keys. `None` for anything that was not signed for this cluster.
+    /// Verifies the result of [`Self::sign_report_url`] against each key, and returns the ticket. Returns `None` if it
+    /// was not signed for this cluster.
     pub fn verify_report_url<'s>(&self, cluster: u128, signed: &'s [u8]) -> Option<&'s [u8]> {
         let (ticket, tag) = signed.split_last_chunk::<TAG_BYTES>()?;
         let message = message(cluster, ticket);

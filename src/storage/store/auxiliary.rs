@@ -1,4 +1,5 @@
-//! Reads the auxiliary rows of a group. They share the table of the indexes, so that they need no new files.
+//! Reads a group's auxiliary rows: replicated data outside the tasks, such as responses and listed runs. They are
+//! stored in the table of the secondary indexes, so that they need no new files.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,7 +18,7 @@ impl GroupStore {
         self.has_marker::<Recording>(&self.was_recording)
     }
 
-    /// The same for release 0.2.0.
+    /// Whether the group is known to have applied an operation that release 0.2.0 cannot read.
     pub fn has_started_tracking(&self) -> bool {
         self.has_marker::<GroupTracking>(&self.was_tracking)
     }
@@ -39,8 +40,8 @@ impl GroupStore {
         self.decoded(row.transpose())
     }
 
-    /// Up to `limit` rows of a kind whose [`position`](key::auxiliary_position) begins with `prefix`, in order, from the position `from`
-    /// on. It may stop early, at the position that it returns.
+    /// Scans up to `limit` rows of type `R` whose [`position`](key::auxiliary_position) begins with `prefix`, in order,
+    /// starting at `from`. The scan may stop early, and then returns the position to continue from.
     pub fn rows_bounded<R: AuxRow>(
         &self,
         prefix: &[u8],
@@ -52,7 +53,7 @@ impl GroupStore {
         self.scan_rows(&first, &successor([&start[..], prefix].concat()), limit)
     }
 
-    /// The same for the positions from `from` on and before `to`.
+    /// Like [`Self::rows_bounded`], but scans the positions in `from..to`.
     pub fn rows_between<R: AuxRow>(
         &self,
         from: &[u8],
@@ -86,7 +87,7 @@ impl GroupStore {
     }
 }
 
-/// The lowest key above all that begin with `prefix`.
+/// Returns the lowest key that is greater than every key beginning with `prefix`.
 fn successor(mut prefix: Vec<u8>) -> Vec<u8> {
     while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
     if let Some(last) = prefix.last_mut() {

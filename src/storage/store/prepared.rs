@@ -1,7 +1,8 @@
-//! The rows of tasks that will run soon, kept in memory so that neither their attempt nor its outcome waits for the disk.
+//! A cache of prefetched rows for tasks that will run soon, so that neither an attempt nor its outcome waits for the
+//! disk.
 //!
-//! Every commit drops the rows of the tasks that it writes, before anybody learns of it. So a read returns what the tables have, and no
-//! operation needs to know of this (doc/decisions/056-bursts.md).
+//! Every commit evicts the tasks that it writes before the commit is announced. So a read always returns what the
+//! tables have, and no operation needs to know about the cache (doc/decisions/056-bursts.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,23 +12,24 @@ use parking_lot::Mutex;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::TaskKey;
 
-/// Memory of an entry besides its rows, in bytes.
+/// Memory overhead of a cache entry, in addition to its rows.
 const ENTRY_BYTES: usize = 128;
-/// What an entry is expected to need while there is none.
+/// The assumed size of an entry while the cache is empty, and no average can be computed.
 const USUAL_BYTES: usize = 512;
 
-/// About how many tasks a namespace has prepared in a group, and how many more fit.
+/// Estimates of how many tasks a namespace has in a group's prefetch cache, and how many more fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreparedRoom {
     pub used: usize,
     pub free: usize,
 }
 
-/// For whom and how long rows are kept, and the bound of the whole group.
+/// The terms for caching prefetched rows: the namespace to charge, the expiry time, and the byte limit of the group's
+/// whole cache.
 #[derive(Clone, Copy, Debug)]
 pub struct Reserve<'a> {
     pub namespace: &'a str,
-    /// In milliseconds since the Unix epoch.
+    /// When the cached rows expire, in milliseconds since the Unix epoch.
     pub until_ms: u64,
     pub bytes_max: usize,
 }
@@ -35,9 +37,10 @@ pub struct Reserve<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Prepared {
     entries: Mutex<Entries>,
-    /// Lets reads skip the lock, as those of creates nearly always can.
+    /// Whether the cache has any entry. Lets reads skip the lock while it is empty, which is nearly always the case for
+    /// creates.
     has_any: AtomicBool,
-    /// Rises with each commit, under the lock.
+    /// Incremented under the lock by each commit, to detect rows that became stale between being read and being cached.
     commits: AtomicU64,
 }
 
@@ -55,7 +58,7 @@ struct Entry {
     until_ms: u64,
 }
 
-/// The state of a task, and perhaps its definition, as they are stored.
+/// A task's encoded state, optionally followed by its encoded definition.
 #[derive(Clone, Debug)]
 pub(super) struct Rows {
     bytes: Arc<[u8]>,
@@ -63,7 +66,8 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// Copies them: a row that was read holds a whole block of its file in memory.
+    /// Copies the rows, because a row read from the store keeps a whole file block in memory. An empty `task` means
+    /// that only the state is cached.
     pub(super) fn new(state: &[u8], task: &[u8]) -> Self {
         Self {
             bytes: if task.is_empty() {
@@ -89,7 +93,8 @@ impl Rows {
 }
 
 impl Entries {
-    /// The bytes that a namespace has, and its share: three quarters of what the others leave.
+    /// Returns the bytes that a namespace uses in the cache, and its limit: three quarters of the space that other
+    /// namespaces leave.
     fn share(&self, reserve: Reserve<'_>) -> (usize, usize) {
         let own = self.namespaces.get(reserve.namespace).copied().unwrap_or(0);
         (own, reserve.bytes_max.saturating_sub(self.bytes - own) / 4 * 3)
@@ -127,12 +132,14 @@ impl Prepared {
         self.entries.lock().bytes
     }
 
-    /// Must be read before the rows that are given to [`Self::keep`].
+    /// Returns the commit counter. Call this before reading rows from the store, and pass the value to [`Self::keep`]
+    /// with them.
     pub(super) fn commits(&self) -> u64 {
         self.commits.load(Ordering::SeqCst)
     }
 
-    /// Keeps the rows if there is room, unless a commit may have replaced them since they were read.
+    /// Caches a task's rows, and returns `true`. Returns `false` if there is no room, or if the commit counter has
+    /// changed from `commits`, because the rows may then be stale.
     pub(super) fn keep(&self, key: TaskKey, rows: Rows, commits: u64, reserve: Reserve<'_>) -> bool {
         let mut entries = self.entries.lock();
         let (own, share) = entries.share(reserve);
@@ -157,7 +164,7 @@ impl Prepared {
         true
     }
 
-    /// The rows of these tasks have just been committed.
+    /// Evicts tasks whose rows a commit has just changed.
     pub(super) fn discard(&self, keys: impl Iterator<Item = TaskKey>) {
         let mut entries = self.entries.lock();
         self.commits.fetch_add(1, Ordering::SeqCst);
@@ -168,7 +175,7 @@ impl Prepared {
         self.has_any.store(!entries.tasks.is_empty(), Ordering::SeqCst);
     }
 
-    /// Drops what was to be kept until before `now_ms`, and gives unused memory back.
+    /// Evicts the entries that expired before `now_ms`, and releases unused memory.
     pub(super) fn expire(&self, now_ms: u64) {
         let mut entries = self.entries.lock();
         self.commits.fetch_add(1, Ordering::SeqCst);

@@ -1,4 +1,5 @@
-//! Counts the runs of a restored group. With another number of groups, a run follows its task, but the usage that counted it does not.
+//! Recounts the stored runs of a restored group. In a restore with a different number of groups, each run moves with
+//! its task, but the usage counters do not.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use xcron_core::features::runs::output::{KeptOutput, OutputUsage};
 use xcron_core::features::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 
 impl GroupStore {
-    /// Makes the usage of each namespace match the restored rows. Blocks.
+    /// Recomputes each namespace's usage counters for runs and output from the restored rows. Does blocking I/O.
     pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
         let (mut old, mut new) = (Vec::new(), BTreeMap::<String, RunUsage>::new());
         self.for_each_row(|key, row: RunRow| new.entry(namespace_of(&key)).or_default().add_run(&key, &row))?;

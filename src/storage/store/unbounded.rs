@@ -1,4 +1,5 @@
-//! Reads that step over any number of removed rows, for programs that use the library. A node uses the bounded ones.
+//! Scans that skip any number of tombstones, for programs that use xcron as a library. The node itself uses the bounded
+//! variants.
 
 use crate::store::error::StoreError;
 use crate::store::group::{GroupStore, TaskRow};
@@ -24,7 +25,7 @@ fn whole<T, K>(
 }
 
 impl GroupStore {
-    /// [`Self::states_bounded`] without its bound of work.
+    /// Like [`Self::states_bounded`], but never stops early because of tombstones.
     pub fn states(&self, from: &[u8], limit: usize) -> Result<Vec<TaskRow>, StoreError> {
         whole(from.to_vec(), limit, |from, limit| {
             let (found, stopped_at) = self.states_bounded(&from, limit)?;
@@ -32,7 +33,7 @@ impl GroupStore {
         })
     }
 
-    /// [`Self::with_facet_bounded`] without its bound of work.
+    /// Like [`Self::with_facet_bounded`], but never stops early because of tombstones.
     pub fn with_facet(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
         let mut is_indexed = true;
         let found = whole(from.to_vec(), limit, |from, limit| {
@@ -46,14 +47,14 @@ impl GroupStore {
         Ok(is_indexed.then(|| found.into_iter().map(|(_, key)| key).collect()))
     }
 
-    /// [`Self::with_ids_bounded`] without its bound of work.
+    /// Like [`Self::with_ids_bounded`], but never stops early because of tombstones.
     pub fn with_ids(&self, start: &str, from: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, TaskKey)>, StoreError> {
         whole(from.to_vec(), limit, |from, limit| {
             self.with_ids_bounded(start, &from, limit)
         })
     }
 
-    /// [`Self::failed_fires_bounded`] without its bound of work.
+    /// Like [`Self::failed_fires_bounded`], but never stops early because of tombstones.
     pub fn failed_fires(
         &self,
         from: (u64, TaskKey),
@@ -70,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_scan_that_stops_early_is_continued_up_to_the_limit() {
-        // One row in ten is there, and a scan looks at three.
+        // Only every tenth row exists, and each scan stops after three positions.
         let scan = |from: usize, limit| {
             let found = (from..from + 3).filter(|row| row % 10 == 9).take(limit).collect();
             let stopped_at = Some(from + 3).filter(|next| *next < 30);

@@ -1,8 +1,11 @@
-//! Checks that the rows of a group fit together, and computes the digest by which its replicas are compared.
+//! Checks that a group's tables are consistent with each other, and computes the digest by which its replicas are
+//! compared.
 //!
-//! The states and the auxiliary rows must add up to the digest that was kept while the log was applied. They also say which rows the other tables must
-//! have. Both sides are summed as hashes, so the check needs one pass and no memory, and a write costs nothing more.
-//! Fed by `snapshot.rs`. See doc/decisions/043-verification.md.
+//! The hashes of the task states and auxiliary rows must add up to the digest that was maintained while the log was
+//! applied. The states also determine which rows the other tables must have. Expected and actual rows are compared as
+//! sums of hashes, so the check needs one pass and constant memory, and adds no cost to writes.
+//!
+//! `snapshot.rs` supplies the rows. See doc/decisions/043-verification.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +21,20 @@ use xcron_core::task::{Life, TaskState};
 use xcron_core::verify::Digest;
 use xcron_types::id::{GroupId, TaskKey};
 
-/// Raise it when the digest of the same rows changes.
+/// The version of the digest algorithm. Increase it whenever the same rows would get a different digest.
 const DIGEST_VERSION: u8 = 1;
-/// Most targets of which the check remembers whether they have rows.
+/// Maximum number of callback targets for which the check caches whether they are indexed.
 const TARGETS_KEPT: usize = 1_024;
 
 type Sums = [u64; Table::ALL.len()];
 
-/// The check of one group's rows. It takes them in any order.
+/// Accumulates the consistency check of one group. Rows may be added in any order.
 #[derive(Debug)]
 pub(super) struct RowCheck {
     group: GroupId,
     expected: Sums,
     found: Sums,
-    /// Pending tasks that the group has counted and the check has not seen yet.
+    /// The group's stored count of pending tasks, minus those seen so far. Must be 0 at the end.
     pending: u64,
     unreadable: Option<Table>,
     digest: u64,
@@ -61,9 +64,10 @@ impl RowCheck {
         }
     }
 
-    /// Takes one row of `view`.
+    /// Adds one row to the check. `view` is the snapshot that the row comes from.
     pub fn take(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        // Which targets have rows depends on the batches in which a replica has applied the log.
+        // Leave the target index out of the digest. It can differ between healthy replicas, depending on how each has
+        // batched the log entries.
         if table != Table::Facet || !key::is_of_target(key) {
             add(&mut self.digest, hash(&hash(key, value).to_be_bytes(), &[table as u8]));
         }
@@ -89,7 +93,8 @@ impl RowCheck {
         Ok(())
     }
 
-    /// The part of a row in the digest of the states. `None` if it cannot be read.
+    /// Records which rows a task's state requires in the other tables, and returns the state's contribution to the
+    /// digest. Returns `None` if the row cannot be decoded.
     fn state(&mut self, view: &dyn ReadKv, row: &[u8], value: &[u8]) -> Result<Option<u64>, KvError> {
         let Some(key) = key::parse_task(row) else {
             return Ok(None);
@@ -157,7 +162,7 @@ impl RowCheck {
         Ok(is_common)
     }
 
-    /// The digest of the rows that were taken.
+    /// Returns the digest of the rows added so far.
     pub fn digest(&self) -> Digest {
         Digest {
             version: DIGEST_VERSION,
@@ -165,7 +170,7 @@ impl RowCheck {
         }
     }
 
-    /// What is wrong, after all rows were taken.
+    /// Describes the inconsistency that was found, if any. Call this after all rows have been added.
     pub fn fault(&self) -> Option<String> {
         let differs = |table: &Table| self.expected[*table as usize] != self.found[*table as usize];
         if let Some(table) = self.unreadable {

@@ -1,16 +1,17 @@
-//! The lock of a directory.
+//! A guard for a directory's lock file.
 
 use std::fs::File;
 
-/// A locked file, which is unlocked when this is dropped.
+/// A locked file that is explicitly unlocked on drop.
 ///
-/// Closing it would not be enough: a child that another thread is starting has a copy of every open file, and so holds the lock too.
+/// Closing the file would not be enough: a child process that another thread is spawning has a copy of every file
+/// descriptor, and would keep the lock.
 #[derive(Debug)]
 pub(crate) struct HeldLock(pub(crate) File);
 
 impl Drop for HeldLock {
     fn drop(&mut self) {
-        // If this fails, the lock ends with the last copy of the file.
+        // If unlocking fails, the lock is released when the last copy of the descriptor is closed.
         drop(self.0.unlock());
     }
 }

@@ -1,8 +1,9 @@
-//! Proves that a checkpoint belongs to the tables below it. Written by `flusher.rs`, checked by `open.rs`.
+//! Verifies that a checkpoint belongs to the table files next to it. Stamps are written by `flusher.rs` and checked by
+//! `open.rs`.
 //!
-//! An old checkpoint, or one of another node, has a correct checksum, and would hide newer rows. So each checkpoint has a row with two
-//! stamps: that of the tables it lies on, and a random one of its own. A flush writes this row like any other, and before all others.
-//! The tables therefore have one of the two stamps. To release 0.1.0 the row means nothing.
+//! A stale checkpoint, or one from another node, has a valid checksum but would hide newer rows. So each checkpoint has
+//! a row with two stamps: that of the table files it is based on, and a random one of its own. A flush writes this row
+//! before all others, so the table files always have one of the two stamps. Release 0.1.0 ignores the row.
 
 use std::sync::Arc;
 
@@ -14,35 +15,35 @@ use crate::store::key::{self, Fact, Table};
 use crate::store::kv::KvError;
 use xcron_runtime::entropy::Entropy;
 
-/// The table with the row. It must be flushed first.
+/// The table that holds the stamp row. It must be flushed before the other tables.
 pub(super) const TABLE: Table = Table::State;
 
-/// Tables that were never flushed with a stamp have zeros.
+/// A random id that links a checkpoint to table files. All zeros for tables that were never flushed with a stamp.
 type Stamp = [u8; 8];
 
-/// The stamps of a checkpoint.
+/// A checkpoint's own stamp, and the stamp of the table files that it is based on (`below`).
 pub(super) struct Stamps {
     below: Stamp,
     own: Stamp,
 }
 
 impl Stamps {
-    /// Before the first checkpoint on the files of these layers.
+    /// Initialises both stamps from the table files, before the first checkpoint is written.
     pub(super) fn new(layers: &Layers) -> Result<Self, KvError> {
         of_files(layers).map(|below| Self { below, own: below })
     }
 
-    /// A new checkpoint is written.
+    /// Draws a random stamp for a new checkpoint.
     pub(super) fn renew(&mut self, entropy: &dyn Entropy) {
         self.own = entropy.next_u64().to_be_bytes();
     }
 
-    /// The rows of the checkpoint are in the files now.
+    /// Records that the checkpoint's rows have been flushed, so the table files now have its stamp.
     pub(super) fn flushed(&mut self) {
         self.below = self.own;
     }
 
-    /// These memtables with the row of the stamps on top.
+    /// Returns the `sealed` memtables, preceded by a new one that holds only the stamp row.
     pub(super) fn above(&self, sealed: &[Arc<Memtable>]) -> Vec<Arc<Memtable>> {
         let (mut row, stamps) = (Memtable::default(), [self.below, self.own]);
         row.put(TABLE, RowKey::new(&key::STAMP), Some(stamps.as_flattened().into()));
@@ -55,7 +56,7 @@ fn of_files(layers: &Layers) -> Result<Stamp, KvError> {
     Ok(row.and_then(|row| row.last_chunk().copied()).unwrap_or_default())
 }
 
-/// Refuses a checkpoint that was not written on the files of these layers.
+/// Fails if the checkpoint is not based on the table files of `layers`.
 pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvError> {
     let belongs = match checkpoint.get(TABLE, &RowKey::new(&key::STAMP)) {
         Some(Some(stamps)) => stamps.as_chunks().0.contains(&of_files(layers)?),
@@ -67,14 +68,16 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
         .ok_or_else(|| damaged(&layers.path.join("checkpoint"), &what))
 }
 
-/// A checkpoint of release 0.1.0 has no stamp. It is old if the files have a later commit of one of its groups.
+/// Whether the checkpoint is stale, because the table files have a later commit for one of its groups. Used for
+/// checkpoints of release 0.1.0, which have no stamp.
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
     let facts = checkpoint.rows(Table::State, &RowKey::new(&key::RESERVED.to_be_bytes()));
     for (key, row) in facts {
         let (Some(group), Some(row)) = (key::parse_fact(Fact::Applied, &key.bytes), row) else {
             continue;
         };
-        // After a snapshot, and after a removal of the replica, commits are counted from 1 again. Both write this row.
+        // Installing a snapshot or removing the replica restarts the commit count at 1. Both write the `Installing`
+        // row, so a lower count is valid if the checkpoint has that row.
         let installing = RowKey::new(&key::fact(Fact::Installing, group));
         let stored = layers.runs[Table::State as usize].get(&key.bytes)?;
         let is_older = stored.is_some_and(|stored| commits::last(row) < commits::last(&stored));

@@ -1,24 +1,25 @@
-//! Decides when a table is rewritten because of its tombstones: the rows that only say that an older row was removed.
+//! Decides when to compact a table to drop its tombstones, the markers of deleted rows.
 //!
-//! fjall merges by the number and size of files, so on a node that gets no more writes, every scan would step over them for ever.
-//! Asked once a second by `fjall_kv.rs`; `merger.rs` does the work.
+//! fjall compacts by the number and size of files, so on a node that gets no more writes, every scan would have to skip
+//! the tombstones for ever. `fjall_kv.rs` polls this module once a second, and `merger.rs` does the compaction.
 
 use std::iter::Sum;
 
-/// Fewer tombstones than this are not worth the syncs of a flush and a merge.
+/// Minimum number of tombstones that justifies the disk syncs of a flush and a compaction.
 pub(super) const TOMBSTONES_MIN: u64 = 4_096;
-/// A rewrite reads at most so many rows for each tombstone that it drops. A task that is created, deleted and expired leaves three rows
-/// for one tombstone, so this must be well above three.
+/// A table is compacted only if it has at most this many rows per tombstone. A task that is created, deleted and
+/// expired leaves three rows for one tombstone, so this must be well above three.
 const ROWS_PER_TOMBSTONE_MAX: u64 = 6;
-/// Largest table that is rewritten while removals go on, in bytes. Its other merges wait meanwhile.
+/// Size of the largest table that is compacted while rows are still being deleted. Limited because the table's other
+/// compactions must wait meanwhile.
 const BUSY_BYTES_MAX: u64 = 256 << 20;
-/// While removals go on, a table is rewritten at most once in so many polls.
+/// Minimum number of polls between two compactions of a table while rows are still being deleted.
 const BUSY_REST_POLLS: u32 = 30;
 
 /// How many rows some part of a table has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RowCount {
-    /// With tombstones and hidden rows.
+    /// All stored rows, including tombstones and overwritten versions.
     pub(super) all: u64,
     pub(super) tombstones: u64,
 }
@@ -38,16 +39,16 @@ impl Sum for RowCount {
     }
 }
 
-/// A table at one poll.
+/// A table's statistics at one poll.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Poll {
     pub(super) rows: RowCount,
     pub(super) disk_bytes: u64,
-    /// Tombstones have stopped a scan since the last poll.
+    /// Whether a scan has stopped early since the last poll because it met too many tombstones.
     pub(super) has_stopped_a_scan: bool,
 }
 
-/// What is remembered of one table between two polls.
+/// The state kept for one table between polls: its last tombstone count, and the polls left in its cooldown.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     tombstones: u64,
@@ -55,7 +56,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Whether the table is to be rewritten now, if that may take `bytes_max` on the disk.
+    /// Records a poll, and returns whether to compact the table now. `bytes_max` is the disk space that the compaction
+    /// may use.
     pub(super) fn is_due(&mut self, poll: Poll, bytes_max: u64) -> bool {
         let is_quiet = std::mem::replace(&mut self.tombstones, poll.rows.tombstones) == poll.rows.tombstones;
         self.rest = self.rest.saturating_sub(1);
@@ -82,7 +84,7 @@ mod tests {
         }
     }
 
-    /// The polls at which the table is rewritten.
+    /// Returns the indexes of the polls that trigger a compaction.
     fn due(polls: impl IntoIterator<Item = Poll>, bytes_max: u64) -> Vec<usize> {
         let (mut watch, polls) = (Watch::default(), polls.into_iter().enumerate());
         polls

@@ -1,8 +1,11 @@
-//! Checks fjall's files before fjall sees them. Changes nothing.
+//! Verifies fjall's files before fjall opens them. Changes nothing.
 //!
-//! fjall stores a checksum of each list of files and of each file, but compares neither. It deletes every file that a list does not
-//! name, and every table that its own table 0 does not name. So the chain is followed here: `current` names the list `vN` with its
-//! checksum, and the list names the files in `tables/` with theirs. Knows these formats of the pinned release; numbers are little-endian.
+//! fjall stores a checksum of each manifest (a table's list of files) and of each file, but verifies neither. On
+//! opening, it deletes every file that is not in a manifest, and every table that is not in its own table 0. So this
+//! module follows the chain first: `current` names the manifest `vN` with its checksum, and the manifest names the
+//! files in `tables/` with theirs.
+//!
+//! The formats are those of the pinned fjall release. Numbers are little-endian.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -16,49 +19,52 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use crate::store::fjall_kv::errors::{damaged, translate, unreadable};
 use crate::store::kv::KvError;
 
-/// So many bytes of files are read as a whole at a start, the smallest files first. Of the others only the trailer and the table of
-/// contents are checked here. Everything else in them is a block, whose checksum fjall compares whenever it reads it.
+/// Total bytes of table files that are fully checksummed at startup, smallest files first. For the remaining files,
+/// only the trailer and table of contents are checked. The rest of a file consists of blocks, which fjall verifies on
+/// every read.
 pub(super) const WHOLE_BYTES_MAX: u64 = 256 << 20;
-/// Longest list of files, in bytes: enough for half a million files.
+/// Maximum size of a manifest, in bytes: enough for half a million files.
 const LIST_BYTES_MAX: u64 = 16 << 20;
-/// Longest table of contents of a file, in bytes. It has about ten entries.
+/// Maximum size of a file's table of contents, in bytes. It normally has about ten entries.
 const CONTENTS_BYTES_MAX: u64 = 4 << 10;
 const BUFFER_BYTES: usize = 128 << 10;
 
 const MARKER: &[u8] = b"FJL\x03";
 /// The table in which fjall keeps the names and settings of the others.
 const META: u64 = 0;
-/// `TRAILER_START | checksum u128 | position u64 | length u64` of the table of contents ends each list and each file.
+/// The magic bytes of the trailer that ends each manifest and table file. They are followed by `checksum u128 |
+/// position u64 | length u64` of the table of contents.
 const TRAILER_START: &[u8] = b"SFA!\x01\x00";
 const TRAILER_BYTES: usize = TRAILER_START.len() + 32;
-/// The only kind of checksum.
+/// The type byte for XXH3, which is fjall's only checksum algorithm.
 const XXH3: u8 = 0;
 const MISMATCH: &str = "checksum mismatch";
 
-/// A process that has just been forked holds the locks of its parent for a moment.
+/// Number of attempts to lock the store. Retries are needed because a newly forked process briefly holds its parent's
+/// locks.
 const LOCK_TRIES: u32 = 3;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The number of the current list of files, by the number of the table's directory.
+/// Maps each table's directory number to the version number of its current manifest.
 pub(super) type Lists = BTreeMap<u64, u64>;
 
-/// A file that a list names.
+/// A table file that is listed in a manifest, with its expected checksum.
 struct Listed {
     path: PathBuf,
     bytes: u64,
     checksum: u128,
 }
 
-/// Checks the directory `state`, and reads up to `whole_bytes_max` of its tables' files as a whole.
+/// Verifies the store in the directory `state`, fully checksumming up to `whole_bytes_max` of table files. Returns each
+/// table's manifest version.
 pub(super) fn check(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
-    // The files of a running store change all the time.
+    // Take the store's lock, because the files of a running store would change during the check.
     let lock = lock(state)?;
     let checked = check_locked(state, whole_bytes_max);
     lock.unlock().map_err(unreadable(state))?;
     checked
 }
 
-/// The directory of a table.
 pub(super) fn directory(state: &Path, table: u64) -> PathBuf {
     state.join(format!("keyspaces/{table}"))
 }
@@ -105,7 +111,7 @@ fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
     Ok(lists)
 }
 
-/// The number of a table's current list, and the files in it.
+/// Verifies a table's current manifest, and returns its version number and the files that it lists.
 fn read_list(table: &Path) -> Result<(u64, Vec<Listed>), KvError> {
     let current = table.join("current");
     let (number, checksum) =
@@ -117,7 +123,7 @@ fn read_list(table: &Path) -> Result<(u64, Vec<Listed>), KvError> {
             &format!("it refers to {}, which is missing", path.display()),
         ));
     }
-    // A list is written before `current` names it, so a crash leaves at most one that is newer.
+    // A manifest is written before `current` points to it, so a crash can leave one newer manifest, but not two.
     if let Some(newer) = stored.iter().find(|other| other.saturating_sub(number) > 1) {
         return Err(damaged(
             &current,
@@ -141,7 +147,7 @@ fn read_list(table: &Path) -> Result<(u64, Vec<Listed>), KvError> {
     Ok((number, files.into_iter().map(listed).collect::<Result<_, _>>()?))
 }
 
-/// The numbers in the names of a directory that consist of `prefix` and a number.
+/// Returns the number of each directory entry whose name is `prefix` followed by a number.
 fn numbers(directory: &Path, prefix: &str) -> Result<Vec<u64>, KvError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).map_err(unreadable(directory))? {
@@ -178,7 +184,8 @@ fn check_whole(file: &Listed) -> Result<(), KvError> {
     is_whole.then_some(()).ok_or_else(|| damaged(&file.path, &MISMATCH))
 }
 
-/// The checked table of contents of a list or a file. fjall reserves memory by a number in it before it looks at the checksum.
+/// Reads and verifies the table of contents of a manifest or table file. This must come first, because fjall allocates
+/// memory from a count in it before verifying the checksum.
 fn table_of_contents(path: &Path) -> Result<Vec<u8>, KvError> {
     let read_end = || -> io::Result<(u64, Vec<u8>)> {
         let file = File::open(path)?;
@@ -204,7 +211,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
-/// `number of the list u64 | its checksum u128 | XXH3`.
+/// Parses the file `current`: `manifest version u64 | manifest checksum u128 | XXH3`.
 fn parse_current(mut rest: &[u8]) -> Option<(u64, u128)> {
     let named = (
         u64::from_le_bytes(take(&mut rest)?),
@@ -213,7 +220,8 @@ fn parse_current(mut rest: &[u8]) -> Option<(u64, u128)> {
     (rest == [XXH3]).then_some(named)
 }
 
-/// A table of contents is `TOC! | count u32`, and for each section `position u64 | length u64 | length of the name u16 | name`.
+/// Returns the section of `file` that is named `wanted`. The table of contents, `contents`, is `TOC! | count u32`, and
+/// then for each section `position u64 | length u64 | length of the name u16 | name`.
 fn section<'a>(file: &'a [u8], contents: &[u8], wanted: &[u8]) -> Option<&'a [u8]> {
     let rest = &mut contents.get(8..)?;
     loop {
@@ -226,7 +234,8 @@ fn section<'a>(file: &'a [u8], contents: &[u8], wanted: &[u8]) -> Option<&'a [u8
     }
 }
 
-/// Levels (`u8`) of runs (`u8`) of files (`u32`), each after their count. A file is `number u64 | XXH3 | checksum u128 | u64`.
+/// Parses a manifest's `tables` section into file numbers and checksums. Levels contain runs, which contain files; each
+/// list starts with its count (`u8`, `u8` and `u32`). A file is `number u64 | XXH3 | checksum u128 | u64`.
 fn parse_files(mut rest: &[u8]) -> Option<Vec<(u64, u128)>> {
     let (rest, mut files) = (&mut rest, Vec::new());
     for _level in 0..u8::from_le_bytes(take(rest)?) {

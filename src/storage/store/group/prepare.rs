@@ -1,4 +1,4 @@
-//! Reads the rows of runs that are due, or will be soon. `prepared.rs` keeps them.
+//! Prefetches the rows of tasks that are due, or will be soon. `prepared.rs` caches them.
 
 use bytes::Bytes;
 
@@ -11,12 +11,14 @@ use xcron_core::stored;
 use xcron_core::task::{Task, TaskState};
 use xcron_types::id::TaskKey;
 
-/// From so many tasks of one shard on, a scan is cheaper than reading each, if at least one in `SPARSE` of its rows is wanted.
+/// Minimum number of tasks in one shard for which a range scan is cheaper than point reads, provided that at least one
+/// in `SPARSE` of the scanned rows is wanted.
 const SCANNED_MIN: usize = 4;
 const SPARSE: usize = 3;
 
 impl GroupStore {
-    /// Reads the rows of these tasks into memory, until a commit changes them, and as far as their namespace has room. Blocks.
+    /// Prefetches the rows of these tasks, as far as their namespace's share of the cache allows. A commit that changes
+    /// a task evicts its rows. Does blocking I/O.
     pub fn prepare(&self, mut keys: Vec<TaskKey>, reserve: Reserve<'_>) -> Result<(), StoreError> {
         keys.sort_by_cached_key(|key| key::task(*key));
         keys.dedup();
@@ -37,7 +39,8 @@ impl GroupStore {
         Ok(())
     }
 
-    /// The rows of the sorted `keys` of one shard. A scan that meets too many others is not tried again.
+    /// Reads the rows for the sorted `keys` of one shard, with a range scan if possible. If the scan meets too many
+    /// unrelated rows, clears `is_dense`, so that later calls use point reads.
     fn rows_of(&self, table: Table, keys: &[TaskKey], is_dense: &mut bool) -> Result<Vec<Option<Bytes>>, StoreError> {
         let stored = keys.iter().map(|key| key::task(*key));
         if *is_dense && keys.len() >= SCANNED_MIN {
@@ -63,8 +66,11 @@ impl GroupStore {
         self.prepared.room(reserve)
     }
 
-    /// Gives `read` the definition and the state of a task for an attempt, and whether they were prepared. If not, the state stays in
-    /// memory for the outcome, which reads it again. The two may be of different revisions. Returning them would copy a kilobyte twice.
+    /// Loads a task for an attempt, and calls `read` with its definition, its state, and whether they were prefetched.
+    /// Returns `None` if the task does not exist. The definition and state may be of different revisions.
+    ///
+    /// A state that was not prefetched is cached, because recording the outcome reads it again. The callback avoids
+    /// copying a kilobyte twice, as returning the values would.
     pub fn for_attempt<T>(
         &self,
         key: TaskKey,
@@ -89,7 +95,7 @@ impl GroupStore {
         if let Some(commits) = commits {
             let reserve = Reserve {
                 namespace: task.id.namespace(),
-                // Its outcome drops it, or else the next sweep.
+                // The entry is evicted when the attempt's outcome is committed, or else by the next expiry sweep.
                 until_ms: 0,
                 bytes_max,
             };
@@ -107,12 +113,12 @@ impl GroupStore {
         Ok(self.kv.get(Table::Task, &key)?.map(|task| (state, task)))
     }
 
-    /// Drops the prepared rows that were to be kept until before `now_ms`.
+    /// Evicts the prefetched rows that expired before `now_ms`.
     pub fn expire_prepared(&self, now_ms: u64) {
         self.prepared.expire(now_ms);
     }
 
-    /// The memory of the prepared rows.
+    /// Returns the memory that the prefetched rows use, in bytes.
     pub fn prepared_bytes(&self) -> usize {
         self.prepared.bytes()
     }
