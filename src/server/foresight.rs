@@ -42,7 +42,7 @@ pub struct Foresight {
 
 /// The cursors at which the scan of one group continues.
 #[derive(Default)]
-struct Place {
+struct ScanCursor {
     due: Option<(u64, TaskKey)>,
     recurring: Vec<u8>,
 }
@@ -111,7 +111,7 @@ impl Foresight {
     /// Scans the tasks of this node's replicas for blocked targets, and keeps their number in `count`, until the future
     /// is dropped. Read errors are ignored here, because a storage fault stops the node anyway.
     pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, count: Gauge) {
-        let (mut places, mut checked) = (BTreeMap::<GroupId, Place>::new(), BTreeMap::new());
+        let (mut places, mut checked) = (BTreeMap::<GroupId, ScanCursor>::new(), BTreeMap::new());
         for round in 0_u64.. {
             tokio::time::sleep(ROUND).await;
             checked.retain(|_, at| *at + TRUSTED_ROUNDS > round);
@@ -177,7 +177,7 @@ impl Foresight {
 
 /// Reads the group's next few tasks with their targets, and advances the cursors. Recurring tasks have a cursor of
 /// their own, so that millions of one-shots do not delay the check of a nightly job.
-fn next_targets(group: &Group, place: &mut Place) -> Result<Vec<(Target, TaskKey)>, StoreError> {
+fn next_targets(group: &Group, place: &mut ScanCursor) -> Result<Vec<(Target, TaskKey)>, StoreError> {
     let store = group.store();
     let dues = store.dues_bounded(
         place

@@ -77,7 +77,7 @@ pub(super) struct GroupMigration<'a> {
 }
 
 /// The group's state after the log entries that have been translated so far.
-struct Ahead<'a> {
+struct ReplayState<'a> {
     generation: u64,
     /// The current rows of each task that the translated entries have touched. `None` means that the task does not
     /// exist.
@@ -101,7 +101,7 @@ impl GroupMigration<'_> {
         if departure.is_some() || is_dropped {
             let promised = departure.map(|(promised, _)| promised).unwrap_or_default();
             let (own_vote, own_last) = if is_dropped { (vote, last) } else { Default::default() };
-            self.keep_promises(&promised, own_vote, own_last).await?;
+            self.store_last_vote(&promised, own_vote, own_last).await?;
         }
         if let Some(vote) = vote.filter(|_| !is_leaving) {
             self.written(writer, |done| {
@@ -132,12 +132,12 @@ impl GroupMigration<'_> {
         if applied.index < last.index && (applied == purged || self.id_at(applied.index - 1)? == applied) {
             let committed = stored.committed.as_deref().map(|id| old::read("commit index", id));
             let committed: Option<old::LogId> = committed.transpose()?.flatten();
-            let ahead = Ahead {
+            let replay = ReplayState {
                 generation: meta.generation,
                 tasks: BTreeMap::new(),
                 fingerprint,
             };
-            self.write_entries(writer, (applied.index, last.index), committed, ahead)?;
+            self.write_entries(writer, (applied.index, last.index), committed, replay)?;
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ impl GroupMigration<'_> {
 
     /// Stores the last vote and last log id of a removed replica, in the format of `cluster/raft/tombstone.rs`, so that
     /// a later replica on this node cannot cast a conflicting vote.
-    async fn keep_promises(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
+    async fn store_last_vote(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
         let vote = vote.or(earlier.vote.map(convert::vote)).unwrap_or_default();
         let last = last.max(earlier.last.map(convert::log_id).unwrap_or_default());
         let departure = Departure {
@@ -215,7 +215,7 @@ impl GroupMigration<'_> {
         writer: &mut Writer,
         (mut next, end): (u64, u64),
         committed: Option<old::LogId>,
-        mut ahead: Ahead<'_>,
+        mut replay: ReplayState<'_>,
     ) -> Result<(), MigrationError> {
         let (mut commit, mut joint_at) = (next, None);
         while next < end {
@@ -230,7 +230,7 @@ impl GroupMigration<'_> {
                 let content = match payload {
                     Payload::Blank => Content::Blank,
                     Payload::Operations(old) => {
-                        ops = self.translate(old, &mut ahead)?;
+                        ops = self.translate(old, &mut replay)?;
                         Content::Operations(&ops)
                     }
                     Payload::Members(members) => {
@@ -258,24 +258,24 @@ impl GroupMigration<'_> {
     }
 
     /// Applies one entry's format 1 operations in memory, and returns encoded operations that store the resulting rows.
-    fn translate(&self, bytes: &[u8], ahead: &mut Ahead<'_>) -> Result<Vec<u8>, MigrationError> {
+    fn translate(&self, bytes: &[u8], replay: &mut ReplayState<'_>) -> Result<Vec<u8>, MigrationError> {
         let mut ops = Vec::new();
         for op in old::read::<Vec<old::Op<'_>>>("operations", bytes)? {
             if let old::Op::Lead(node) = op {
-                ahead.generation += 1;
+                replay.generation += 1;
                 ops.push(EncodedOps::one(&Op::Lead { node }));
             }
-            let Some(key) = machine::task_of(&op, ahead.generation).filter(|_| self.source == self.group) else {
+            let Some(key) = machine::task_of(&op, replay.generation).filter(|_| self.source == self.group) else {
                 continue;
             };
-            let rows = match ahead.tasks.entry(key) {
+            let rows = match replay.tasks.entry(key) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(self.old_state.task(key)?),
             };
             let before = rows.as_ref().map(convert::rows);
             let has_new_spec = machine::apply(&op, rows)?;
             let after = rows.as_ref().map(convert::rows);
-            ahead.fingerprint.replace(key, before.as_ref(), after.as_ref());
+            replay.fingerprint.replace(key, before.as_ref(), after.as_ref());
             let (task, state) = after.map(|rows| (rows.task, rows.state)).unzip();
             let task = task.flatten().filter(|_| has_new_spec);
             ops.push(EncodedOps::one(&Op::Migrated { key, task, state }));

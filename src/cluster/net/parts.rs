@@ -23,7 +23,7 @@ pub(super) fn needs_parts(bytes: usize) -> bool {
 
 /// Why a message cannot be sent in parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoParts {
+pub(super) enum MultipartError {
     #[error(
         "message too large ({0} bytes): the peer runs an older release, which accepts at most {PEER_MESSAGE_BYTES_MAX}"
     )]
@@ -46,7 +46,7 @@ pub(super) struct Outgoing {
 impl Outgoing {
     /// Sets the protocol version from the handshake. If the peer is too old for multipart messages, empties the queue
     /// and returns each message's id with the error.
-    pub(super) fn set_version(&mut self, version: u16) -> Vec<(u64, NoParts)> {
+    pub(super) fn set_version(&mut self, version: u16) -> Vec<(u64, MultipartError)> {
         self.is_older_peer = version < VERSION_PARTS;
         if !self.is_older_peer {
             return Vec::new();
@@ -54,17 +54,17 @@ impl Outgoing {
         self.marks.clear();
         let refused = self.messages.drain(..);
         refused
-            .map(|(frame, bytes)| (frame.id, NoParts::OlderPeer(bytes)))
+            .map(|(frame, bytes)| (frame.id, MultipartError::OlderPeer(bytes)))
             .collect()
     }
 
-    pub(super) fn push(&mut self, frame: PeerFrame) -> Result<(), NoParts> {
+    pub(super) fn push(&mut self, frame: PeerFrame) -> Result<(), MultipartError> {
         let bytes = frame.body.len();
         if self.is_older_peer {
-            return Err(NoParts::OlderPeer(bytes));
+            return Err(MultipartError::OlderPeer(bytes));
         }
         if bytes + self.messages.iter().map(|(_, bytes)| bytes).sum::<usize>() > PEER_PARTS_BYTES_MAX {
-            return Err(NoParts::Full(bytes));
+            return Err(MultipartError::Full(bytes));
         }
         self.marks.push(frame.id);
         self.messages.push_back((frame, bytes));
@@ -172,11 +172,11 @@ mod tests {
     fn the_messages_that_wait_are_bounded_together() {
         let mut outgoing = Outgoing::default();
         for bytes in [PEER_PARTS_BYTES_MAX + 1, 10 * PEER_PARTS_BYTES_MAX] {
-            assert_eq!(outgoing.push(message(1, bytes)), Err(NoParts::Full(bytes)));
+            assert_eq!(outgoing.push(message(1, bytes)), Err(MultipartError::Full(bytes)));
         }
         let half = PEER_PARTS_BYTES_MAX / 2;
         assert_eq!(outgoing.push(message(1, half)), Ok(()));
-        assert_eq!(outgoing.push(message(2, half + 1)), Err(NoParts::Full(half + 1)));
+        assert_eq!(outgoing.push(message(2, half + 1)), Err(MultipartError::Full(half + 1)));
         assert_eq!(outgoing.push(message(2, half)), Ok(()));
     }
 

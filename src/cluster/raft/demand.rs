@@ -13,13 +13,13 @@ const RUNS_MAX: usize = 8;
 
 /// The groups that await an on-demand verification on this node, and the recent results.
 #[derive(Debug, Default)]
-pub(super) struct Demand {
-    state: Mutex<DemandState>,
+pub(super) struct VerifyQueue {
+    state: Mutex<VerifyQueueState>,
     pub wake: Notify,
 }
 
 #[derive(Debug, Default)]
-struct DemandState {
+struct VerifyQueueState {
     /// Each verification's id and its results by group, least recently polled first. `None` means that the group is
     /// queued or being verified.
     runs: VecDeque<(u64, BTreeMap<GroupId, Option<Verified>>)>,
@@ -27,7 +27,7 @@ struct DemandState {
     queue: BTreeSet<GroupId>,
 }
 
-impl Demand {
+impl VerifyQueue {
     /// Queues a group for verification, and wakes the verifier.
     pub fn add(&self, group: GroupId) {
         self.state.lock().queue.insert(group);
@@ -37,7 +37,7 @@ impl Demand {
     /// Queues each group in `led` once for the verification with the id `run`. Returns the results so far, and the
     /// number of groups still pending.
     pub fn poll(&self, run: u64, led: Vec<GroupId>) -> (Vec<Verified>, usize) {
-        let DemandState { runs, queue } = &mut *self.state.lock();
+        let VerifyQueueState { runs, queue } = &mut *self.state.lock();
         let known = runs.iter().position(|(id, _)| *id == run);
         let mut groups = known.and_then(|at| runs.remove(at)).unwrap_or_default().1;
         for group in led {

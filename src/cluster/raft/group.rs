@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::raft::applier::{Applier, Priority};
-use crate::raft::demand::Demand;
+use crate::raft::demand::VerifyQueue;
 use crate::raft::departing::Departing;
 use crate::raft::error::{ProposeError, StartError};
 use crate::raft::fires::Running;
@@ -54,7 +54,7 @@ pub(super) struct Shared {
     /// The nodes that will stop soon.
     pub departing: Departing,
     /// The verifications that should not wait for their turn.
-    pub demand: Demand,
+    pub demand: VerifyQueue,
     /// One for each pace: a check holds it for one step.
     pub check_turns: [tokio::sync::Mutex<()>; 2],
 }

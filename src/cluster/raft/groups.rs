@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use crate::raft::applier::Applier;
 use crate::raft::checks::Checks;
-use crate::raft::demand::Demand;
+use crate::raft::demand::VerifyQueue;
 use crate::raft::departing::Departing;
 use crate::raft::error::StartError;
 use crate::raft::group::{Group, Shared};
@@ -81,7 +81,7 @@ impl Groups {
             led_changed: Arc::default(),
             led_begun: tokio::sync::Notify::new(),
             departing: Departing::default(),
-            demand: Demand::default(),
+            demand: VerifyQueue::default(),
             check_turns: Default::default(),
         });
         let groups = Self(Arc::new(Inner {

@@ -64,29 +64,29 @@ impl History {
         before: u64,
         stored: Vec<(AttemptKey, AttemptDetail)>,
     ) -> Self {
-        let mut pool = Pool {
+        let mut matcher = DetailMatcher {
             state,
             stored,
             taken: Vec::new(),
         };
-        pool.add_heartbeats();
+        matcher.add_heartbeats();
         let mut open = open_fires(state);
         for fire in &mut open {
-            pool.take(fire.live.fire, &mut fire.attempts);
+            matcher.take(fire.live.fire, &mut fire.attempts);
         }
         if before != NEWEST {
             open.clear();
-            pool.taken.clear();
+            matcher.taken.clear();
         }
         let total = u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64;
         let mut kept = 0;
         for fire in &mut ended.fires {
-            if kept > 0 && pool.bytes() >= HISTORY_DETAIL_BYTES_MAX {
+            if kept > 0 && matcher.bytes() >= HISTORY_DETAIL_BYTES_MAX {
                 ended.next = Some(before.min(total).saturating_sub(kept as u64));
                 break;
             }
             if fire.outcome.attempts > 0 {
-                pool.take(fire.outcome.fire, &mut fire.attempts);
+                matcher.take(fire.outcome.fire, &mut fire.attempts);
             }
             kept += 1;
         }
@@ -94,7 +94,7 @@ impl History {
         Self {
             ended,
             open,
-            details: pool.taken,
+            details: matcher.taken,
         }
     }
 }
@@ -124,13 +124,13 @@ fn open_fires(state: &TaskState) -> Vec<OpenFire> {
 }
 
 /// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
-struct Pool<'a> {
+struct DetailMatcher<'a> {
     state: &'a TaskState,
     stored: Vec<(AttemptKey, AttemptDetail)>,
     taken: Vec<(AttemptKey, u64, AttemptDetail)>,
 }
 
-impl Pool<'_> {
+impl DetailMatcher<'_> {
     /// Adds each running job's latest heartbeat, which is kept in the task's state instead of with the stored details.
     fn add_heartbeats(&mut self) {
         for (live, job) in self.state.running_jobs() {

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use self::requests::{EditDirectory, EditDirectoryAt, ReadDirectory, ReadDirectoryAfter, ReadNewestDirectory};
 use crate::peer::BoxFuture;
 use crate::router::call::Router;
-use crate::router::turns::Turns;
+use crate::router::turns::EditQueues;
 use crate::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Denied, Directory, Edit};
 use xcron_core::release::Feature;
@@ -77,7 +77,7 @@ pub struct DirectoryFollower {
     known: watch::Sender<Option<Arc<Directory>>>,
     age: DirectoryAge,
     /// By the namespace of the token that edits.
-    turns: Turns,
+    turns: EditQueues,
 }
 
 impl DirectoryFollower {
@@ -87,7 +87,7 @@ impl DirectoryFollower {
             age: DirectoryAge::new(clock.clone()),
             clock,
             known: watch::Sender::new(None),
-            turns: Turns::default(),
+            turns: EditQueues::default(),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::router::quotas::Quotas;
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::survey::Surveys;
-use crate::router::turns::Turns;
+use crate::router::turns::EditQueues;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::FreezeStage;
 use xcron_core::directory::EditLog;
@@ -74,7 +74,7 @@ pub struct Replicas(
 /// Lets one edit of the directory be decided at a time.
 #[derive(Default)]
 pub(super) struct Editing {
-    pub(super) turns: Turns,
+    pub(super) turns: EditQueues,
     pub(super) log: tokio::sync::Mutex<EditLog>,
 }
 

@@ -26,7 +26,7 @@ const ROUNDS: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
 /// there.
 const FEW_ROWS: usize = 32;
 /// Number of task states that are read before yielding, because this code shares its threads with Raft heartbeats.
-const STATES_PER_TURN: usize = 128;
+const STATES_PER_YIELD: usize = 128;
 
 /// Asks one group for a page of a namespace's tasks, in storage order. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ fn own_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Opt
 /// Reads a task's state inside a loop. `number` is the loop index, which is used to yield to other async tasks at
 /// regular intervals.
 async fn state_of(store: &GroupStore, number: usize, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
-    if (number + 1).is_multiple_of(STATES_PER_TURN) {
+    if (number + 1).is_multiple_of(STATES_PER_YIELD) {
         tokio::task::yield_now().await;
     }
     store.state(key)

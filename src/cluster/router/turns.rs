@@ -11,9 +11,9 @@ type Lane = (Option<String>, bool);
 
 /// One lock for each queue of directory edits that is in use.
 #[derive(Debug, Default)]
-pub(super) struct Turns(InUse<Lane, tokio::sync::Mutex<()>>);
+pub(super) struct EditQueues(InUse<Lane, tokio::sync::Mutex<()>>);
 
-impl Turns {
+impl EditQueues {
     /// Waits until the namespace's earlier edits have finished, and returns a guard to hold during this edit. Token
     /// revocations wait only for other revocations.
     pub(super) async fn take(&self, namespace: Option<&str>, edit: &Edit) -> OwnedMutexGuard<()> {

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::ApiState;
-use crate::auth::audit::trail::Begun;
+use crate::auth::audit::trail::AuditedWrite;
 use crate::http::error::{ApiError, Words, read_error};
 use xcron_cluster::router::Consistency;
 use xcron_core::intent::{self, Intent, Written};
@@ -69,7 +69,7 @@ pub(crate) async fn write(
     intent: Intent,
     words: &Words,
 ) -> Result<Written, ApiError> {
-    let begun = Begun::write(&id);
+    let begun = AuditedWrite::write(&id);
     let request = intent::Request {
         id,
         key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),

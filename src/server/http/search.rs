@@ -10,7 +10,7 @@ use xcron_types::problem::Code;
 
 /// Runs a schedule search inline if it is short. Otherwise queues for the search thread, and reruns `work` there.
 /// `work` must limit its own steps.
-pub(crate) async fn searched<T: Send + 'static>(
+pub(crate) async fn run_search<T: Send + 'static>(
     api: &ApiState,
     namespace: &str,
     work: impl Fn() -> Result<T, ApiError> + Send + 'static,

@@ -26,13 +26,13 @@ use tracing::{debug, warn};
 use crate::http::context::Server;
 use crate::http::tls;
 use crate::{Access, Audit, Bodies, Certificate, Guard, Metrics};
-use door::Door;
+use admission::Admission;
 use slots::{Slot, Slots};
 use stall::{Limits, Stalling};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 
-mod door;
+mod admission;
 mod forwarded;
 mod shares;
 mod slots;
@@ -121,8 +121,8 @@ pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: imp
     parts.metrics.show_refusals();
     let connections_max = usize::try_from(limits.connections_max).unwrap_or(usize::MAX);
     let slots = Slots::new(connections_max);
-    let door = Arc::new(Door::new(parts, connections_max));
-    let parts = &door.parts;
+    let admission = Arc::new(Admission::new(parts, connections_max));
+    let parts = &admission.parts;
     let tls = parts.certificate.clone().map(tls::acceptor);
     let (stop, stopping) = watch::channel(());
     let (mut connections, mut held) = (JoinSet::new(), None);
@@ -139,12 +139,12 @@ pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: imp
         };
         let open = parts.metrics.connections.hold();
         let (io, client) = io;
-        let (door, slot, stopping) = (door.clone(), Arc::new(slots.enter()), stopping.clone());
+        let (admission, slot, stopping) = (admission.clone(), Arc::new(slots.enter()), stopping.clone());
         let tls = tls.clone();
         connections.spawn(async move {
             match tls {
-                None => connection(io, client, door, slot, stopping).await,
-                Some(tls) => secured(&tls, io, client, door, slot, stopping).await,
+                None => connection(io, client, admission, slot, stopping).await,
+                Some(tls) => secured(&tls, io, client, admission, slot, stopping).await,
             }
             drop(open);
         });
@@ -200,7 +200,7 @@ async fn secured<Io>(
     tls: &TlsAcceptor,
     io: Io,
     client: SocketAddr,
-    door: Arc<Door>,
+    admission: Arc<Admission>,
     slot: Arc<Slot>,
     mut stopping: watch::Receiver<()>,
 ) where
@@ -208,14 +208,14 @@ async fn secured<Io>(
 {
     let accepted = tokio::select! {
         biased;
-        accepted = timeout(door.parts.limits.header_timeout, tls::accept(tls, io)) => accepted,
+        accepted = timeout(admission.parts.limits.header_timeout, tls::accept(tls, io)) => accepted,
         () = slot.asked_to_close() => return,
         _ = stopping.changed() => return,
     };
     match accepted {
-        Ok(Ok(io)) => Box::pin(connection(io, client, door, slot, stopping)).await,
+        Ok(Ok(io)) => Box::pin(connection(io, client, admission, slot, stopping)).await,
         Ok(Err(error)) => {
-            door.parts.metrics.tls_failures.inc();
+            admission.parts.metrics.tls_failures.inc();
             debug!(%error, %client, "TLS handshake failed");
         }
         Err(_) => debug!(%client, "TLS handshake timed out"),
@@ -223,18 +223,23 @@ async fn secured<Io>(
 }
 
 /// Speaks HTTP on one connection until one side closes it. The sender of `stopping` is dropped when the server stops.
-async fn connection<Io>(io: Io, client: SocketAddr, door: Arc<Door>, slot: Arc<Slot>, mut stopping: watch::Receiver<()>)
-where
+async fn connection<Io>(
+    io: Io,
+    client: SocketAddr,
+    admission: Arc<Admission>,
+    slot: Arc<Slot>,
+    mut stopping: watch::Receiver<()>,
+) where
     Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let limits = door.parts.limits;
+    let limits = admission.parts.limits;
     let own_slot = slot.clone();
     let server = Arc::new(Server {
         stopping: Some(stopping.clone()),
-        audit: door.parts.audit.clone(),
-        clock: door.parts.clock.clone(),
+        audit: admission.parts.audit.clone(),
+        clock: admission.parts.clock.clone(),
     });
-    let service = service_fn(move |request| door.answer(request, client, &own_slot, &server));
+    let service = service_fn(move |request| admission.respond(request, client, &own_slot, &server));
     let io = Stalling::new(
         io,
         slot.clone(),

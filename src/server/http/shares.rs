@@ -10,7 +10,7 @@ use crate::auth::access::{Identified, Unidentified};
 pub(crate) enum Tenant {
     /// Unauthenticated callers, such as those of the login page.
     #[default]
-    Strangers,
+    Anonymous,
     /// Callers with cluster-wide access whose request names no namespace.
     Operators,
     /// A namespace, identified by the hash of its name.
@@ -28,7 +28,7 @@ impl Tenant {
         let caller = match request.extensions().get() {
             Some(Identified(Ok(caller))) => caller,
             Some(Identified(Err(Unidentified::Job(namespace)))) => return Self::named(namespace.as_str()),
-            _ => return Self::Strangers,
+            _ => return Self::Anonymous,
         };
         if let Some(own) = &caller.namespace {
             return Self::named(own.as_str());
@@ -58,7 +58,7 @@ mod tests {
             ..Caller::anybody()
         };
         assert_eq!(of(Ok(team), "/?namespace=b"), Tenant::named("a"));
-        assert_eq!(of(Err(Unidentified::NoToken), "/?namespace=b"), Tenant::Strangers);
+        assert_eq!(of(Err(Unidentified::NoToken), "/?namespace=b"), Tenant::Anonymous);
         assert_eq!(of(Ok(Caller::anybody()), "/?namespace=b"), Tenant::named("b"));
         assert_eq!(of(Ok(Caller::anybody()), "/"), Tenant::Operators);
     }

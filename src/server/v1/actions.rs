@@ -12,7 +12,7 @@ use crate::http::call::{random_key, show, write};
 use crate::http::error::Words;
 use crate::http::input::Query;
 use crate::http::output::Extended;
-use crate::http::search::searched;
+use crate::http::search::run_search;
 use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, Tagged, TaskInPath,
     WRITES,
@@ -264,7 +264,7 @@ async fn backfill(
         let note = notes::of_backfill(&task.definition);
         let search =
             move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));
-        let dues = searched(&api, id.namespace(), search).await?;
+        let dues = run_search(&api, id.namespace(), search).await?;
         more.notes.notes.extend(note.filter(|_| !dues.is_empty()));
         (dues.len().min(REPLAYS_MAX), dues.get(REPLAYS_MAX).copied())
     };

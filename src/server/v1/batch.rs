@@ -254,7 +254,7 @@ impl Batch {
         };
         // One note is enough for the items that are done together.
         let mut notes = (0, Vec::new());
-        if let Some(place) = bursts::most_usual(&requests).filter(|place| written[*place].is_ok()) {
+        if let Some(place) = bursts::end_of_longest_series(&requests).filter(|place| written[*place].is_ok()) {
             let intent::Request { id, intent, .. } = &requests[place];
             notes = (place, Note::of(&api, id, intent).texts(&api, id).await);
         }

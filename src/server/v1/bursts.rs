@@ -40,21 +40,21 @@ const NAMESPACES_KEPT: usize = 256;
 #[derive(Default)]
 pub(super) struct Bursts {
     dispatcher: Option<Dispatcher>,
-    namespaces: Mutex<BTreeMap<String, Noted>>,
+    namespaces: Mutex<BTreeMap<String, NoteCache>>,
 }
 
 /// One namespace's rate limiter for burst estimates, and its cached note.
 #[derive(Default)]
-struct Noted {
+struct NoteCache {
     /// The monotonic time up to which the rate limit is used up. Each estimate adds `COUNT_INTERVAL`.
     used_until: Duration,
     /// The latest note and its burst. Reused for tasks in the same burst while estimates are rate-limited.
-    last: Option<(Joined, String)>,
+    last: Option<(BurstKey, String)>,
 }
 
 /// Identifies the burst that a task belongs to: the second in which it is due, its flow and its target.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Joined {
+pub(super) struct BurstKey {
     second: u64,
     flow: Option<String>,
     target: Target,
@@ -65,7 +65,7 @@ pub(super) enum Note {
     None,
     Known(String),
     /// The burst must be estimated after the write. The string is the flow's key.
-    ToCount(Box<(Joined, String)>),
+    ToCount(Box<(BurstKey, String)>),
 }
 
 impl fmt::Debug for Bursts {
@@ -87,7 +87,7 @@ impl Note {
     /// Decides whether a write gets a note about a burst. Copies what it needs from `intent`, so that the write can
     /// consume the intent afterwards.
     pub(super) fn of(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
-        let Some(definition) = may_meet(intent) else {
+        let Some(definition) = burst_candidate(intent) else {
             return Self::None;
         };
         let (now, mut namespaces) = (api.clock.monotonic(), api.forecast.bursts.namespaces.lock());
@@ -95,7 +95,7 @@ impl Note {
             if namespaces.len() >= NAMESPACES_KEPT {
                 namespaces.retain(|_, noted| noted.used_until > now);
             }
-            namespaces.insert(id.namespace().to_owned(), Noted::default());
+            namespaces.insert(id.namespace().to_owned(), NoteCache::default());
         }
         let noted = namespaces.get_mut(id.namespace()).expect("it was just inserted");
         if noted.used_until > now + COUNT_RESERVE {
@@ -129,7 +129,7 @@ impl Note {
 
 /// Returns the definition that a write stores, if the task could be part of a burst. Returns `None` for tasks with a
 /// relative delay or jitter, whose due times are spread out.
-fn may_meet(intent: &Intent) -> Option<&Definition> {
+fn burst_candidate(intent: &Intent) -> Option<&Definition> {
     let (Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..)) = intent else {
         return None;
     };
@@ -139,9 +139,9 @@ fn may_meet(intent: &Intent) -> Option<&Definition> {
 
 /// Finds the longest series of consecutive requests with the same schedule and flow, and returns the index of its last
 /// request.
-pub(super) fn most_usual(requests: &[Request]) -> Option<usize> {
+pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
     fn kind(request: &Request) -> Option<(&Schedule, &Option<String>)> {
-        may_meet(&request.intent).map(|task| (&task.schedule, &task.flow))
+        burst_candidate(&request.intent).map(|task| (&task.schedule, &task.flow))
     }
     let mut end = 0;
     let series = requests
@@ -153,7 +153,7 @@ pub(super) fn most_usual(requests: &[Request]) -> Option<usize> {
     series.max().map(|(_, last)| last)
 }
 
-fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Joined> {
+fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstKey> {
     let first_ms = || {
         let (now_ms, bounds) = (api.clock.wall_ms(), &definition.bounds);
         let timetable = definition.schedule.timetable(bounds, Seed::of(id.key()), now_ms).ok()?;
@@ -163,7 +163,7 @@ fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Joined
         Schedule::Once { at_ms } => at_ms,
         _ => steps::quickly(first_ms)??,
     };
-    Some(Joined {
+    Some(BurstKey {
         second: due_ms / 1_000,
         flow: definition.flow.clone(),
         target: target_of(&definition.callback.url),

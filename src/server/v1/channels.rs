@@ -139,7 +139,7 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
 }
 
 /// Removes the services' replies from delivery errors, unless the caller may see the responses to callbacks.
-pub(super) fn as_seen(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delivery> {
+pub(super) fn redacted_for(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delivery> {
     for failure in deliveries
         .iter_mut()
         .flat_map(|delivery| &mut delivery.failure)
@@ -176,7 +176,7 @@ impl Served for channel::Channel {
             let Some(Ok(all)) = within(call.editor.limit, call.api.alerts.deliveries(namespace)).await else {
                 return;
             };
-            sending = as_seen(all, call.editor.sight);
+            sending = redacted_for(all, call.editor.sight);
         }
         for Owned { resource: shown, .. } in shown {
             let own = || sending.iter().filter(|delivery| delivery.channel == shown.name);

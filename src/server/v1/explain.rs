@@ -7,7 +7,7 @@ use axum::extract::State;
 
 use crate::http::call::{show, timed_out, within};
 use crate::http::error::read_error;
-use crate::http::search::{bounded, searched};
+use crate::http::search::{bounded, run_search};
 use crate::http::{ApiError, Context, Json, Operation, Query, QueryFirst, READS, Routes, TaskInPath};
 use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
@@ -62,7 +62,7 @@ async fn explain_task(
         let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
         let task = view.clone();
         let search = move || bounded("use another `due`", || explain_due(&task, &outcomes, due_ms, language));
-        first = searched(&api, view.task.id.namespace(), search).await?;
+        first = run_search(&api, view.task.id.namespace(), search).await?;
         let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
         let attempts = fires.flat_map(|fire| &fire.attempts);
         first.extend(attempts.map(|attempt| who_made(attempt, language)));
@@ -154,7 +154,7 @@ pub(super) async fn explanation(
         });
         Ok(found)
     };
-    let dues_ms = searched(api, view.task.id.namespace(), search).await?;
+    let dues_ms = run_search(api, view.task.id.namespace(), search).await?;
     // With `period`, the next run can be later than the next due time.
     let mut told = view.clone();
     told.state.next_due_ms = dues_ms.first().copied().or(view.state.next_due_ms);
@@ -168,7 +168,7 @@ pub(super) async fn explanation(
     let next = shown(timetable, &dues_ms, view.state.delay_ms);
     let Definition { schedule, bounds, .. } = &view.task.definition;
     let mut notes = notes((schedule, bounds), timetable, &next, now_ms, language);
-    notes.extend(crate::v1::writes::idle_notes(
+    notes.extend(crate::v1::writes::no_effect_notes(
         api,
         &view.task.id,
         &view.task.definition,
@@ -303,7 +303,7 @@ async fn preview(
             Ok(dues(searched_in.as_ref(), Some(first_ms), most).collect::<Vec<_>>())
         })?
     };
-    let dues_ms = searched(&api, namespace.as_str(), search).await?;
+    let dues_ms = run_search(&api, namespace.as_str(), search).await?;
     let next = shown(timetable.as_ref(), &dues_ms, delay_ms);
     Ok(Json(Preview {
         text: text.join(" "),

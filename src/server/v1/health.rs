@@ -12,7 +12,7 @@ use crate::auth::audit::Change;
 use crate::auth::url_visibility::Sight;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Routes};
 use crate::v1::backup::{of_groups, own_fingerprints};
-use crate::v1::channels::as_seen;
+use crate::v1::channels::redacted_for;
 use crate::v1::writes::check_note;
 use crate::{ApiState, Shared};
 use xcron_cluster::admin::activity::Observation;
@@ -237,7 +237,7 @@ async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sig
     }
     let about_channels = |line: &str| HealthFinding::new(FindingKind::Channel, Some(namespace), line);
     match api.alerts.deliveries(namespace).await {
-        Ok(deliveries) => findings.extend(as_seen(deliveries, sight).into_iter().filter_map(|delivery| {
+        Ok(deliveries) => findings.extend(redacted_for(deliveries, sight).into_iter().filter_map(|delivery| {
             let mut finding = about_channels(&delivery.problem()?);
             finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
             (finding.name, finding.reason) = (Some(delivery.channel), Some(delivery.failure?.cause));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use serde_json::Value;
 
-use crate::auth::audit::trail::Begun;
+use crate::auth::audit::trail::AuditedWrite;
 use crate::http::call::{random_key, timed_out, within};
 use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::{
@@ -116,7 +116,7 @@ async fn cancel_run(
         key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
         fire,
     };
-    let begun = Begun::write(&id);
+    let begun = AuditedWrite::write(&id);
     let cancelled = within(context.limit, api.jobs.calls.cancel(request)).await;
     let cancelled =
         cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;

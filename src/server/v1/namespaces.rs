@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::Sight;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
-use crate::v1::channels::as_seen;
+use crate::v1::channels::redacted_for;
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
 use xcron_core::directory::{Directory, Edit};
@@ -197,7 +197,7 @@ async fn problems(api: &ApiState, directory: &Directory, name: &str, sight: Sigh
     );
     if directory.rules_of(name).next().is_some() {
         match api.alerts.deliveries(name).await {
-            Ok(deliveries) => problems.extend(as_seen(deliveries, sight).iter().filter_map(Delivery::problem)),
+            Ok(deliveries) => problems.extend(redacted_for(deliveries, sight).iter().filter_map(Delivery::problem)),
             Err(_) => problems.push("Alerts may be delayed: the group that sends them is unavailable".to_owned()),
         }
     }

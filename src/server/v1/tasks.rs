@@ -16,7 +16,9 @@ use crate::http::{
 use crate::v1::bursts::Note;
 use crate::v1::explain::attach_calendar;
 use crate::v1::replacement::Replacement;
-use crate::v1::writes::{id_from_key, idle_notes, key_reused, location, request_key, words, words_with, write_notes};
+use crate::v1::writes::{
+    id_from_key, key_reused, location, no_effect_notes, request_key, words, words_with, write_notes,
+};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
 use xcron_core::form::read;
@@ -339,7 +341,7 @@ async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u
                 .is_some_and(|answer| answer.revision == state.revision) =>
         {
             [
-                idle_notes(api, id, &task.definition, Language::English),
+                no_effect_notes(api, id, &task.definition, Language::English),
                 state.tracking.notes.clone(),
                 ledger_notes(api, limit, TaskView { task, state }).await,
             ]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::auth::audit::Change;
 use crate::http::call::{random_id, show, within};
 use crate::http::output::JsonBytes;
-use crate::http::search::searched;
+use crate::http::search::run_search;
 use crate::http::{ApiError, Context, DEFINITIONS, Extended, Json, Operation, READS, Routes};
 use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
@@ -142,7 +142,7 @@ async fn test(
     };
     let (task, state) = (view.task.clone(), view.state.clone());
     let callback = if task.definition.callback.is_template() {
-        searched(&api, namespace.as_str(), move || {
+        run_search(&api, namespace.as_str(), move || {
             Ok(template::render(&task, &state, fire))
         })
         .await?

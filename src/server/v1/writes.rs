@@ -66,7 +66,7 @@ pub(super) fn key_reused(mut error: ApiError) -> ApiError {
 }
 
 /// Returns notes about the options in a task's definition that will have no effect.
-pub(super) fn idle_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
+pub(super) fn no_effect_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
     let has_limits = |flow: &str| {
         api.directory
             .known()
@@ -92,7 +92,7 @@ pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<S
     match intent {
         Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => [
             explain::notes(&task.schedule, &task.bounds, Language::English),
-            idle_notes(api, id, task, Language::English),
+            no_effect_notes(api, id, task, Language::English),
         ]
         .concat(),
         Intent::Patch(patch, _) => of_patch(patch).unwrap_or_default(),

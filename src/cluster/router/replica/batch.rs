@@ -12,8 +12,8 @@ use crate::raft::{Bar, Group};
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
-use crate::router::replica::lifecycle::Bars;
-use crate::router::replica::search::Spent;
+use crate::router::replica::lifecycle::SendFences;
+use crate::router::replica::search::SearchBudget;
 use crate::router::replica::{before_freeze, unless_frozen};
 use xcron_core::intent::{Decision, Request, Undecided, Written, decide_unread, decide_with};
 use xcron_core::op::{EncodedOps, Op, Reply};
@@ -66,7 +66,7 @@ impl Replicas {
         &self,
         id: GroupId,
         requests: Vec<(TaskKey, &Request)>,
-        spent: &Mutex<Spent>,
+        spent: &Mutex<SearchBudget>,
     ) -> Vec<Result<Written, Refusal>> {
         let group = match self.led(id).and_then(|group| unless_frozen(&group).map(|()| group)) {
             Ok(group) => group,
@@ -114,8 +114,8 @@ impl GroupBatch<'_> {
         &mut self,
         replicas: &Replicas,
         group: &Group,
-        mut bars: Bars,
-        spent: &mut Spent,
+        mut bars: SendFences,
+        spent: &mut SearchBudget,
     ) -> (Vec<EntryPart>, bool) {
         let (mut moment, limits) = (replicas.moment(), replicas.limits());
         let (mut entries, mut needs_barrier) = (vec![EntryPart::default()], false);
@@ -149,7 +149,7 @@ impl GroupBatch<'_> {
                     needs_barrier = true;
                     break;
                 }
-                None => match Box::pin(replicas.decide_apart(group, request, sends, spent)).await {
+                None => match Box::pin(replicas.decide_off_thread(group, request, sends, spent)).await {
                     Ok(decided) => decided,
                     Err(refusal) => {
                         self.refused.insert(key, refusal.clone());

@@ -14,14 +14,14 @@ use xcron_types::limits::DELETE_WAIT_MS;
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
 /// The fences that block callbacks while one call's writes to one group are decided.
-pub(super) struct Bars {
+pub(super) struct SendFences {
     /// The leader generation that set the fences. `None` while only operations of release 0.1.0 may be proposed.
     generation: Option<u64>,
     /// The fence of each write, by the write's index in the call. Empty if no write needs one.
     bars: Vec<Option<Bar>>,
 }
 
-impl Bars {
+impl SendFences {
     /// Returns what is known about unrecorded attempts for the write at index `place`. Returns `None` while the cluster
     /// must stay compatible with release 0.1.0.
     pub(super) fn sends(&self, place: usize) -> Option<Sends> {
@@ -47,14 +47,14 @@ impl Replicas {
         writes: &[(TaskKey, &Request)],
         is_open: impl Fn(usize) -> bool,
         waits_until: &mut Option<Duration>,
-    ) -> Bars {
-        let needs_bar = |place: &usize| {
+    ) -> SendFences {
+        let needs_fence = |place: &usize| {
             matches!(
                 writes[*place].1.intent,
                 Intent::Delete(_) | Intent::DeleteIfUnsent(_) | Intent::Resolve(..) | Intent::ResolvePeriod(..)
             ) && is_open(*place)
         };
-        let mut open: Vec<usize> = (0..writes.len()).filter(needs_bar).collect();
+        let mut open: Vec<usize> = (0..writes.len()).filter(needs_fence).collect();
         // Only fenced writes need the generation. If this node no longer leads, 0 is safe, because no operation with
         // generation 0 is applied.
         let generation = || {
@@ -89,6 +89,6 @@ impl Replicas {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Bars { generation, bars }
+        SendFences { generation, bars }
     }
 }

@@ -21,7 +21,7 @@ pub(super) type Decided = Result<Decision, Undecided<StoreError>>;
 
 /// The work that one batch has spent on schedule searches, across all its groups.
 #[derive(Default)]
-pub(super) struct Spent {
+pub(super) struct SearchBudget {
     steps: u64,
     /// The value of `steps` when the batch last yielded to other async tasks.
     yielded_at: u64,
@@ -29,7 +29,7 @@ pub(super) struct Spent {
     waits_since: Option<Duration>,
 }
 
-impl Spent {
+impl SearchBudget {
     /// Runs `work` with a small budget of search steps, and charges the steps to the batch. Returns `None` if the
     /// budget runs out.
     pub(super) fn quickly<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
@@ -68,18 +68,18 @@ impl Replicas {
     ) -> Result<Decided, Refusal> {
         match steps::quickly(|| decide_with(request, group.store().as_ref(), self.moment(), sends)) {
             Some(decided) => Ok(decided),
-            None => Box::pin(self.decide_apart(group, request, sends, &mut Spent::default())).await,
+            None => Box::pin(self.decide_off_thread(group, request, sends, &mut SearchBudget::default())).await,
         }
     }
 
     /// Decides a write with an expensive schedule on the search thread, which namespaces share fairly. Fails if the
     /// batch has used up its steps or its waiting time.
-    pub(super) async fn decide_apart(
+    pub(super) async fn decide_off_thread(
         &self,
         group: &Group,
         request: &Request,
         sends: Option<Sends>,
-        spent: &mut Spent,
+        spent: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
         let now = self.0.clock.monotonic();
         let waited = now.saturating_sub(*spent.waits_since.get_or_insert(now));
@@ -122,9 +122,9 @@ mod tests {
             (BATCH_STEPS_MAX, false),
             (10 * BATCH_STEPS_MAX, false),
         ] {
-            let mut spent = Spent {
+            let mut spent = SearchBudget {
                 steps,
-                ..Spent::default()
+                ..SearchBudget::default()
             };
             assert_eq!(spent.quickly(|| read(33)).is_some(), takes_all, "{steps}");
             assert!(spent.quickly(|| read(1)).is_some());

@@ -28,7 +28,7 @@ const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
 const NAMESPACES_AT_ONCE: usize = 256;
 
 /// The operations that pruning needs from a group that this node leads.
-pub(super) trait Led {
+pub(super) trait PrunableGroup {
     fn store(&self) -> &GroupStore;
     /// Proposes `op`, and returns whether it was applied and took effect.
     fn propose(&self, op: RunsOp) -> impl Future<Output = bool> + Send;
@@ -38,13 +38,13 @@ pub(super) trait Led {
     }
 }
 
-impl Led for LedGroup {
+impl PrunableGroup for LedGroup {
     fn store(&self) -> &GroupStore {
         Group::store(self)
     }
 
     async fn propose(&self, op: RunsOp) -> bool {
-        Led::propose(&**self, op).await
+        PrunableGroup::propose(&**self, op).await
     }
 
     async fn turn(&self, namespace: &str) -> impl Send {
@@ -52,7 +52,7 @@ impl Led for LedGroup {
     }
 }
 
-impl Led for Group {
+impl PrunableGroup for Group {
     fn store(&self) -> &GroupStore {
         Self::store(self)
     }
@@ -138,7 +138,10 @@ pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
 }
 
 /// Prunes every namespace of the group.
-pub(super) async fn prune(group: &impl Led, bound_of: impl Fn(&ListUsage) -> Bound) -> Result<(), StoreError> {
+pub(super) async fn prune(
+    group: &impl PrunableGroup,
+    bound_of: impl Fn(&ListUsage) -> Bound,
+) -> Result<(), StoreError> {
     let mut next = Some(Vec::new());
     while let Some(from) = next {
         let mut rows = (group.store()).rows_bounded::<RunUsage>(&[], &from, NAMESPACES_AT_ONCE + 1)?;
@@ -160,7 +163,7 @@ pub(super) async fn prune(group: &impl Led, bound_of: impl Fn(&ListUsage) -> Bou
 }
 
 async fn prune_list(
-    group: &impl Led,
+    group: &impl PrunableGroup,
     (namespace, verdict): (&str, Verdict),
     mut list: ListUsage,
     bound: Bound,
@@ -175,7 +178,7 @@ async fn prune_list(
             surplus => (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX),
         };
         let _turn = group.turn(namespace).await;
-        let oldest = Oldest {
+        let oldest = OldestRunSearch {
             store,
             prefix: RunRow::prefix(namespace, verdict),
             wanted,
@@ -199,13 +202,13 @@ async fn prune_list(
 
 /// Searches for the oldest runs of a list. Scans return the newest runs first, so the search looks for time ranges that
 /// are small enough to read completely.
-struct Oldest<'s> {
+struct OldestRunSearch<'s> {
     store: &'s GroupStore,
     prefix: Vec<u8>,
     wanted: usize,
 }
 
-impl Oldest<'_> {
+impl OldestRunSearch<'_> {
     /// Finds up to `wanted` of the oldest runs that ended in `since_ms..before_ms`. Returns their keys, and the time
     /// before which no other runs remain.
     ///
@@ -258,7 +261,7 @@ impl Oldest<'_> {
 
 /// Removes a namespace's hourly run counts before `first_hour`. Rows that do not fit into one log entry are left for
 /// the next pass.
-async fn prune_counts(group: &impl Led, namespace: String, first_hour: u64) -> Result<(), StoreError> {
+async fn prune_counts(group: &impl PrunableGroup, namespace: String, first_hour: u64) -> Result<(), StoreError> {
     let (prefix, mut rows) = (namespace_prefix(&namespace), Vec::new());
     let mut next = Some(Vec::new());
     while let Some(from) = next.filter(|_| rows.len() <= RUNS_REMOVED_AT_ONCE) {

@@ -12,8 +12,8 @@ use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
 
 /// Maximum number of rows that are read before yielding, because this code shares its threads with Raft heartbeats.
-const ROWS_PER_TURN: usize = 1_024;
-const STATES_PER_TURN: usize = 128;
+const ROWS_PER_YIELD: usize = 1_024;
+const STATES_PER_YIELD: usize = 128;
 /// Length of the key of a task's state row. The cursor of a run in progress begins with that key.
 const STATE_KEY_BYTES: usize = 18;
 
@@ -33,7 +33,10 @@ impl RunSelection {
 
 pub(in crate::router) async fn runs(store: &GroupStore, asked: &RunsOf) -> Result<FoundRuns, StoreError> {
     let mut found = FoundRuns::default();
-    let (limit, rows) = (asked.limit.clamp(1, LIST_TASKS_MAX), asked.rows.clamp(1, ROWS_PER_TURN));
+    let (limit, rows) = (
+        asked.limit.clamp(1, LIST_TASKS_MAX),
+        asked.rows.clamp(1, ROWS_PER_YIELD),
+    );
     match asked.selection.kind {
         RunKind::Finished(wanted) => {
             let usage: Option<RunUsage> = store.row(&RunUsage::key_of(&asked.selection.namespace, store.home()))?;
@@ -113,7 +116,7 @@ async fn in_progress(
             found.stop_at(Some(key::task(task).to_vec()));
             break;
         }
-        if (number + 1).is_multiple_of(STATES_PER_TURN) {
+        if (number + 1).is_multiple_of(STATES_PER_YIELD) {
             tokio::task::yield_now().await;
         }
         if let Some(state) = store.state(task)? {
@@ -184,8 +187,8 @@ pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Re
     let end = HourCounts::order(namespace, until_ms.div_ceil(HOUR_MS));
     let (mut buckets, mut next) = (Buckets::new(), Some(HourCounts::order(namespace, since_ms / HOUR_MS)));
     while let Some(from) = next {
-        let mut rows = store.rows_between::<HourCounts>(&from, &end, STATES_PER_TURN + 1)?;
-        let unread = rows.found.split_off(rows.found.len().min(STATES_PER_TURN));
+        let mut rows = store.rows_between::<HourCounts>(&from, &end, STATES_PER_YIELD + 1)?;
+        let unread = rows.found.split_off(rows.found.len().min(STATES_PER_YIELD));
         next = (unread.first().map(|(key, _)| key::auxiliary_position(key))).or(rows.stopped_at);
         for (at_ms, counts) in rows.found.iter().flat_map(|(_, row)| row.by_minute()) {
             if (*since_ms..*until_ms).contains(&at_ms) {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use super::prune::{Bound, Led, prune};
+use super::prune::{Bound, PrunableGroup, prune};
 use super::requests::{CountRuns, ListRuns};
 use super::*;
 use crate::router::rpc::GroupRequest;
@@ -38,7 +38,7 @@ struct OneGroup {
     _directory: tempfile::TempDir,
 }
 
-impl Led for OneGroup {
+impl PrunableGroup for OneGroup {
     fn store(&self) -> &GroupStore {
         &self.store
     }

@@ -139,9 +139,9 @@ impl Deed {
 }
 
 /// The audit record of one write in progress. Its result stays "unknown" until `end` is called.
-pub(crate) struct Begun(Option<(Trail, usize)>);
+pub(crate) struct AuditedWrite(Option<(Trail, usize)>);
 
-impl Begun {
+impl AuditedWrite {
     pub(crate) fn write(task: &TaskId) -> Self {
         Self(Trail::current().map(|trail| {
             let index = trail.note(Deed::unknown(Some(task)));

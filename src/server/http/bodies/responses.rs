@@ -26,7 +26,7 @@ use xcron_types::limits::{
 use xcron_types::problem::Code;
 
 /// How long a list request waits for memory that is held by responses which clients have not read yet.
-const PATIENCE: Duration = Duration::from_millis(900);
+const UNREAD_WAIT: Duration = Duration::from_millis(900);
 const LIMIT: (usize, usize) = (ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT);
 const RETRY_AFTER_MS: u64 = 1_000;
 
@@ -130,12 +130,12 @@ impl ResponseMemory {
         });
         let mut waited = Duration::ZERO;
         loop {
-            if let Ok(held) = timeout(PATIENCE, &mut reserved).await {
+            if let Ok(held) = timeout(UNREAD_WAIT, &mut reserved).await {
                 return Ok(held);
             }
-            waited += PATIENCE;
+            waited += UNREAD_WAIT;
             let is_moving = Arc::strong_count(&gate.collecting) > 1 || self.fits(account, LIST_COLLECTING_BYTES);
-            if !is_moving || limit.is_some_and(|limit| waited + PATIENCE > limit) {
+            if !is_moving || limit.is_some_and(|limit| waited + UNREAD_WAIT > limit) {
                 return Err(full());
             }
         }
@@ -254,7 +254,7 @@ mod tests {
         let handler = async || {
             let _running = running.clone();
             assert!(Arc::strong_count(&running) - 1 <= TURNS);
-            tokio::time::sleep(2 * PATIENCE).await;
+            tokio::time::sleep(2 * UNREAD_WAIT).await;
             response(0)
         };
         let lists = join_all((0..10 * TURNS).map(|_| responses.collect(A, None, handler()))).await;
@@ -266,8 +266,8 @@ mod tests {
         let responses = ResponseMemory::default();
         let mut hanging = Box::pin(join_all((0..TURNS).map(|_| responses.collect(A, None, pending()))));
         assert!((&mut hanging).now_or_never().is_none());
-        let list = responses.collect(A, Some(3 * PATIENCE), ready(response(0)));
-        assert!(timeout(4 * PATIENCE, list).await.expect("in time").is_err());
+        let list = responses.collect(A, Some(3 * UNREAD_WAIT), ready(response(0)));
+        assert!(timeout(4 * UNREAD_WAIT, list).await.expect("in time").is_err());
         drop(hanging);
         assert!(page(&responses, A).now_or_never().is_some_and(|page| page.is_ok()));
     }

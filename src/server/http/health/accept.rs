@@ -6,7 +6,7 @@ use hyper::header::ACCEPT;
 use xcron_runtime::metrics::PageFormat;
 
 /// A client's preference for a format: the `q` weight, and then how specific the matching media range is.
-type Wish = (f32, u8);
+type Preference = (f32, u8);
 
 /// Chooses `OpenMetrics`, unless the client prefers the Prometheus text format. A client that accepts neither also gets
 /// `OpenMetrics` instead of a 406, because scripts often send arbitrary `Accept` headers.
@@ -14,8 +14,8 @@ pub(super) fn format(headers: &HeaderMap) -> PageFormat {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let ranges: Vec<_> = values.flat_map(|value| split(value, ',')).collect();
     // 0.0.1 is what Prometheus called the same format before 1.0.0.
-    let open = wish(&ranges, ("application", "openmetrics-text"), &["1.0.0", "0.0.1"]);
-    let plain = wish(&ranges, ("text", "plain"), &["0.0.4"]);
+    let open = preference(&ranges, ("application", "openmetrics-text"), &["1.0.0", "0.0.1"]);
+    let plain = preference(&ranges, ("text", "plain"), &["0.0.4"]);
     if plain.0 > 0.0 && plain > open {
         PageFormat::Prometheus
     } else {
@@ -25,7 +25,7 @@ pub(super) fn format(headers: &HeaderMap) -> PageFormat {
 
 /// Returns the client's preference for a media type, taken from the most specific matching range. The weight is 0 if
 /// none matches.
-fn wish(ranges: &[&str], media_type: (&str, &str), versions: &[&str]) -> Wish {
+fn preference(ranges: &[&str], media_type: (&str, &str), versions: &[&str]) -> Preference {
     let matching = ranges.iter().filter_map(|range| of_range(range, media_type, versions));
     let best = matching.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0)));
     best.unwrap_or((0.0, 0))
@@ -33,7 +33,7 @@ fn wish(ranges: &[&str], media_type: (&str, &str), versions: &[&str]) -> Wish {
 
 /// Returns the weight and specificity of one media range of `Accept`. Returns `None` if the range is malformed, or is
 /// for another type or version.
-fn of_range(range: &str, (kind, subtype): (&str, &str), versions: &[&str]) -> Option<Wish> {
+fn of_range(range: &str, (kind, subtype): (&str, &str), versions: &[&str]) -> Option<Preference> {
     let range = range.to_ascii_lowercase();
     let mut parts = split(&range, ';');
     let mut exactness = match parts.next()?.split_once('/')? {

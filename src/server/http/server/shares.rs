@@ -38,15 +38,15 @@ struct Pools {
 
 /// The permits that a request holds until its response has ended.
 #[derive(Debug, Default)]
-pub(super) struct Places {
-    _request: Option<Place<Party>>,
-    _stream: Option<Place<Party>>,
-    _token_stream: Option<Place<Arc<str>>>,
+pub(super) struct Permits {
+    _request: Option<Permit<Party>>,
+    _stream: Option<Permit<Party>>,
+    _token_stream: Option<Permit<Arc<str>>>,
 }
 
 /// The concurrency limit that a rejected request has reached.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoPlace {
+pub(super) enum LimitReached {
     #[error("too many concurrent requests for {0}: its share of `connections_max` on this node is in use")]
     Requests(Party),
     #[error(
@@ -70,11 +70,16 @@ impl Shares {
     }
 
     /// Acquires the permits for a request, or returns the limit that the caller has reached.
-    pub(super) fn take<B>(&self, request: &Request<B>, caller: &Identified, party: &Party) -> Result<Places, NoPlace> {
+    pub(super) fn take<B>(
+        &self,
+        request: &Request<B>,
+        caller: &Identified,
+        party: &Party,
+    ) -> Result<Permits, LimitReached> {
         let (pools, path) = (&self.0, request.uri().path());
         // Health checks need no permit, because they read no body and respond immediately.
         if [ALIVE_PATH, READY_PATH].contains(&path) {
-            return Ok(Places::default());
+            return Ok(Permits::default());
         }
         let factor = if party.is_of_cluster() { CLUSTER_SHARE_FACTOR } else { 1 };
         let is_fair = |held: usize, free: usize| held < free * factor;
@@ -82,21 +87,21 @@ impl Shares {
         let (mut stream, mut token_stream) = (None, None);
         if let Some(caller) = caller.filter(|_| path == EVENTS_PATH) {
             if &*caller.name != ANYBODY {
-                let place = Pool::take(&pools.token_streams, &caller.name, |held, _| {
+                let permit = Pool::take(&pools.token_streams, &caller.name, |held, _| {
                     held < STREAMS_PER_TOKEN_MAX
                 });
-                token_stream = Some(place.ok_or_else(|| NoPlace::TokenStreams(caller.name.clone()))?);
+                token_stream = Some(permit.ok_or_else(|| LimitReached::TokenStreams(caller.name.clone()))?);
             }
             let fits = |held, free| is_fair(held, free) && (party.is_of_cluster() || held < STREAMS_PER_NAMESPACE_MAX);
-            stream = Some(Pool::take(&pools.streams, party, fits).ok_or_else(|| NoPlace::Streams(party.clone()))?);
+            stream = Some(Pool::take(&pools.streams, party, fits).ok_or_else(|| LimitReached::Streams(party.clone()))?);
         }
-        let mut place = Pool::take(&pools.requests, party, is_fair);
+        let mut permit = Pool::take(&pools.requests, party, is_fair);
         let is_revocation = request.method() == Method::DELETE && path.starts_with(TOKENS_PATH);
-        if place.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
-            place = Pool::take(&pools.revocations, party, |held, free| held < free);
+        if permit.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
+            permit = Pool::take(&pools.revocations, party, |held, free| held < free);
         }
-        Ok(Places {
-            _request: Some(place.ok_or_else(|| NoPlace::Requests(party.clone()))?),
+        Ok(Permits {
+            _request: Some(permit.ok_or_else(|| LimitReached::Requests(party.clone()))?),
             _stream: stream,
             _token_stream: token_stream,
         })
@@ -109,33 +114,33 @@ struct Pool<K>(usize, Mutex<FairShare<K>>);
 
 /// One permit from a [`Pool`]. Released on drop.
 #[derive(Debug)]
-struct Place<K: Ord> {
+struct Permit<K: Ord> {
     pool: Arc<Pool<K>>,
     holder: K,
 }
 
 impl<K: Ord + Clone> Pool<K> {
-    fn new(places: usize) -> Arc<Self> {
-        Arc::new(Self(places, Mutex::default()))
+    fn new(permits: usize) -> Arc<Self> {
+        Arc::new(Self(permits, Mutex::default()))
     }
 
     /// Takes a permit if one is free and `fits(held, free)` allows it. A holder's first permit does not depend on
     /// `fits`.
-    fn take(pool: &Arc<Self>, holder: &K, fits: impl FnOnce(usize, usize) -> bool) -> Option<Place<K>> {
+    fn take(pool: &Arc<Self>, holder: &K, fits: impl FnOnce(usize, usize) -> bool) -> Option<Permit<K>> {
         let mut shares = pool.1.lock();
         let (held, free) = (shares.held_by(holder), pool.0 - shares.used());
         if free == 0 || (held > 0 && !fits(held, free)) {
             return None;
         }
         shares.add(holder.clone(), 1);
-        Some(Place {
+        Some(Permit {
             pool: pool.clone(),
             holder: holder.clone(),
         })
     }
 }
 
-impl<K: Ord> Drop for Place<K> {
+impl<K: Ord> Drop for Permit<K> {
     fn drop(&mut self) {
         self.pool.1.lock().remove(&self.holder, 1);
     }
@@ -156,18 +161,18 @@ mod tests {
     }
 
     /// Sends a request `times` times. Returns the permits that were granted, and the last rejection message.
-    fn ask(shares: &Shares, caller: &Identified, line: &str, times: usize) -> (Vec<Places>, String) {
+    fn ask(shares: &Shares, caller: &Identified, line: &str, times: usize) -> (Vec<Permits>, String) {
         let (method, uri) = line.split_once(' ').expect("a method and a path");
         let request = Request::builder().method(method).uri(uri).body(()).expect("a request");
         let party = Party::of(caller, request.uri().query().unwrap_or_default());
-        let (mut places, mut refusal) = (Vec::new(), String::new());
+        let (mut permits, mut refusal) = (Vec::new(), String::new());
         for _ in 0..times {
             match shares.take(&request, caller, &party) {
-                Ok(place) => places.push(place),
+                Ok(permit) => permits.push(permit),
                 Err(why) => refusal = why.to_string(),
             }
         }
-        (places, refusal)
+        (permits, refusal)
     }
 
     #[test]

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use hyper::body::{Body as _, Frame, SizeHint};
 use hyper::header::{HeaderName, HeaderValue};
 
-use crate::http::server::shares::Places;
+use crate::http::server::shares::Permits;
 use crate::http::server::slots::Slot;
 
 /// With `no`, nginx passes each part of a response on at once. Otherwise it waits until its buffer is full.
@@ -20,7 +20,7 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// A connection with a request. Dropping it makes the connection idle.
 pub(super) struct Busy {
     pub(super) slot: Arc<Slot>,
-    pub(super) _places: Places,
+    pub(super) _permits: Permits,
 }
 
 impl Drop for Busy {

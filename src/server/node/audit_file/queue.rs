@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 /// Maximum number of shares whose dropped entries are counted separately. Further shares use one common counter.
-const LOSERS_MAX: usize = 1_000;
+const LOSS_COUNTERS_MAX: usize = 1_000;
 
 pub(super) struct Queue {
     bytes_max: usize,
@@ -44,7 +44,7 @@ impl Queue {
             self.lines.extend([line, "\n"]);
             return Pushed::Kept;
         }
-        let is_apart = self.lost.len() < LOSERS_MAX || self.lost.contains_key(share);
+        let is_apart = self.lost.len() < LOSS_COUNTERS_MAX || self.lost.contains_key(share);
         let share = if is_apart { share } else { "" };
         let lost = self.lost.get(share).map_or(0, |(_, lost)| lost + 1);
         self.lost.insert(share.to_owned(), (line.to_owned(), lost));

@@ -8,7 +8,7 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
-use crate::http::search::searched;
+use crate::http::search::run_search;
 use crate::v1::directory::Editor;
 use xcron_cluster::router::{Consistency, Cursor};
 use xcron_core::features::calendars::CalendarId;
@@ -57,7 +57,7 @@ pub(super) async fn effect(
         effect.truncated |= !is_whole;
         Ok(effect)
     };
-    Ok((searched(api, editor.namespace.as_str(), search).await?, notes))
+    Ok((run_search(api, editor.namespace.as_str(), search).await?, notes))
 }
 
 /// Reads the pending tasks that use a calendar. Returns the tasks without their callback bodies, whether there may be

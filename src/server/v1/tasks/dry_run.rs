@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::ApiState;
 use crate::http::call::{random_key, show, within};
 use crate::http::error::read_error;
-use crate::http::search::{bounded, searched};
+use crate::http::search::{bounded, run_search};
 use crate::http::{ApiError, Tagged, Upserted};
 use crate::v1::directory::fresh;
 use crate::v1::explain::explanation;
@@ -94,7 +94,7 @@ pub(super) async fn explain(
             rehearse_over(&request, (stored.clone(), deleted.clone()), &known, now_ms)
         })
     };
-    let view = searched(api, namespace, search).await?.map_err(rejected)?;
+    let view = run_search(api, namespace, search).await?.map_err(rejected)?;
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
     if old.as_ref().is_none_or(|old| old.definition != view.task.definition) {
         check_size(api, &view).map_err(|exceeded| words(done).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
@@ -164,7 +164,7 @@ pub(super) async fn delete(
             .map(|view| effect::of_write(&view, true, now_ms))
             .unwrap_or_default())
     };
-    searched(api, id.namespace(), search).await
+    run_search(api, id.namespace(), search).await
 }
 
 /// Computes a write's effect on the task's periods with [`effect::of_write`], under the usual limits for schedule
@@ -176,7 +176,7 @@ pub(super) async fn ledger_effect(
 ) -> Result<LedgerPreview, ApiError> {
     let (own, now_ms) = (view.clone(), api.clock.wall_ms());
     let search = move || bounded("use fewer exclusions", || effect::of_write(&own, is_changed, now_ms));
-    searched(api, view.task.id.namespace(), search).await
+    run_search(api, view.task.id.namespace(), search).await
 }
 
 async fn check_needs(

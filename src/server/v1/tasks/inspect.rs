@@ -16,7 +16,7 @@ use xcron_types::tasks::TaskDeletion;
 use crate::Shared;
 use crate::http::call::{show, timed_out, within};
 use crate::http::error::read_error;
-use crate::http::search::searched;
+use crate::http::search::run_search;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, TaskInPath};
 use crate::v1::directory::fresh;
 
@@ -65,7 +65,7 @@ pub(super) async fn request(
             .map(|ended| ended.fire.again(ended.id_revision(), 0));
     }
     let fire = fire.ok_or_else(|| ApiError::new(Code::NotFailed, "the task does not know the values of this run"))?;
-    searched(&api, id.namespace(), move || Ok(rendered(&view, fire)))
+    run_search(&api, id.namespace(), move || Ok(rendered(&view, fire)))
         .await
         .map(Json)
 }

@@ -7,7 +7,7 @@ use axum::extract::State;
 
 use crate::http::call::{random_key, within, write};
 use crate::http::error::read_error;
-use crate::http::search::{bounded, searched};
+use crate::http::search::{bounded, run_search};
 use crate::http::{ApiError, Context, DEFINITIONS, Json, JsonBytes, Operation, Query, TaskInPath, WRITES};
 use crate::v1::directory::fresh;
 use crate::v1::tasks::sizes::SizeLimits;
@@ -84,7 +84,7 @@ pub(super) async fn undelete(
             rehearse_over(&request, (None, state.clone()), &directory, now_ms)
         })
     };
-    let (revived, words) = (searched(&api, id.namespace(), rehearsal).await?, words("revived"));
+    let (revived, words) = (run_search(&api, id.namespace(), rehearsal).await?, words("revived"));
     if let Some(TaskView { state, .. }) = revived.map_err(|why| words.error(Failed::Rejected(why)))? {
         response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
         response.paused = state.pause.is_some();

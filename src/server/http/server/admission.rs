@@ -20,7 +20,7 @@ use crate::http::context::{Context, Server, new_id};
 use crate::http::error::ApiError;
 use crate::http::server::ServerParts;
 use crate::http::server::forwarded::Source;
-use crate::http::server::shares::{NoPlace, Places, Shares};
+use crate::http::server::shares::{LimitReached, Permits, Shares};
 use crate::http::server::slots::Slot;
 use crate::http::server::streamed::{Busy, until_end};
 use crate::http::waiting::{INIT, RESTORE};
@@ -28,13 +28,13 @@ use xcron_runtime::log_limit::LogLimit;
 use xcron_types::problem::Code;
 
 /// Admits requests and passes them to the routes. Shared by all connections of a server.
-pub(super) struct Door {
+pub(super) struct Admission {
     pub(super) parts: ServerParts,
     shares: Shares,
     forwarded: LogLimit<()>,
 }
 
-impl Door {
+impl Admission {
     pub(super) fn new(parts: ServerParts, connections_max: usize) -> Self {
         Self {
             parts,
@@ -44,7 +44,7 @@ impl Door {
     }
 
     /// Handles a request on the connection with `peer`.
-    pub(super) fn answer(
+    pub(super) fn respond(
         &self,
         mut request: Request<Incoming>,
         peer: SocketAddr,
@@ -70,16 +70,16 @@ impl Door {
             bodies: parts.bodies.clone(),
             server: server.clone(),
         };
-        let (places, refused) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
-            Some(refused) => (Places::default(), Some(refused)),
+        let (permits, refused) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
+            Some(refused) => (Permits::default(), Some(refused)),
             None => match self.shares.take(&request, &caller, &party) {
-                Ok(places) => (places, None),
-                Err(why) => (Places::default(), Some(no_place(&why, uri.path(), context.id))),
+                Ok(permits) => (permits, None),
+                Err(why) => (Permits::default(), Some(limit_response(&why, uri.path(), context.id))),
             },
         };
         let busy = Busy {
             slot: slot.clone(),
-            _places: places,
+            _permits: permits,
         };
         let revoked = caller.0.is_ok().then(|| access.revoked(headers));
         let revoked = async move {
@@ -125,7 +125,7 @@ impl Door {
 }
 
 /// Builds the 429 response for a caller that has reached its limit of concurrent requests or event streams.
-fn no_place(why: &NoPlace, path: &str, id: Uuid) -> Response {
+fn limit_response(why: &LimitReached, path: &str, id: Uuid) -> Response {
     let error = ApiError::new(Code::TooManyRequests, why.to_string());
     error.retry_after(1_000).refusal(path, id)
 }
