@@ -18,7 +18,7 @@ mod notification;
 
 pub use notification::{AlertNotification, NotifiedCount, NotifiedEvent};
 
-// The ordinals are stored: append only.
+// Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// The service that a channel sends to.
     pub enum ChannelKind {
@@ -41,7 +41,7 @@ named_enum! {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct ChannelDefinition {
-    /// The service.
+    /// The service that receives the alerts.
     pub kind: ChannelKind,
     /// The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465`
     /// with implicit TLS.
@@ -92,7 +92,7 @@ impl ChannelDefinition {
     }
 }
 
-/// Leaves out the secrets.
+/// Written by hand to keep the URL, secret and password out of logs.
 impl fmt::Debug for ChannelDefinition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("ChannelDefinition");
@@ -102,41 +102,42 @@ impl fmt::Debug for ChannelDefinition {
 
 /// A channel, without its secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(transform = crate::alerts::open)]
+#[schemars(transform = crate::alerts::allow_unknown_fields)]
 pub struct Channel {
-    /// Unique in its namespace.
+    /// The channel's name, unique in its namespace.
     pub name: String,
-    /// Its fields, as they were set.
+    /// The channel's settings.
     #[serde(flatten)]
     pub definition: ChannelDefinition,
     /// The scheme, host and port of `url`.
     pub target: String,
-    /// The alert rules that send to it.
+    /// The names of the alert rules that send to this channel.
     pub used_by: Vec<String>,
-    /// Null unless the latest attempt to send an alert to it failed.
+    /// The channel's current failure. Null unless the latest attempt to send an alert failed.
     pub failing: Option<ChannelFailure>,
-    /// The number of events that it has not received yet. Null if that cannot be read right now; `failing` is then unknown too.
+    /// The number of events waiting to be sent to this channel. Null if that cannot be read right now; `failing` is
+    /// then unknown too.
     pub waiting: Option<u64>,
-    /// When it last received an alert of one of these rules.
+    /// When the channel last accepted an alert from one of the rules in `used_by`.
     pub last_sent_at: Option<Timestamp>,
     /// In a dry run: whether the write would change anything, including a secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<bool>,
 }
 
-/// Why a channel takes no messages.
+/// Why sending alerts to a channel is failing, and since when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelFailure {
     /// When the first of the consecutive failures happened.
     pub since: Timestamp,
-    /// The cause of the latest one.
+    /// The error of the latest failed attempt.
     pub error: String,
 }
 
 /// The channels of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelList {
-    /// Sorted by name.
+    /// The channels, sorted by name.
     pub channels: Vec<Channel>,
 }
 
@@ -147,18 +148,19 @@ pub struct ChannelTest {
     pub sent: bool,
     /// The start of the service's reply, if it accepted the message.
     pub reply: Option<String>,
-    /// Otherwise the cause, with the service's reply if there was one.
+    /// Why the message was not accepted, with the service's reply if there was one. Null on success.
     pub error: Option<String>,
 }
 
 /// The response to deleting a channel or an alert rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Removed {
-    /// Its name.
+    /// The name of the deleted resource.
     pub name: String,
     /// Always `true`.
     pub deleted: bool,
-    /// Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none.
+    /// The groups that have not confirmed the rule change yet. They keep using the old rules until they have a leader.
+    /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed_groups: Vec<u16>,
 }
@@ -167,16 +169,17 @@ pub struct Removed {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields, rename = "AlertDefinition")]
 pub struct AlertDefinition<W = AlertWhen> {
-    /// The tasks that it watches. Default: all tasks of the namespace.
+    /// The tasks that the rule watches. Default: all tasks of the namespace.
     #[serde(rename = "match", default, skip_serializing_if = "is_default")]
     pub matches: AlertMatch,
     /// The names of 1 to 8 channels of the namespace.
     #[schemars(length(min = 1, max = RULE_CHANNELS_MAX))]
     pub channels: Vec<String>,
-    /// The events that it reports. Default: `{"failed":{},"lost":true}`.
+    /// The events that the rule reports. Default: `{"failed":{},"lost":true}`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub when: Option<W>,
-    /// The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
+    /// The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into one
+    /// digest. Default: `1m`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub digest: Option<Duration>,
 }
@@ -193,7 +196,7 @@ impl Default for AlertDefinition {
 }
 
 impl<W> AlertDefinition<W> {
-    /// The same with another type of conditions.
+    /// Converts `when` to another type of conditions, and keeps the other fields.
     pub fn convert<T: From<W>>(self) -> AlertDefinition<T> {
         AlertDefinition {
             matches: self.matches,
@@ -204,9 +207,9 @@ impl<W> AlertDefinition<W> {
     }
 }
 
-/// A definition that can have every condition.
+/// A rule's definition that also supports the conditions added after release 0.2.0.
 pub type AlertRuleDefinition = AlertDefinition<AlertConditions>;
-/// A rule that can have every condition.
+/// An alert rule that also supports the conditions added after release 0.2.0.
 pub type AlertRule = Alert<AlertConditions>;
 
 /// Selects tasks, either by labels or by ids.
@@ -223,36 +226,39 @@ pub struct AlertMatch {
     pub tasks: Option<Vec<String>>,
 }
 
-/// The events that an alert rule reports: at least one. It also reports the recovery of each task that it has alerted for.
+/// The events that an alert rule reports. Set at least one. The rule also reports when a task that it alerted on
+/// recovers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields, rename = "AlertWhen")]
 #[non_exhaustive]
 pub struct AlertConditions {
-    /// A run has failed.
+    /// Alert when a run fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failed: Option<WhenFailed>,
-    /// A run was skipped.
+    /// Alert when a run is skipped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped: bool,
-    /// A run starts more than this after its due time, from `1s` to `365d`.
+    /// Alert when a run starts more than this long after its due time, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub late: Option<Duration>,
-    /// A job or a request has been running for this long, from `1s` to `365d`.
+    /// Alert when a job or a request has been running for this long, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub running_longer_than: Option<Duration>,
-    /// A recurring task has had no delivered run for this long, from `1s` to `365d`.
+    /// Alert when a recurring task has had no successful run for this long, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub no_success_for: Option<Duration>,
-    /// A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled it.
+    /// Alert when an edit cancels a run, or when a run is skipped although neither a client nor the task's own policy
+    /// asked for that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost: bool,
-    /// A run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`.
+    /// Alert when a run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has
+    /// `failed`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overdue: Option<bool>,
 }
 
 impl AlertConditions {
-    /// `when` with the conditions that it lacks.
+    /// Combines the conditions of release 0.2.0 with `lost`. `overdue` gets its default.
     pub fn new(when: AlertWhen, lost: bool) -> Self {
         let AlertWhen {
             failed,
@@ -279,23 +285,23 @@ impl From<AlertWhen> for AlertConditions {
     }
 }
 
-/// The [`AlertConditions`] that release 0.2.0 has.
+/// The subset of [`AlertConditions`] that release 0.2.0 supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct AlertWhen {
-    /// A run has failed.
+    /// Alert when a run fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failed: Option<WhenFailed>,
-    /// A run was skipped.
+    /// Alert when a run is skipped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped: bool,
-    /// A run starts more than this after its due time, from `1s` to `365d`.
+    /// Alert when a run starts more than this long after its due time, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub late: Option<Duration>,
-    /// A job or a request has been running for this long, from `1s` to `365d`.
+    /// Alert when a job or a request has been running for this long, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub running_longer_than: Option<Duration>,
-    /// A recurring task has had no delivered run for this long, from `1s` to `365d`.
+    /// Alert when a recurring task has had no successful run for this long, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub no_success_for: Option<Duration>,
 }
@@ -304,24 +310,26 @@ pub struct AlertWhen {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct WhenFailed {
-    /// The number of consecutive failed runs of a task from which each one is reported. Default: 1.
+    /// Start alerting once this many runs of a task have failed in a row. Each further failure is reported too.
+    /// Default: 1.
     #[serde(default, skip_serializing_if = "is_default")]
     pub after: Option<Bounded<1, ALERT_AFTER_MAX>>,
 }
 
 /// An alert rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(transform = crate::alerts::open)]
+#[schemars(transform = crate::alerts::allow_unknown_fields)]
 #[schemars(rename = "Alert")]
 pub struct Alert<W = AlertWhen> {
-    /// Unique in its namespace.
+    /// The rule's name, unique in its namespace.
     pub name: String,
-    /// Its fields, with their defaults.
+    /// The rule's settings, with defaults filled in.
     #[serde(flatten)]
     pub definition: AlertDefinition<W>,
-    /// When it was created.
+    /// When the rule was created.
     pub created_at: Timestamp,
-    /// Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none.
+    /// The groups that have not confirmed the rule change yet. They keep using the old rules until they have a leader.
+    /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed_groups: Vec<u16>,
 }
@@ -330,7 +338,7 @@ pub struct Alert<W = AlertWhen> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AlertList")]
 pub struct AlertList<W = AlertWhen> {
-    /// Sorted by name.
+    /// The alert rules, sorted by name.
     pub alerts: Vec<Alert<W>>,
 }
 
@@ -343,7 +351,7 @@ impl Default for AlertList {
 /// The latest messages of an alert rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertMessageList {
-    /// Those that a channel has not accepted yet, and the latest 20 that were sent. Newest first.
+    /// The messages that a channel has not accepted yet, and the latest 20 that were sent. Newest first.
     pub messages: Vec<ListedMessage>,
 }
 
@@ -352,20 +360,22 @@ pub struct AlertMessageList {
 pub struct ListedMessage {
     /// The channel's name.
     pub channel: String,
-    /// When the channel accepted it; null if it has not yet.
+    /// When the channel accepted the message; null if it has not yet.
     pub sent_at: Option<Timestamp>,
-    /// Why the latest attempt to send it failed; null if none did.
+    /// Why the latest attempt to send the message failed; null if no attempt failed.
     pub error: Option<String>,
-    /// Its content, with exact `totals` and up to 3 of its `events` and `counts`. Excerpts require the scope `write`.
+    /// The message's content, with exact `totals` and up to 3 of its `events` and `counts`. Excerpts require the scope
+    /// `write`.
     pub message: AlertNotification,
 }
 
-/// A response may gain fields, even if it contains those of a request.
-fn open(schema: &mut schemars::Schema) {
+/// Allows unknown fields in a response's schema. A flattened request type would forbid them, but later releases may add
+/// fields to a response.
+fn allow_unknown_fields(schema: &mut schemars::Schema) {
     schema.remove("additionalProperties");
 }
 
-/// The parameters of a write of a channel.
+/// The query parameters for creating or replacing a channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelQuery {
     /// Only validate the channel, and compare it with the stored one. Defaults to `false`.

@@ -1,7 +1,7 @@
-//! Types that are written as one string.
+//! A macro for types that serialize as a single string.
 
-/// Implements `Serialize` and `Deserialize` for a type through its `Display` and `FromStr`. With `or a number`, a JSON number is read
-/// like its digits.
+/// Implements `Serialize` and `Deserialize` for a type through its `Display` and `FromStr`. With `or a number`, a JSON
+/// number is also accepted, and parsed as if it were a string.
 #[macro_export]
 macro_rules! as_text {
     ($type:ty) => {

@@ -8,7 +8,7 @@ use crate::json::Timestamp;
 /// The most recent entries of a node's audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditLog {
-    /// Newest first.
+    /// The entries, newest first.
     pub entries: Vec<AuditEntry>,
     /// The number of entries since the node started that are no longer listed.
     #[serde(default)]
@@ -18,7 +18,7 @@ pub struct AuditLog {
 /// One change, or one denied request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
-    /// When it was recorded.
+    /// When the entry was recorded.
     pub at: Timestamp,
     /// The token's name: `anybody` without a token, and null for an invalid one.
     pub who: Option<String>,
@@ -32,7 +32,7 @@ pub struct AuditEntry {
     pub status: u16,
     /// The response's `xcron-request-id`, which all entries of one request share.
     pub request: String,
-    /// What was created or set, if the path does not say.
+    /// A description of what the request created or set, if the path does not show that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     /// The request's namespace.
@@ -60,7 +60,8 @@ pub struct AuditEntry {
     /// At the end of an operation, the number of tasks that it could not change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tasks_refused: Option<u64>,
-    /// The share of the log that the entry counts against. When the log is full, the largest share loses its oldest entries.
+    /// The partition of the audit log that the entry counts against. When the log is full, the largest partition loses
+    /// its oldest entries.
     #[serde(default)]
     pub share: String,
 }

@@ -8,7 +8,7 @@ use crate::json::Timestamp;
 /// The query string of `GET /v1/backup`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupQuery {
-    /// The group's number. Defaults to the directory.
+    /// The number of the group to back up. Defaults to the directory, which holds tokens, flows and quotas.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 65_534), example = 0)]
     pub group: Option<u16>,
@@ -18,10 +18,10 @@ pub struct BackupQuery {
     pub cursor: Option<String>,
 }
 
-/// A finished backup was recorded.
+/// The response to recording a finished backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupCompleted {
-    /// The recorded time.
+    /// The time recorded as the end of the backup.
     pub completed_at: Timestamp,
 }
 
@@ -44,18 +44,19 @@ pub struct ExportQuery {
 #[schemars(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BackupLogRequest {
-    /// The id of the cluster that the other fields are about. Any other cluster ignores them.
+    /// The id of the cluster being backed up. A cluster with a different id ignores the other fields.
     pub cluster: String,
-    /// The last entry that the follower has of each group, and then of the directory. If empty, it gets only the current positions.
+    /// The index of the last log entry that the backup process has, for each group and then for the directory. If
+    /// empty, the response has only the current positions.
     pub positions: Vec<u64>,
-    /// The follower has saved everything up to this time. Replicas keep their logs from then on.
+    /// The time up to which the backup process has saved everything. Replicas keep their log entries from then on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved_at: Option<Timestamp>,
-    /// A restore can reach `saved_at`.
+    /// Whether the backup can be restored up to `saved_at`.
     pub restorable: bool,
-    /// Nobody follows this cluster any more.
+    /// Tells the cluster that its continuous backup has ended.
     pub stop: bool,
-    /// The follower's current problem, for the health report. An empty text clears it.
+    /// The backup process's current problem, for the health report. An empty string clears the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -69,14 +70,14 @@ pub struct RestoreRequest {
     pub restore: u32,
     /// The number of the step, from 0. A repeated step changes nothing.
     pub number: u32,
-    /// Its content, in base64.
+    /// The step's data, in base64.
     pub step: String,
-    /// Declares that the steps make a restore rehearsal. Nodes before 0.4.0, which cannot enforce one, refuse this field.
+    /// Marks the restore as a rehearsal. Nodes before 0.4.0 cannot enforce a rehearsal, and reject this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<bool>,
 }
 
-/// How far a restore has come.
+/// The response to one step of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct RestoreProgress {
@@ -88,13 +89,14 @@ pub struct RestoreProgress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FreezeStatus {
-    /// Every group refuses writes, and starts no callback.
+    /// Whether every group refuses writes and starts no callbacks.
     pub frozen: bool,
-    /// The groups whose last callbacks have no outcome yet. Repeat the request until there are none.
+    /// The number of groups that still have callbacks without an outcome. Repeat the request until this is 0.
     pub draining: u32,
 }
 
-/// What becomes of the runs that are overdue when a hold ends: they `fire`, or `fail` without a callback.
+/// How to treat overdue runs when a cluster on hold resumes: `fire` sends them, and `fail` marks them as failed without
+/// a callback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OverduePolicy {
@@ -121,25 +123,26 @@ pub struct OverdueQuery {
     pub page_token: Option<String>,
 }
 
-/// Some overdue runs, in no particular order. A page can be empty before the end.
+/// A page of overdue runs, in no particular order. A page can be empty even if more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct OverduePage {
     /// The runs.
     pub runs: Vec<OverdueRun>,
-    /// Leads to the next page; `null` after the last.
+    /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
 }
 
-/// A run, or a retry, whose time has come.
+/// A run or retry that should already have started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OverdueRun {
-    /// The namespace of its task.
+    /// The task's namespace.
     pub namespace: String,
-    /// The id of its task.
+    /// The task's id.
     pub task: String,
-    /// When it should have started. A recurring task is listed once for all its missed due times.
+    /// When the run should have started. A recurring task is listed once for all its missed due times.
     pub due_at: Timestamp,
-    /// It will not be sent without a person: it is an at-most-once run or a period, and may have been done before the restore.
+    /// Whether the run needs a person's decision before it is sent. True for an at-most-once run or a period that may
+    /// have been done before the restore.
     pub withheld: bool,
 }

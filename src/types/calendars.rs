@@ -18,7 +18,8 @@ pub struct CalendarDefinition {
     /// Dates that are business days, although they are on the weekend.
     #[serde(default)]
     pub workdays: Vec<Date>,
-    /// The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before.
+    /// The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days.
+    /// xcron warns 30 days in advance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<Date>,
 }
@@ -33,10 +34,12 @@ pub struct Calendar {
     /// When the calendar was last changed. Absent in a dry run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updated_at: Option<Timestamp>,
-    /// Present from 30 days before `valid_until`, or, without that field, before a year for which the holidays have run out.
+    /// A warning that the calendar is running out of dates. Appears 30 days before `valid_until`, or, without that
+    /// field, before the first year that has no holidays left.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a leader.
+    /// After a write: the groups that have not confirmed the change yet. Their tasks follow the old calendar until the
+    /// group has a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_groups: Vec<u16>,
     /// In a dry run: what the write would change.
@@ -47,11 +50,11 @@ pub struct Calendar {
 /// The calendars of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CalendarList {
-    /// Sorted by name.
+    /// The calendars, sorted by name.
     pub calendars: Vec<Calendar>,
 }
 
-/// The parameters of a write of a calendar.
+/// The query parameters for creating or replacing a calendar.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CalendarQuery {
     /// Only validate the calendar, and list the runs that would move, appear or vanish. Defaults to `false`.
@@ -60,42 +63,43 @@ pub struct CalendarQuery {
     pub dry_run: Option<bool>,
 }
 
-/// What a change of a calendar does to the runs of its tasks.
+/// How a calendar change would affect the runs of the tasks that use the calendar.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CalendarEffect {
     /// How many of the calendar's pending tasks were examined.
     pub tasks: u64,
     /// One entry for each task and date, the earliest first.
     pub changes: Vec<RunChange>,
-    /// There are more tasks or changes than a dry run covers.
+    /// Whether the result is incomplete, because there are more tasks or changes than a dry run covers.
     pub truncated: bool,
 }
 
-/// What happens to the runs of one task that belong to one date.
+/// How a calendar change would affect one task's runs on one date.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RunChange {
     /// The task's id.
     pub task: String,
-    /// The date before any move, which identifies the runs. With `business_day`, the first of the month.
+    /// The runs' original date, before any move to a business day. With `business_day`, the first of the month.
     pub date: Date,
-    /// What happens to them.
+    /// Whether the runs would be moved, added, removed or kept.
     pub change: RunChangeKind,
-    /// When the first of them is due now; null if they are `added`.
+    /// When the date's first run is due under the current calendar; null if the runs are `added`.
     pub from: Option<Timestamp>,
-    /// When it would be due; null if they are `removed`.
+    /// When the date's first run would be due under the new calendar; null if the runs are `removed`.
     pub to: Option<Timestamp>,
 }
 
 named_enum! {
-    /// `moved`, `added`, `removed`, or `kept`: the run would move into the past, so it keeps its time.
+    /// How a calendar change affects a run: `moved`, `added`, `removed` or `kept`. A `kept` run would have moved into
+    /// the past, so it keeps its time.
     pub enum RunChangeKind {
-        /// It is due on another day.
+        /// The run moves to another day.
         Moved = "moved",
-        /// It was not due before.
+        /// The run exists only under the new calendar.
         Added = "added",
-        /// It is no longer due.
+        /// The run exists only under the old calendar.
         Removed = "removed",
-        /// It would move into the past, so it keeps its time.
+        /// The run would move into the past, so it keeps its time.
         Kept = "kept",
         _ => Unknown,
     }

@@ -8,9 +8,9 @@ use crate::json::{Duration, Timestamp};
 /// A node's wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClockReading {
-    /// Its time.
+    /// The node's current time.
     pub now: Timestamp,
-    /// It is the test clock, which moves only when it is advanced.
+    /// Whether the node uses the test clock, which moves only when a client advances it.
     pub frozen: bool,
 }
 
@@ -18,29 +18,29 @@ pub struct ClockReading {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct AdvanceRequest {
-    /// Move it by this long.
+    /// Advance the clock by this duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<Duration>,
-    /// Move it to this time. What is due exactly then runs too.
+    /// Advance the clock to this time. Runs that are due exactly then are included.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<Timestamp>,
-    /// How long each long job may hold the clock until it reports its result, in real time. Default: `10s`.
+    /// How long, in real time, the clock waits for each long job to report its result. Default: `10s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<Duration>,
 }
 
-/// A line of the response to an advance.
+/// One line of the streamed response to `POST /v1/clock/advance`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum AdvanceEvent {
     Attempt(ClockAttempt),
-    /// The last line.
+    /// The clock has finished advancing. Always the last line.
     Done {
         at: Timestamp,
     },
 }
 
-/// A request that the node has made on the way.
+/// A callback attempt that the node made while the test clock advanced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockAttempt {
     pub at: Timestamp,
@@ -49,7 +49,7 @@ pub struct ClockAttempt {
     pub fire_id: String,
     pub due_at: Timestamp,
     pub attempt: u16,
-    /// Absent without a response.
+    /// The response's HTTP status. Absent if there was no response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
 }

@@ -28,7 +28,7 @@ pub struct NodeHealth {
 pub struct ClusterFounded {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
-    /// The id of its first node.
+    /// The id of the cluster's first node.
     pub node: String,
     /// The `join` addresses that did not respond. Another cluster may exist there.
     pub silent: Vec<String>,
@@ -50,7 +50,7 @@ pub struct SetReplicas {
 pub struct Replicas {
     /// Null means the highest `replicas` setting of any node.
     pub replicas: Option<u8>,
-    /// The fault tolerance that remains, if the number was lowered.
+    /// A warning about the remaining fault tolerance, if the number of replicas was lowered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -67,12 +67,12 @@ pub struct NodeDraining {
 pub struct NodeRemoved {
     /// Always true.
     pub removed: bool,
-    /// The fault tolerance that remains, if too few nodes are left.
+    /// A warning about the remaining fault tolerance, if too few nodes are left.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
 
-/// A node trusts its wall clock again.
+/// The response to accepting a clock jump. The node trusts its wall clock again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClockAccepted {
     /// How far the clock jumped, in milliseconds.
@@ -119,15 +119,16 @@ pub struct ReplicaFinding {
     pub group: u16,
     /// The id of the node that holds the replica.
     pub node: String,
-    /// What the verification found.
+    /// The verification's result for this replica.
     pub result: ReplicaResult,
-    /// The details.
+    /// An explanation of the result.
     pub cause: String,
 }
 
 crate::named_enum! {
-    /// What a verification found. A `damaged` replica is out of service until the leader has repaired it. If it is `disputed`, no
-    /// replica is known to be correct, and nothing is changed. `unknown` means that it could not be checked or compared.
+    /// The result of verifying a replica. A `damaged` replica is out of service until the leader has repaired it. If it
+    /// is `disputed`, no replica is known to be correct, and nothing is changed. `unknown` means that it could not be
+    /// checked or compared.
     pub enum ReplicaResult {
         Damaged = "damaged",
         Disputed = "disputed",

@@ -70,11 +70,11 @@ impl PageQuery {
 pub struct Label {
     /// The part before the first `=`.
     pub name: String,
-    /// The rest.
+    /// The part after the first `=`.
     pub value: String,
 }
 
-/// A label has no `=`.
+/// The error for a label without `=`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be name=value, such as team=billing")]
 pub struct LabelError;
@@ -118,7 +118,7 @@ impl JsonSchema for Label {
 pub struct MissingGroup {
     /// The group's number.
     pub group: u16,
-    /// Why it could not be read.
+    /// Why the group could not be read.
     pub reason: String,
 }
 

@@ -33,7 +33,7 @@ named_enum! {
         Fire = "fire",
         /// The node gained or lost the leadership of a group.
         Leader = "leader",
-        /// Another node came or went.
+        /// Another node joined, returned, stopped responding or left.
         Node = "node",
         /// The node's time, every second.
         Tick = "tick",
@@ -51,7 +51,7 @@ pub enum Event {
     Fire(FireEvent),
     /// The node gained or lost the leadership of a group.
     Leader(LeaderEvent),
-    /// Another node came or went.
+    /// Another node joined, returned, stopped responding or left.
     Node(NodeEvent),
     /// The node's time.
     Tick(TickEvent),
@@ -62,7 +62,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// The `event` field.
+    /// Returns the name that is sent in the `event` field of the server-sent event.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Fire(_) => "fire",
@@ -113,25 +113,25 @@ pub struct LeaderEvent {
     pub leads: bool,
 }
 
-/// Another node came or went.
+/// Another node joined, returned, stopped responding or left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeEvent {
-    /// What happened.
+    /// How the other node's state changed.
     pub change: NodeChange,
     /// The other node's id.
     pub node: String,
 }
 
 named_enum! {
-    /// What happened to a node.
+    /// A change in a node's state.
     pub enum NodeChange {
-        /// It was seen for the first time.
+        /// The node was seen for the first time.
         New = "new",
-        /// It returned.
+        /// The node is responding again.
         Back = "back",
-        /// It stopped responding.
+        /// The node stopped responding.
         Lost = "lost",
-        /// It shut down gracefully.
+        /// The node shut down gracefully.
         Left = "left",
         _ => Unknown,
     }

@@ -14,7 +14,7 @@ use crate::task::{ID_PATTERN, Schedule};
 /// The parameters of an explanation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExplainQuery {
-    /// Start with what happened to the run scheduled for this time.
+    /// Begin the explanation with what happened to the run that was scheduled for this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"2026-03-01T01:00:00Z")]
     pub due: Option<Timestamp>,
@@ -70,7 +70,7 @@ pub struct Explanation {
     pub text: Vec<String>,
     /// The next runs.
     pub next: Vec<ScheduledRun>,
-    /// Clock changes that affect the schedule, and what people often mean otherwise.
+    /// Warnings about clock changes that affect the schedule, and about settings that are often misunderstood.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// In a dry run of a task with placeholders: the request of its next run.
@@ -84,9 +84,9 @@ pub struct Explanation {
 /// How a write would change a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskDiff {
-    /// The revision that it was compared with, for `If-Match`.
+    /// The task's current revision. Send it as `If-Match` to apply exactly the previewed change.
     pub revision: u32,
-    /// Empty if the write would change nothing. Secrets are compared too.
+    /// The fields that would change, including secrets. Empty if the write would change nothing.
     pub changes: Vec<FieldChange>,
 }
 
@@ -124,7 +124,7 @@ pub struct Preview {
     pub text: String,
     /// The next runs.
     pub next: Vec<ScheduledRun>,
-    /// Clock changes that affect the schedule, and what people often mean otherwise.
+    /// Warnings about clock changes that affect the schedule, and about settings that are often misunderstood.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -134,7 +134,7 @@ pub struct Preview {
 pub struct ScheduledRun {
     /// The scheduled time.
     pub at: Timestamp,
-    /// The same time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`.
+    /// The scheduled time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub local: Option<String>,
     /// When the run starts, if jitter delays it.

@@ -11,31 +11,31 @@ use crate::limits::{NOTE_CHARS_MAX, REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::Outcome;
 
-/// How a run ended, and what has become of it since.
+/// How a run ended, and whether its failure has since been retried or resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 #[schemars(rename = "Outcome")]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent fields of the API")]
 pub struct TrackedOutcome {
-    /// How it ended.
+    /// How the run ended.
     #[serde(flatten)]
     pub outcome: Outcome,
-    /// It is an open failure: its work is not done, and nobody has resolved it. Absent if false.
+    /// Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// Its redrive has no outcome yet. Absent if false.
+    /// Whether the run is being redriven (sent again), with no new outcome yet. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redriving: bool,
-    /// Its job may have done some or all of its work. Check that before a redrive. Absent if false.
+    /// Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
-    /// Its job must stop, and has not reported that it has. Absent if false.
+    /// Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,
-    /// Why it is no longer open. A task keeps its latest 32 resolutions.
+    /// How the failure was closed. A task keeps its latest 32 resolutions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolution: Option<FailureResolution>,
-    /// The label of its period, if its task has `period`.
+    /// The label of the run's period, if the task has `period`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period: Option<String>,
 }
@@ -62,21 +62,21 @@ impl std::ops::Deref for TrackedOutcome {
     }
 }
 
-/// What has closed a failure.
+/// How and when an open failure was closed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FailureResolution {
-    /// What did its work, or `person`.
+    /// The kind of run that did the missing work, or `person` if someone resolved the failure by hand.
     pub by: ResolvedBy,
-    /// When it was closed.
+    /// When the failure was closed.
     pub at: Timestamp,
-    /// The person's note.
+    /// The note of the person who resolved the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
 impl FailureResolution {
-    /// An empty `note` is left out.
+    /// Creates a resolution. An empty `note` becomes `None`.
     pub fn new(by: ResolvedBy, at: Timestamp, note: String) -> Self {
         Self {
             by,
@@ -86,45 +86,46 @@ impl FailureResolution {
     }
 }
 
-// The ordinals are stored: append-only.
+// Variants are stored by position, so add new ones only at the end.
 named_enum! {
-    /// What can close a failure.
+    /// The way in which an open failure was closed.
     pub enum ResolvedBy {
         /// A redrive was delivered.
         Redrive = "redrive",
         /// A backfill of the same due time was delivered.
         Backfill = "backfill",
-        /// The `last_success` window of a later run includes it, or a one-shot was scheduled anew and delivered.
+        /// A later run did the work: its `last_success` window covers the failed run, or a one-shot was rescheduled and
+        /// then succeeded.
         LaterRun = "later_run",
-        /// It succeeded after its verdict.
+        /// The run reported success after it had already been given a verdict.
         LateSuccess = "late_success",
-        /// Someone has resolved it.
+        /// Someone resolved the failure by hand.
         Person = "person",
         _ => Unknown,
     }
 }
 
 impl ResolvedBy {
-    /// The words that follow "resolved by".
+    /// Returns the phrase that follows "resolved by" in a message, such as "a later run".
     pub fn words(self) -> String {
         format!("a {}", self.name().replace('_', " "))
     }
 }
 
-/// The further parameters of the list of failed runs.
+/// Additional query parameters for listing failed runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct OpenQuery {
-    /// List all open failures: also runs that were cancelled or are being redriven, and the count of those that a task no
-    /// longer keeps, which has `attempts` 0 and their number in `dues`. Defaults to `false`.
+    /// List all open failures, including runs that were cancelled or are being redriven. Failures whose details a task
+    /// no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub open: Option<bool>,
-    /// Only runs of this task, on one page.
+    /// Only runs of this task. All of them are returned on one page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"clearing")]
     pub task: Option<String>,
-    /// Runs of every namespace, unless the request or its token names one. Defaults to `false`.
+    /// List the runs of every namespace, unless the request or its token specifies a namespace. Defaults to `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub all_namespaces: Option<bool>,
@@ -135,7 +136,7 @@ pub struct OpenQuery {
 #[non_exhaustive]
 #[schemars(deny_unknown_fields)]
 pub struct ResolveRequest {
-    /// Why they need no redrive, such as who has done their work by hand.
+    /// Why the runs need no redrive, such as who did their work by hand.
     #[schemars(length(min = 1, max = NOTE_CHARS_MAX))]
     pub note: String,
     /// The runs to resolve. Cannot be combined with a filter.
@@ -164,7 +165,7 @@ pub struct ResolveRequest {
 }
 
 impl ResolveRequest {
-    /// Resolves the runs that `selection` would redrive.
+    /// Builds a request that selects runs in the same way as `selection`, but resolves them instead of redriving them.
     pub fn new(selection: RedriveRequest, note: impl Into<String>) -> Self {
         let RedriveRequest {
             fires,
@@ -187,7 +188,7 @@ impl ResolveRequest {
         }
     }
 
-    /// The reverse of [`Self::new`].
+    /// Splits the request into its selection of runs and its note.
     pub fn into_parts(self) -> (RedriveRequest, String) {
         let Self {
             note,
@@ -243,22 +244,23 @@ impl From<RedriveResponse> for ResolveResponse {
     }
 }
 
-// The ordinals are sent between nodes: append-only.
+// Variants are sent between nodes by position, so add new ones only at the end.
 named_enum! {
-    /// What an edit of a recurring task does to all of its open runs.
+    /// Whether an edit of a recurring task keeps or cancels all of the task's unfinished runs.
     pub enum OpenRuns {
-        /// They go on.
+        /// Unfinished runs continue.
         Keep = "keep",
-        /// They become open failures.
+        /// Unfinished runs are cancelled, and become open failures.
         Cancel = "cancel",
     }
 }
 
-/// The further parameter of an edit.
+/// An additional query parameter for replacing or updating a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct EditQuery {
-    /// By default a new schedule cancels the open runs whose due times it lacks, but no job. It has no effect on a one-shot.
+    /// Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not
+    /// include, and never a running job. Has no effect on a one-shot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_runs: Option<OpenRuns>,
 }
@@ -267,7 +269,8 @@ pub struct EditQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct DeleteQuery {
-    /// Delete the task only if `fired` would be `no`. Otherwise it goes on with any retries. Defaults to `false`.
+    /// Delete the task only if its callback was not sent (`fired` would be `no`). Otherwise the task continues,
+    /// including any retries. Defaults to `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub if_unsent: Option<bool>,

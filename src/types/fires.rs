@@ -38,11 +38,11 @@ pub struct Fire<O = Outcome> {
 /// A run that is being retried, or whose long job is running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FireInProgress {
-    /// The `webhook-id` of its callbacks.
+    /// The `webhook-id` of the run's callbacks.
     pub fire_id: String,
     /// When the run was due.
     pub due_at: Timestamp,
-    /// What started the run.
+    /// How the run was started.
     pub trigger: Trigger,
     /// `running` or `retrying`.
     pub status: RunStatus,
@@ -60,25 +60,25 @@ pub struct FireInProgress {
 pub struct Attempt {
     /// The attempt's number within its run, starting at 1.
     pub attempt: u16,
-    /// When it started.
+    /// When the attempt started.
     pub started_at: Timestamp,
-    /// How long it took, in milliseconds.
+    /// How long the attempt took, in milliseconds.
     pub took_ms: u64,
-    /// How it ended, such as `http_200` or `timeout`. `unknown`: only the reports of its long job are known. Then `started_at` is the
-    /// time of a report, and the node and the numbers are zero.
+    /// How the attempt ended, such as `http_200` or `timeout`. `unknown` means that the attempt is known only from its
+    /// long job's reports: `started_at` is then the time of a report, and the node and the numbers are zero.
     pub reason: String,
     /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`, or of a rejected response, such as `not_json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// Whether any part of the request may have left the node.
     pub sent: bool,
-    /// The id of the node that made it.
+    /// The id of the node that made the attempt.
     pub node: String,
-    /// The value of its `xcron-generation` header.
+    /// The value of the attempt's `xcron-generation` header.
     pub generation: u64,
-    /// The position of its result in the log of the task's group.
+    /// The index of the attempt's result in the Raft log of the task's group.
     pub log_index: u64,
-    /// The target's response, if `callback.capture` kept it. A task keeps those of its newest 20 attempts.
+    /// The target's response, if `callback.capture` kept it. A task keeps the responses of its newest 20 attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response: Option<AttemptResponse>,
     /// Why there was no response, if `callback.capture` kept it.
@@ -103,7 +103,7 @@ pub struct AttemptResponse {
     /// The first 1 KiB of the body, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
-    /// The first 1 KiB of any other body, in base64.
+    /// The first 1 KiB of the body in base64, if the body is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body_base64: Option<String>,
     /// Whether the body was longer than what is kept. Nothing is kept of a compressed body.
@@ -113,15 +113,16 @@ pub struct AttemptResponse {
 /// Why an attempt got no response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AttemptError {
-    /// The cause, in words. It requires the scope `write`.
+    /// The error message. Shown only with the scope `write`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name had none.
+    /// The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name
+    /// did not resolve.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }
 
-/// What a long job has reported. The message and the output require the scope `write`.
+/// A heartbeat or final report of a long job. The message and the output require the scope `write`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AttemptReport {
     /// When the report arrived.
@@ -139,7 +140,7 @@ pub struct AttemptReport {
     pub output: Option<String>,
 }
 
-// JSON has no NaN.
+// `Eq` holds despite the `f64` field, because JSON cannot represent NaN.
 impl Eq for AttemptReport {}
 
 named_enum! {
@@ -271,12 +272,13 @@ pub struct RefusedFire {
     pub fire: FireRef,
     /// The problem code.
     pub code: Code,
-    /// What went wrong.
+    /// Why the request was refused for this run.
     pub detail: String,
 }
 
 impl Attempt {
-    /// The text that says most about what happened: the job's message and last line of output, else the response's body, else the error.
+    /// Returns the most informative text about the attempt: the job's message and last line of output, or else the
+    /// response's body, or else the error.
     pub fn summary(&self) -> String {
         let report = self.report.iter().flat_map(|report| {
             [

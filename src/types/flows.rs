@@ -51,22 +51,23 @@ pub struct PauseFlow {
 /// The flows of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowList {
-    /// Sorted by name.
+    /// The flows, sorted by name.
     pub flows: Vec<Flow>,
 }
 
 /// A set of callbacks that share limits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Flow {
-    /// The `flow` of its tasks, or the target of tasks that have none.
+    /// The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that
+    /// field.
     pub name: String,
-    /// Its rate limit, such as `100/s`.
+    /// The flow's rate limit, such as `100/s`.
     pub rate: Option<String>,
-    /// Its limit on concurrent callbacks.
+    /// The flow's limit on concurrent callbacks.
     pub concurrency: Option<u32>,
-    /// Null unless the flow is paused.
+    /// When and why the flow was paused. Null if it is not paused.
     pub paused: Option<FlowPause>,
-    /// Only in a list with `activity=true`.
+    /// The flow's current load. Present only in a list with `activity=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub activity: Option<FlowActivity>,
 }
@@ -74,7 +75,7 @@ pub struct Flow {
 /// When and why a flow was paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowPause {
-    /// When it was paused.
+    /// When the flow was paused.
     pub at: Timestamp,
     /// The reason. Empty if none was given.
     pub note: String,
@@ -89,8 +90,8 @@ pub struct FlowActivity {
     pub in_flight: u64,
     /// The number of queued runs. From a few hundred on, this is a lower bound.
     pub waiting: u64,
-    /// `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does not respond,
-    /// and gets only probes.
+    /// The state of the circuit breaker. `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no
+    /// response. `open`: the target does not respond, and gets only probes.
     pub breaker: String,
     /// Whether the latest attempt on any node failed.
     pub failing: bool,

@@ -31,7 +31,7 @@ pub struct Forecast {
     pub busiest: Vec<BusyMinute>,
     /// The targets with the most runs.
     pub targets: Vec<TargetForecast>,
-    /// The largest bursts of these targets, earliest first, and when they will end.
+    /// The largest bursts for the entries of `targets`, earliest first, with their expected ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bursts: Vec<Burst>,
     /// The groups whose runs are not counted.
@@ -51,9 +51,9 @@ pub struct BusyMinute {
 /// The forecast for one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TargetForecast {
-    /// The namespace of its tasks.
+    /// The namespace of the tasks that call this target.
     pub namespace: String,
-    /// Its scheme, host and port, or the `flow` of tasks that have one.
+    /// The callback's scheme, host and port, or the `flow` of tasks that have one.
     pub target: String,
     /// The total number of runs.
     pub fires: u64,
@@ -64,30 +64,30 @@ pub struct TargetForecast {
 /// Runs of one flow that are due faster than they can be sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Burst {
-    /// The second in which its first runs are due.
+    /// The second in which the burst's first runs are due.
     pub at: Timestamp,
-    /// The namespace of its tasks.
+    /// The namespace of the burst's tasks.
     pub namespace: String,
-    /// Their scheme, host and port, or their `flow`.
+    /// The callback's scheme, host and port, or the `flow` of tasks that have one.
     pub target: String,
     /// The number of runs.
     pub fires: u64,
-    /// Whether that number is an estimate.
+    /// Whether `fires` is an estimate.
     pub estimated: bool,
     /// When the last run is expected to start, if none fails. Absent if the flow is paused, or has no rate and its target's speed
     /// has not been measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ends_at: Option<Timestamp>,
-    /// What decides how long it takes. Absent if that is unknown.
+    /// The bottleneck that determines how long the burst takes. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limited_by: Option<BurstLimit>,
-    /// All of this in a sentence.
+    /// A one-sentence summary of the burst.
     pub text: String,
 }
 
 named_enum! {
-    /// What decides how long a burst takes. `rate`, `concurrency` and `pause` are those of its flow, `quota` is that of its
-    /// namespace, and `target` is the measured speed of the receiver.
+    /// The bottleneck of a burst. `rate`, `concurrency` and `pause` are settings of the flow, `quota` is the
+    /// namespace's quota, and `target` is the measured speed of the receiver.
     pub enum BurstLimit {
         /// The flow's rate.
         Rate = "rate",

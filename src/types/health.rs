@@ -10,7 +10,7 @@ use crate::named_enum;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct HealthReport {
-    /// The verdict on all findings.
+    /// The overall status, which follows from the most severe finding.
     pub status: HealthStatus,
     /// The only namespace that the report covers. Omitted if it covers the whole cluster.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -19,7 +19,7 @@ pub struct HealthReport {
     pub overdue: u64,
     /// The number of open failures, including those whose tasks have expired.
     pub open_failures: u64,
-    /// The most severe first. Recurring tasks come before one-shots.
+    /// The findings, most severe first. Recurring tasks come before one-shots.
     pub findings: Vec<HealthFinding>,
 }
 
@@ -47,7 +47,7 @@ impl HealthReport {
 }
 
 named_enum! {
-    /// `ok` only if everything could be read and nothing but notes was found.
+    /// The overall status of a health report. `ok` only if everything could be read and nothing but notes was found.
     #[non_exhaustive]
     pub enum HealthStatus {
         /// Everything could be read, and nothing needs attention.
@@ -94,7 +94,7 @@ named_enum! {
         ExpiredFailures = "expired_failures",
         /// Runs that wait for their next attempt, and are not overdue yet.
         Retrying = "retrying",
-        /// A problem of `GET /v1/cluster`.
+        /// One of the `problems` that `GET /v1/cluster` lists.
         Cluster = "cluster",
         /// A problem that only one node knows of, such as its certificate.
         Node = "node",
@@ -120,7 +120,7 @@ named_enum! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct HealthFinding {
-    /// What the finding is about.
+    /// The kind of problem.
     pub kind: FindingKind,
     /// How urgent the finding is.
     pub severity: FindingSeverity,
@@ -129,10 +129,10 @@ pub struct HealthFinding {
     /// The command that fixes the problem, or that shows what to decide.
     #[serde(default, skip_serializing_if = "is_default")]
     pub command: Option<String>,
-    /// Omitted for a finding about the whole cluster.
+    /// The affected namespace. Omitted for a finding about the whole cluster.
     #[serde(default, skip_serializing_if = "is_default")]
     pub namespace: Option<String>,
-    /// The task's id. The work of tasks that are not listed one by one is counted in a finding without `task`.
+    /// The affected task's id. Tasks that are not listed individually are summed up in a finding without `task`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub task: Option<String>,
     /// Whether the task is recurring.
@@ -141,19 +141,19 @@ pub struct HealthFinding {
     /// The name of the channel, calendar, flow or node, or the key of a transactional timer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub name: Option<String>,
-    /// The number of runs or periods.
+    /// The number of affected runs or periods.
     #[serde(default, skip_serializing_if = "is_default")]
     pub count: u64,
-    /// The labels of the 8 oldest of these periods.
+    /// The labels of the 8 oldest affected periods.
     #[serde(default, skip_serializing_if = "is_default")]
     pub periods: Vec<String>,
-    /// The `webhook-id` of the oldest of these runs.
+    /// The `webhook-id` of the oldest affected run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fire_id: Option<String>,
-    /// When the oldest of these runs was due. For a calendar, the last date that it covers, at midnight UTC.
+    /// When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<Timestamp>,
-    /// What holds up the oldest of these runs, such as `retrying`, `paused` or `parent`.
+    /// Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cause: Option<String>,
     /// How the last attempt ended, such as `http_503`. For a channel, its latest error.
@@ -195,7 +195,7 @@ impl HealthFinding {
 #[schemars(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ResolveExpired {
-    /// Why their work needs no run, in up to 256 characters. The audit log keeps the note.
+    /// Why the failed work need not be run again, in up to 256 characters. The audit log keeps the note.
     pub note: String,
 }
 

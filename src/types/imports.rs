@@ -1,4 +1,5 @@
-//! What an import tells a cluster besides definitions.
+//! The requests and responses that an import uses besides task definitions: schedule positions, generations, and
+//! undoing deletes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,15 +11,15 @@ use crate::json::Timestamp;
 #[schemars(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TaskPosition {
-    /// Its next run. The schedule goes on after it.
+    /// The due time of the task's next run. The schedule continues from there.
     pub next_due_at: Timestamp,
-    /// The first restart of a debounce timer, from which `max_wait` counts.
+    /// When a debounce timer was first restarted. `max_wait` counts from this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts_since: Option<Timestamp>,
 }
 
 impl TaskPosition {
-    /// With all of its fields.
+    /// Creates a position from an exported task's values.
     pub fn new(next_due_at: Timestamp, restarts_since: Option<Timestamp>) -> Self {
         Self {
             next_due_at,
@@ -46,23 +47,24 @@ pub struct UndeleteQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"2100-01-01T08:00:00Z")]
     pub next_due_at: Option<Timestamp>,
-    /// Only if the task was deleted at or after this time.
+    /// Revive the task only if it was deleted at or after this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"2026-02-01T08:00:00Z")]
     pub deleted_since: Option<Timestamp>,
-    /// Only if the task was deleted at or before this time.
+    /// Revive the task only if it was deleted at or before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"2026-02-01T08:05:00Z")]
     pub deleted_until: Option<Timestamp>,
-    /// Only if a bulk operation deleted the task. Defaults to `false`.
+    /// Revive the task only if a bulk operation deleted it. Defaults to `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub only_bulk: Option<bool>,
-    /// Even if a second request has deleted the task too. Defaults to `false`.
+    /// Revive the task even if a second request has deleted it too. Defaults to `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub include_deleted_again: Option<bool>,
-    /// Even if the cluster has no record of the task, whatever the other parameters say. Defaults to `false`.
+    /// Revive the task even if the cluster has no record of it, regardless of the other parameters. Defaults to
+    /// `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub include_forgotten: Option<bool>,
@@ -74,7 +76,7 @@ crate::named_enum! {
     /// deleted definition is not the exported one. `forgotten`: the cluster has no record of the task.
     #[non_exhaustive]
     pub enum UndeleteResult {
-        /// The task is back, or would be without the dry run.
+        /// The task was restored or, in a dry run, would be.
         Revived = "revived",
         /// The id belongs to a task that is not deleted.
         Exists = "exists",
@@ -113,7 +115,7 @@ pub struct Undeleted {
 }
 
 impl Undeleted {
-    /// A response that has only its result.
+    /// Creates a response with this result, and all other fields empty.
     pub fn new(result: UndeleteResult) -> Self {
         Self {
             result,

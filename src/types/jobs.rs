@@ -36,7 +36,7 @@ pub struct ReportRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub progress: Option<f64>,
-    /// A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays.
+    /// A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
     pub message: Option<String>,
@@ -79,7 +79,7 @@ pub struct ClaimedReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub progress: Option<f64>,
-    /// A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays.
+    /// A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
     pub message: Option<String>,
@@ -87,7 +87,8 @@ pub struct ClaimedReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = JOB_OUTPUT_BYTES_MAX))]
     pub output: Option<String>,
-    /// A random text that is the same in all reports of one execution. The first claimant may run the job; all others are told to cancel.
+    /// A random id that is the same in all reports of one execution. The first claimant may run the job; all others are
+    /// told to cancel.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(pattern("^[A-Za-z0-9_-]{1,64}$"))]
     pub claimant: Option<String>,
@@ -125,7 +126,7 @@ pub struct ClaimResponse {
 }
 
 impl ClaimResponse {
-    /// `response`, with the fencing token of a claim that was won.
+    /// Extends `response` with the fencing token, if a claim was won.
     pub fn new(response: ReportResponse, fence: Option<u64>) -> Self {
         let ReportResponse { cancel, late } = response;
         Self { cancel, late, fence }
@@ -139,7 +140,7 @@ pub struct RunningJob {
     pub fire_id: String,
     /// When the run was due.
     pub due_at: Timestamp,
-    /// What started the run.
+    /// How the run was started.
     pub trigger: Trigger,
     /// The run's number, as in its `xcron-run` header.
     pub run: u64,

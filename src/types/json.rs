@@ -43,7 +43,7 @@ pub fn parse_optional<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Inva
     parse(if bytes.is_empty() { b"{}" } else { bytes })
 }
 
-/// Like [`parse`], for a body that is already split.
+/// Like [`parse`], for an object that has already been split into its members.
 pub fn from_members<'a, T: Deserialize<'a>>(members: JsonMembers<'a>) -> Result<T, Invalid> {
     Ok(T::deserialize(strict::Object::new(members))?)
 }
@@ -64,7 +64,7 @@ pub fn check_fields<T: DeserializeOwned>(members: &JsonMembers<'_>, parent: Opti
     Ok(())
 }
 
-/// For `skip_serializing_if`.
+/// Whether the value equals its type's default. Used with serde's `skip_serializing_if`.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,4 +1,5 @@
-//! The ledger of a task as a whole: what a write does to it, and the ledgers that have outlived their definition.
+//! Requests and responses about ledgers. A ledger records the state of each period of a task. It is retired, but kept,
+//! when the task is deleted or its `period` is removed.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,22 +7,22 @@ use serde::{Deserialize, Serialize};
 use crate::json::{Timestamp, is_default};
 use crate::periods::{ExportedLedger, PeriodUnit};
 
-/// What a write means for the periods of a task. Each list has labels, oldest first, and is omitted if it is empty.
+/// How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LedgerEffect {
-    /// The first period that the task has not opened yet.
+    /// The label of the first period that the task's schedule has not reached yet.
     pub next: String,
-    /// The past periods that will run, at the next due time or as soon as nothing holds them.
+    /// The past periods that will run, at the next due time or as soon as nothing blocks them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub would_run: Vec<String>,
     /// The past periods that will become `missed`, because they exceed `catch_up`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub missed: Vec<String>,
-    /// The periods whose work may be done already. They run only if you name them.
+    /// The periods whose work may be done already. They run only if you request them by label.
     #[serde(default, skip_serializing_if = "is_default")]
     pub in_doubt: Vec<String>,
-    /// The periods that a later `first` closes without a run.
+    /// The periods that are closed without a run, because the new `period.first` is after them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped: Vec<String>,
     /// The periods that stay unfinished after a delete or a removal of `period`.
@@ -55,7 +56,8 @@ pub struct RetiredLedger {
     pub id: String,
     /// The namespace of the task.
     pub namespace: String,
-    /// How many periods are not closed. The ledger does not expire while there are any.
+    /// The number of periods that have neither succeeded nor been resolved. The ledger does not expire while there are
+    /// any.
     pub unfinished: u64,
     #[serde(flatten)]
     pub content: LedgerContent,
@@ -72,11 +74,11 @@ impl RetiredLedger {
     }
 }
 
-/// A ledger as it moves to another cluster.
+/// A ledger (the record of a task's periods) in the form used to export and import it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LedgerContent {
-    /// The length of its periods.
+    /// The length of each period.
     pub unit: PeriodUnit,
     /// The state of each period.
     pub ledger: ExportedLedger,
@@ -94,7 +96,7 @@ impl LedgerContent {
 pub struct LedgerPage {
     /// The ledgers, in no particular order.
     pub ledgers: Vec<RetiredLedger>,
-    /// Null on the last page.
+    /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
 }
 
@@ -115,6 +117,6 @@ impl crate::common::Page for LedgerPage {
 #[non_exhaustive]
 #[schemars(deny_unknown_fields)]
 pub struct PurgeLedger {
-    /// Why it is no longer needed, for the audit log, in up to 256 characters.
+    /// Why the ledger is no longer needed, in up to 256 characters. The audit log keeps the note.
     pub note: String,
 }

@@ -1,5 +1,5 @@
-//! What the server, the client, the command line and the dashboard share: ids, limits, the requests and responses of the API, and
-//! the signatures of callbacks.
+//! The types that the server, the client, the command line and the dashboard share: ids, limits, the requests and
+//! responses of the API, and the signatures of callbacks.
 
 pub mod alerts;
 mod as_text;

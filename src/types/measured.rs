@@ -1,4 +1,5 @@
-//! Flows and namespaces together with what the nodes have measured of them. Decode the responses of their routes as these types to get it.
+//! Flows and namespaces, extended with the nodes' measurements. To read the extra fields, decode the responses of
+//! `/v1/flows` and `/v1/namespaces` as these types.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::flows::Flow;
 use crate::namespaces::NamespaceStatus;
 
-/// What the nodes have learned of a flow's target. Each value is the lowest of any node.
-// Sent between nodes: frozen.
+/// The limits that the nodes have inferred from the responses of a flow's target. Each value is the lowest of any node.
+// This struct is sent between nodes, so its format is frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LearnedLimits {
@@ -33,7 +34,8 @@ impl LearnedLimits {
 pub struct MeasuredFlow {
     #[serde(flatten)]
     pub flow: Flow,
-    /// Only in a list with `activity=true`, for a target that has responded recently.
+    /// The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target that
+    /// has responded recently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub learned: Option<LearnedLimits>,
 }
@@ -56,7 +58,7 @@ impl std::ops::Deref for MeasuredFlow {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "FlowList")]
 pub struct MeasuredFlows {
-    /// Sorted by name.
+    /// The flows, sorted by name.
     pub flows: Vec<MeasuredFlow>,
 }
 
@@ -67,10 +69,11 @@ pub struct MeasuredFlows {
 pub struct MeasuredNamespace {
     #[serde(flatten)]
     pub status: NamespaceStatus,
-    /// The size of its kept responses and job output. Omitted in lists, and while a group has no leader.
+    /// The size of the namespace's stored responses and job output. Omitted in lists, and while a group has no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_bytes: Option<u64>,
-    /// Beyond this size, the oldest are dropped: the setting `fire.output_bytes_max`. Omitted in lists.
+    /// The limit on `output_bytes`, from the setting `fire.output_bytes_max`. Beyond it, the oldest output is dropped.
+    /// Omitted in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_bytes_max: Option<u64>,
 }
@@ -89,6 +92,6 @@ impl From<NamespaceStatus> for MeasuredNamespace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "NamespaceList")]
 pub struct MeasuredNamespaces {
-    /// Sorted by name.
+    /// The namespaces, sorted by name.
     pub namespaces: Vec<MeasuredNamespace>,
 }

@@ -23,7 +23,7 @@ pub struct SetQuota {
     /// The maximum size of a task, including its URL, headers and body.
     pub task_bytes: Option<Bounded<1, TASK_BYTES_MAX>>,
     /// The maximum number of attempts started per second.
-    // Release 0.1.0 rejects this field and the next, even as null.
+    // This field and the next are omitted when unset, because release 0.1.0 rejects them even as null.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts_per_second: Option<Bounded<1, COUNT_MAX>>,
     /// The maximum number of concurrent callbacks.
@@ -51,20 +51,20 @@ pub struct Quota {
 pub struct NamespaceStatus {
     /// The namespace's name.
     pub name: String,
-    /// Its own limits.
+    /// The limits that were set for this namespace itself.
     pub quota: Quota,
-    /// The limits in effect: its own, and the default quota for the rest. Release 0.1.0 omits it.
+    /// The limits in effect: `quota`, with unset limits taken from the default quota. Release 0.1.0 omits this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effective: Option<Quota>,
     /// The number of pending tasks, about a second ago. Null unless a quota limits them.
     pub pending: Option<u64>,
-    /// Its alert channels that are failing, in words. The wording may change.
+    /// Descriptions of the namespace's failing alert channels. The wording may change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
 }
 
 impl NamespaceStatus {
-    /// The limits in effect, on any release.
+    /// Returns the limits in effect. Falls back to `quota` for release 0.1.0, which does not send `effective`.
     pub fn limits(&self) -> Quota {
         self.effective.unwrap_or(self.quota)
     }
@@ -73,7 +73,7 @@ impl NamespaceStatus {
 /// The namespaces that have a quota or a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamespaceList {
-    /// Sorted by name.
+    /// The namespaces, sorted by name.
     pub namespaces: Vec<NamespaceStatus>,
 }
 

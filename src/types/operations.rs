@@ -10,13 +10,13 @@ use crate::problem::Code;
 use crate::tasks::Filter;
 
 /// Applies an action to every task that matches a filter. Send it with `dry_run` first, then with that response's `confirm`.
-// A node reads the filter as `RawJson`, because the operation shows it as it was sent.
+// The filter's type is generic so that a node can read it as `RawJson`, and later show it exactly as it was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BulkRequest", deny_unknown_fields)]
 pub struct BulkRequest<F = Filter> {
     /// The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task.
     pub filter: F,
-    /// What to do with each task.
+    /// The action to apply to each task.
     pub action: BulkAction,
     /// For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,15 +48,15 @@ impl<F> BulkRequest<F> {
 }
 
 named_enum! {
-    /// What a bulk operation does with each task.
+    /// The action that a bulk operation applies to each task.
     pub enum BulkAction {
-        /// Pause it.
+        /// Pause the task.
         Pause = "pause",
-        /// Resume it.
+        /// Resume the task.
         Resume = "resume",
-        /// Delete it.
+        /// Delete the task.
         Delete = "delete",
-        /// Run it now.
+        /// Run the task now.
         Run = "run",
         _ => Unknown,
     }
@@ -82,19 +82,19 @@ pub struct BulkPreview {
 pub struct Operation {
     /// The operation's id.
     pub id: String,
-    /// What it does with each task.
+    /// The action that is applied to each task.
     pub action: BulkAction,
     /// The filter, exactly as it was sent.
     pub filter: RawJson,
-    /// Whether it is still running, or how it ended.
+    /// Whether the operation is still running, or how it ended.
     pub status: OperationStatus,
-    /// When it started.
+    /// When the operation started.
     pub started_at: Timestamp,
-    /// When it ended; null while it is running.
+    /// When the operation ended; null while it is running.
     pub ended_at: Option<Timestamp>,
     /// The number of tasks for which the action succeeded.
     pub done: u64,
-    /// The number of tasks for which it failed.
+    /// The number of tasks for which the action failed.
     pub refused: u64,
     /// The first 10 failures.
     pub errors: Vec<OperationError>,
@@ -106,13 +106,13 @@ pub struct Operation {
 named_enum! {
     /// `done`: every matching task was reached. `failed`: the operation gave up before the end.
     pub enum OperationStatus {
-        /// It is in progress.
+        /// The operation is in progress.
         Running = "running",
         /// Every matching task was reached.
         Done = "done",
-        /// A client cancelled it.
+        /// A client cancelled the operation.
         Cancelled = "cancelled",
-        /// It gave up before the end.
+        /// The operation gave up before it had reached every task.
         Failed = "failed",
         _ => Unknown,
     }
@@ -125,7 +125,7 @@ pub struct OperationError {
     pub id: String,
     /// The problem code.
     pub code: Code,
-    /// What went wrong.
+    /// The error message.
     pub detail: String,
 }
 

@@ -1,4 +1,5 @@
-//! Periods: the fields `period` and `needs` of a task, and the routes of its ledger.
+//! Types for periods: the days, weeks or months that a task processes once each. Covers the task fields `period` and
+//! `needs`, and the requests that list, run and resolve periods.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,17 +16,18 @@ mod fields;
 
 pub use fields::{ExportedLedger, Needs, PeriodPolicy, PeriodUnit};
 
-/// The fields of a task that [`crate::task::Definition`] lacks, since a released struct gets no new ones.
+/// A task's fields about periods. Kept out of [`crate::task::Definition`], because adding fields to a released struct
+/// would break programs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodFields {
     /// Runs the task once for each day, business day, week or month.
     #[serde(default, skip_serializing_if = "is_default")]
     pub period: Option<PeriodPolicy>,
-    /// The tasks whose periods come first. Requires `period`.
+    /// The tasks that must finish a period's dates before this task runs that period. Requires `period`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub needs: Option<Needs>,
-    /// The periods that an imported task has done. `xcron import` sets it.
+    /// The state of an imported task's periods. Set by `xcron import`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ledger: Option<ExportedLedger>,
 }
@@ -41,7 +43,7 @@ impl PeriodFields {
         }
     }
 
-    /// Takes them out of the members of a request.
+    /// Removes `period`, `needs` and `ledger` from a request's JSON members, and parses them.
     pub fn take(members: &mut JsonMembers<'_>) -> Result<Self, Invalid> {
         let own: Vec<_> = members
             .0
@@ -59,57 +61,58 @@ impl PeriodFields {
 pub type WithPeriod<T> = Widened<T, PeriodFields>;
 
 named_enum! {
-    /// `waiting`, `running`; `failed` and `missed`, which are open; `succeeded` and `resolved`, which are closed.
+    /// The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need
+    /// attention. `succeeded` and `resolved` are closed.
     pub enum PeriodState {
-        /// It waits for its end, a due time, a parent or another period.
+        /// The period cannot run yet: it waits for its own end, a due time, a task in `needs` or another period.
         Waiting = "waiting",
-        /// Its run has begun, and has no outcome.
+        /// The period's run has begun, and has no outcome yet.
         Running = "running",
-        /// Its run has failed or was cancelled.
+        /// The period's run failed or was cancelled.
         Failed = "failed",
-        /// It has had no run.
+        /// The period was passed over without a run.
         Missed = "missed",
-        /// Its run was delivered.
+        /// The period's run succeeded.
         Succeeded = "succeeded",
-        /// A person has closed it.
+        /// A person closed the period without a successful run.
         Resolved = "resolved",
         _ => Unknown,
     }
 }
 
-/// One period of a task. A closed one has its details while it is among the newest 400.
+/// One period of a task. Only the newest 400 closed periods keep their times and notes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodStatus {
-    /// Its label, such as `2027-03-02`.
+    /// The period's label, such as `2027-03-02`.
     pub period: String,
-    /// Its state.
+    /// The period's state.
     pub state: PeriodState,
-    /// The `webhook-id` of its latest round.
+    /// The `webhook-id` of the period's latest run. Only running the period with `again` changes this id.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fire_id: Option<String>,
-    /// When it begins.
+    /// The start of the time span that the period covers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start: Option<Timestamp>,
-    /// When it ends, exclusively.
+    /// The end of the time span that the period covers, exclusive.
     #[serde(default, skip_serializing_if = "is_default")]
     pub end: Option<Timestamp>,
-    /// When it has failed or was closed.
+    /// When the period failed or was closed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ended_at: Option<Timestamp>,
-    /// Why it has failed.
+    /// Why the period failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reason: Option<String>,
-    /// Its work may have been done, in part or in full.
+    /// Whether the period's work may already have been done, in part or in full.
     #[serde(default, skip_serializing_if = "is_default")]
     pub in_doubt: bool,
-    /// The time of its next attempt, if the last one has failed.
+    /// When the next attempt starts, if the last attempt failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retry_at: Option<Timestamp>,
-    /// What it waits for.
+    /// Why the period cannot run yet.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waits_for: Option<PeriodWait>,
-    /// What the person wrote who has resolved it or run it, or why xcron has not run it.
+    /// The note of the person who resolved or ran the period, or xcron's reason for not running it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub note: String,
 }
@@ -136,23 +139,24 @@ impl PeriodStatus {
     }
 }
 
-/// What a period waits for.
+/// Why a period cannot run yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodWait {
-    /// `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn`,
-    /// or `definition` (the task is deleted or has no `period`).
+    /// The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next
+    /// one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or has no
+    /// `period`).
     pub cause: String,
-    /// The parent's id, once it has been asked.
+    /// The id of the task in `needs` that blocks the period. Omitted until xcron has checked that task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub task: Option<String>,
-    /// The period that is in the way. Omitted for a parent that is deleted, is unreachable or has no `period`.
+    /// The label of the blocking period. Omitted for a parent task that is deleted, is unreachable or has no `period`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub period: Option<String>,
 }
 
 impl PeriodWait {
-    /// Completes "It is waiting for".
+    /// Returns a phrase that completes the sentence "It is waiting for ...".
     pub fn phrase(&self, language: Language) -> String {
         match (self.cause.as_str(), &self.task, &self.period) {
             (_, Some(task), Some(period)) => language.t("task {}, period {}").with(task).with(period),
@@ -180,7 +184,7 @@ pub struct PeriodQuery {
     #[schemars(example = ["failed"])]
     #[serde(default, skip_serializing_if = "is_default")]
     pub state: Vec<PeriodState>,
-    /// The most periods on a page, up to 1,000. Default: 50.
+    /// The maximum number of periods on a page, up to 1,000. Default: 50.
     #[schemars(example = 31)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub page_size: Option<Bounded<1, 1_000>>,
@@ -194,34 +198,34 @@ pub struct PeriodQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodList {
-    /// Newest first.
+    /// The periods, newest first.
     pub periods: Vec<PeriodStatus>,
-    /// The label of the first period that is owed.
+    /// The label of the first period that the task must process.
     pub first: String,
-    /// How many of all its periods are failed or missed.
+    /// The number of the task's failed or missed periods, across all pages.
     pub open: u64,
-    /// Null on the last page.
+    /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
 }
 
 /// Runs a task now. All fields but `identify` are for tasks with `period`.
-// Sent between nodes: frozen.
+// This struct is sent between nodes, so its format is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 #[schemars(deny_unknown_fields, rename = "RunTaskRequest")]
 pub struct RunPeriod {
-    /// Identify the new run in the response, at the cost of one more read. Defaults to `false`.
+    /// Return the new run's id and due time, at the cost of one more read. Defaults to `false`.
     #[serde(default)]
     pub identify: bool,
-    /// The period's label. Default: the oldest open period.
+    /// The label of the period to run. Default: the oldest open period.
     pub period: Option<String>,
     /// Run a closed period once more, under a new `webhook-id`. Requires `note`.
     pub again: Option<bool>,
-    /// Run a period that no due time has reached, or that has not ended.
+    /// Allow running a period that is not due yet, or has not ended.
     pub early: Option<bool>,
     /// Do not wait for the tasks in `needs`. Requires `note`.
     pub ignore_needs: Option<bool>,
-    /// Why, for the ledger and the audit log.
+    /// The reason for this run, which is stored with the period and in the audit log.
     pub note: Option<String>,
 }
 
@@ -229,11 +233,12 @@ pub struct RunPeriod {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct ResolvePeriod {
-    /// Why it needs no run, in up to 256 characters.
+    /// Why the period needs no run, in up to 256 characters.
     pub note: String,
 }
 
-/// Repeats the scheduled runs of a time range in the past, or runs the open periods that begin in it.
+/// Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods that
+/// begin in the range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields, rename = "BackfillRequest")]
 pub struct BackfillRange {
@@ -267,7 +272,7 @@ impl<'de> Deserialize<'de> for DateOrTime {
     }
 }
 
-/// The further fields of the response to a backfill.
+/// Additional fields of the response to a backfill.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Backfilled {
@@ -278,7 +283,7 @@ pub struct Backfilled {
     pub notes: crate::widened::Notes,
 }
 
-/// The further parameter of a list of tasks.
+/// An additional query parameter for listing tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeriodFilter {
     /// Only tasks with `period`. Defaults to `false`.
@@ -307,7 +312,7 @@ pub struct TasksWithPeriod {
     pub incomplete: Vec<crate::common::MissingGroup>,
 }
 
-/// The further field of a result notification.
+/// An additional field of the `on_result` notification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OfPeriod {
     /// The label of the run's period, if its task has `period`.

@@ -23,7 +23,7 @@ pub struct Problem {
     pub status: u16,
     /// The kind of problem. Codes are stable, but a later release may add some.
     pub code: Code,
-    /// What was wrong, and what to do. The wording may change.
+    /// A description of the problem and how to fix it. The wording may change.
     pub detail: String,
     /// `not_done`: the request had no effect. `unknown`: it may have had one.
     pub certainty: Certainty,
@@ -38,9 +38,9 @@ pub struct Problem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Certainty {
-    /// It had no effect.
+    /// The request had no effect.
     NotDone,
-    /// It may have had an effect.
+    /// The request may have had an effect.
     Unknown,
 }
 
@@ -62,14 +62,15 @@ pub enum Retry {
 pub struct FieldError {
     /// The field, as a JSON pointer such as `/callback/url`.
     pub pointer: String,
-    /// What is wrong with it.
+    /// Why the field is invalid.
     pub detail: String,
     /// The pointer of the field that was probably meant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
 
-/// What every release sends. The first one has neither `certainty` nor `retry`.
+/// A problem document as any release may send it. `certainty` and `retry` are optional, because the first release lacks
+/// them.
 #[derive(Deserialize, JsonSchema)]
 struct AnyRelease {
     #[serde(rename = "type", default)]
@@ -102,7 +103,7 @@ impl From<AnyRelease> for Problem {
 }
 
 impl Problem {
-    /// The document for a code, without `errors`.
+    /// Creates a problem document whose status, title and retry advice follow from `code`.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let status = code.status();
         Self {

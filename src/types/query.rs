@@ -60,7 +60,7 @@ pub fn parse_first<T: DeserializeOwned>(query: &str) -> Result<T, QueryError> {
 /// The names of the parameters that `T` reads.
 pub fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names = &[][..];
-    // A required parameter is missing, but serde has passed the names by then.
+    // Parsing the empty query may fail, but serde has already supplied the field names by then.
     let _ = T::deserialize(Parameters {
         query: "",
         takes_first: false,
@@ -103,7 +103,7 @@ impl de::Error for QueryError {
     }
 }
 
-/// A whole query string.
+/// A deserializer that reads a whole query string into a struct.
 struct Parameters<'q> {
     query: &'q str,
     takes_first: bool,
@@ -160,7 +160,7 @@ impl<'q> Parameter<'q> {
         }
     }
 
-    /// The only value.
+    /// Returns the parameter's value. A repeated parameter is an error, unless `takes_first` is set.
     fn text(&self) -> Result<&str, QueryError> {
         if !self.further.is_empty() && !self.takes_first {
             return Err(QueryError::named(format!("`{}` must be given only once", self.name)));
@@ -168,7 +168,8 @@ impl<'q> Parameter<'q> {
         Ok(&self.first)
     }
 
-    /// Names the parameter in an error. This wraps the whole type, which may check a value after it has read it.
+    /// Deserializes the parameter, and adds its name to any error. Doing that here also covers types that validate a
+    /// value after reading it.
     fn read<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, QueryError> {
         seed.deserialize(self).map_err(|error| {
             if error.names_parameter {
@@ -203,7 +204,7 @@ impl<'de, 'q, I: Iterator<Item = Parameter<'q>>> SeqAccess<'de> for Remaining<I>
     }
 }
 
-/// Methods that parse the value.
+/// Generates `Deserializer` methods that parse the parameter's text as a boolean or a number.
 macro_rules! parsed {
     ($($method:ident $visit:ident $expected:literal;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {

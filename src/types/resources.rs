@@ -1,4 +1,4 @@
-//! What calendars, flows, channels and alert rules have in common.
+//! Ownership and write parameters, which calendars, flows, channels and alert rules share.
 
 use std::borrow::Cow;
 
@@ -12,12 +12,13 @@ pub struct ResourceQuery {
     /// Only validate the write, and return what it would do. Defaults to `false`.
     #[schemars(example = true)]
     pub dry_run: Option<bool>,
-    /// Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+    /// Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the
+    /// owner. By default the owner is unchanged.
     #[schemars(example = &"shop")]
     pub owner: Option<String>,
 }
 
-/// A resource with its owner. Decode the responses of its routes as this type to get that.
+/// A calendar, flow, channel or alert rule with its owner. Decode a response as this type to read the owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Owned<T> {

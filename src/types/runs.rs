@@ -80,14 +80,15 @@ pub struct Run {
     pub status: RunStatus,
     /// The final result; null while the run is in progress.
     pub verdict: Option<Verdict>,
-    /// Why it has this verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a running job.
+    /// The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`.
+    /// Null for a running job.
     pub reason: Option<String>,
     /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// The `webhook-id` of its callbacks; null if there was no attempt.
+    /// The `webhook-id` of the run's callbacks; null if there was no attempt.
     pub fire_id: Option<String>,
-    /// What started the run.
+    /// How the run was started.
     pub trigger: Trigger,
     /// How many consecutive due times this entry covers. More than 1 only for skipped runs.
     pub dues: u64,
@@ -95,9 +96,9 @@ pub struct Run {
     pub attempts: u16,
     /// When the run was due.
     pub due_at: Timestamp,
-    /// When its first attempt started; null if none was recorded.
+    /// When the run's first attempt started; null if none was recorded.
     pub started_at: Option<Timestamp>,
-    /// When it got its verdict; null while it is in progress.
+    /// When the run got its verdict; null while it is in progress.
     pub ended_at: Option<Timestamp>,
     /// The time from `started_at` to `ended_at`, or until now, in milliseconds.
     pub duration_ms: Option<u64>,
@@ -130,7 +131,7 @@ impl Page for RunPage {
     }
 }
 
-/// The period for which runs are counted.
+/// The time range for which runs are counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsQuery {
     /// The start, rounded down to a minute, and at most 7 days ago. Defaults to 24 hours before `until`.
@@ -150,13 +151,13 @@ pub struct StatsQuery {
 /// How many runs have ended with each verdict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stats {
-    /// The start of the period that was counted.
+    /// The start of the time range that was counted.
     pub since: Timestamp,
-    /// Its end.
+    /// The end of the time range that was counted.
     pub until: Timestamp,
     /// The length of a bucket.
     pub step: Duration,
-    /// The counts of the whole period.
+    /// The counts for the whole time range.
     pub total: VerdictCounts,
     /// The counts of each step, oldest first. Buckets begin at multiples of `step` since 1970 in UTC, so the first and the last may be
     /// shorter.
@@ -166,7 +167,7 @@ pub struct Stats {
     pub incomplete: Vec<MissingGroup>,
 }
 
-/// The runs that ended in one step.
+/// The counts of the runs that ended in one time bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsBucket {
     /// The start of the bucket.

@@ -16,7 +16,7 @@ mod info;
 mod list;
 
 impl Task {
-    /// Its fields besides the definition and the namespace.
+    /// The names of the response fields that a client cannot set: everything except the definition and the namespace.
     pub const READ_ONLY: [&str; 16] = [
         "id",
         "revision",
@@ -138,7 +138,7 @@ pub struct RunCounts {
 pub struct Pause {
     /// When the task was paused.
     pub at: Timestamp,
-    /// When it resumes automatically; null if it does not.
+    /// When the task resumes automatically; null if it does not.
     pub until: Option<Timestamp>,
     /// The reason for the pause. May be empty.
     pub note: String,
@@ -149,7 +149,7 @@ pub struct Pause {
 pub struct QueuedRun {
     /// When the run was due.
     pub due_at: Timestamp,
-    /// What started the run.
+    /// How the run was started.
     pub trigger: Trigger,
 }
 
@@ -206,10 +206,11 @@ pub struct WriteQuery {
     pub dry_run: Option<bool>,
 }
 
-/// The further parameters of a replace.
+/// Additional query parameters for replacing a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplaceQuery {
-    /// Create the task even if its id is reserved by a deleted one. The revision goes on counting. Defaults to `false`.
+    /// Create the task even if its id is reserved by a deleted task. The revision continues from that task's. Defaults
+    /// to `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub revive: Option<bool>,
@@ -219,7 +220,7 @@ pub struct ReplaceQuery {
     pub restart: Option<bool>,
     /// With `restart`: the task is due at most this long after the first restart since its last run, such as `1h`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    // It has no example, because it is invalid without `restart`.
+    // This parameter has no example, because it is invalid without `restart`.
     #[schemars(extend("examples" = []))]
     pub max_wait: Option<Duration>,
 }
@@ -240,8 +241,8 @@ pub struct WriteResponse {
     /// Dry run only: the next runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<ScheduledRun>>,
-    /// When the burst that the task has joined will end, if that takes a second or more. In a dry run, also how upcoming clock
-    /// changes affect the schedule.
+    /// Remarks on the write. If the task is due in a burst that takes a second or more to send, a note says when the
+    /// burst will end. A dry run also notes how upcoming clock changes affect the schedule.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// In a dry run of a task with placeholders: the request of its next run.
@@ -290,7 +291,7 @@ impl From<Explanation> for WriteResponse {
 pub struct TaskRevision {
     /// The task's id.
     pub id: String,
-    /// The version of its definition, starting at 1.
+    /// The version of the task's definition, starting at 1.
     pub revision: u32,
 }
 
@@ -299,39 +300,39 @@ pub struct TaskRevision {
 pub struct TaskDeleted {
     /// Always `true`.
     pub deleted: bool,
-    /// Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with
-    /// release 0.1.0: treat that as `maybe`.
+    /// Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
+    /// compatible with release 0.1.0: treat that as `maybe`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fired: Option<Fired>,
 }
 
 named_enum! {
-    /// Whether the callback of a deleted task was sent: that of its latest run that was due, or of its next run if none was.
-    /// `no`: no request has left, and none ever will. `yes`: a response was recorded, whatever its status.
-    /// `maybe`: a request may have left, and may still arrive.
+    /// Whether a deleted task's callback was sent. Refers to the latest run that was due, or to the next run if none
+    /// was. `no`: no request was sent, and none ever will be. `yes`: a response was recorded, whatever its status.
+    /// `maybe`: a request may have been sent, and may still arrive.
     pub enum Fired {
-        /// No request has left, and none ever will.
+        /// No request was sent, and none ever will be.
         No = "no",
         /// A response was recorded, whatever its status.
         Yes = "yes",
-        /// A request may have left, and may still arrive.
+        /// A request may have been sent, and may still arrive.
         Maybe = "maybe",
     }
 }
 
-/// What is known of a deleted task until its id is free again.
+/// The record of a deleted task, which is kept until the task's id can be reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct TaskDeletion {
-    /// When it was deleted.
+    /// When the task was deleted.
     pub deleted_at: Timestamp,
-    /// Whether its callback came before the delete. Absent if release 0.1.0 has deleted it.
+    /// Whether the callback was sent before the delete. Absent if release 0.1.0 deleted the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Fired>,
 }
 
 impl TaskDeletion {
-    /// With all of its fields.
+    /// Creates the record of a delete.
     pub fn new(deleted_at: Timestamp, fired: Option<Fired>) -> Self {
         Self { deleted_at, fired }
     }

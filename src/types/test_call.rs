@@ -37,7 +37,7 @@ pub struct TestCallResult {
     pub cause: Option<String>,
     /// Whether any part of the request may have left the node.
     pub sent: bool,
-    /// How long it took, in milliseconds.
+    /// How long the attempt took, in milliseconds.
     pub took_ms: u64,
     /// The target's response.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! Keeps users' text from acting as anything else: in a terminal, in the log, and in a shell.
+//! Escapes and formats users' text, so that a terminal, a log or a shell cannot interpret it as commands.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -37,13 +37,13 @@ pub fn escaped_except<'t>(text: &'t str, kept: &[char]) -> Cow<'t, str> {
     Cow::Owned(escaped)
 }
 
-/// JSON of the same meaning, on one line and without [control characters](is_control).
+/// Rewrites JSON on one line and escapes its [control characters](is_control), without changing its value.
 pub fn escaped_json(json: &str) -> String {
     escaped_except(json, &JSON_BLANKS).replace(JSON_BLANKS, " ")
 }
 
-/// One word of a POSIX shell that expands to exactly this text, and has no [control character](is_control) itself. No word can
-/// expand to a zero byte.
+/// Quotes text as one POSIX shell word that contains no raw [control character](is_control). A zero byte cannot be
+/// represented.
 pub fn shell_word(text: &str) -> String {
     if !text.contains(is_control) {
         return format!("'{}'", text.replace('\'', r"'\''"));
@@ -66,13 +66,13 @@ pub fn shell_word(text: &str) -> String {
     word + "')\"" + &r"$'\n'".repeat(text.len() - start.len())
 }
 
-/// The last line that is not blank: where a command says why it has failed.
+/// Returns the last line that is not blank, which is usually where a command prints why it failed.
 pub fn last_line(output: &str) -> &str {
     output.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default()
 }
 
-/// The text with ASCII in place of what input methods and word processors put there: full-width forms, and other spaces. Invisible
-/// characters are dropped.
+/// Replaces full-width forms and Unicode spaces with ASCII, and drops invisible characters. Input methods and word
+/// processors insert these.
 pub fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(text);
@@ -86,13 +86,13 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     text.chars().filter_map(ascii).collect()
 }
 
-/// A number of things: `1 task`, `2,000 tasks`.
+/// Formats a count with its noun: `1 task`, `2,000 tasks`.
 pub fn counted(count: u64, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {what}{plural}", thousands(count))
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats a number with thousands separators, such as `1,234,567`.
 pub fn thousands(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);

@@ -1,5 +1,5 @@
-//! The one reader of text files, in the forms that editors and spreadsheets save: UTF-8 with or without a byte order mark (BOM), or
-//! UTF-16, with any line ends.
+//! Reads text files in the forms that editors and spreadsheets save: UTF-8 with or without a byte order mark (BOM), or
+//! UTF-16, with any line endings.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read};
@@ -9,13 +9,13 @@ use crate::limits::TEXT_FILE_BYTES_MAX;
 
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Where a file may have comments. They may be in any encoding, because nothing reads them.
+/// The comment syntax of a file. Invalid UTF-8 is tolerated inside comments, because nothing reads them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comments {
     None,
     /// Lines that begin with `#`.
     Lines,
-    /// Also the rest of a line, from a `#` after a space and outside quotes.
+    /// Whole-line comments, and trailing comments that start at a `#` after a space and outside quotes.
     Trailing,
 }
 
@@ -40,7 +40,7 @@ pub fn bytes_at(path: &Path) -> io::Result<Vec<u8>> {
     bytes_of(File::open(path)?)
 }
 
-/// Reads to the end, unless there is more than any text file has.
+/// Reads all of `input`. Fails if it exceeds `TEXT_FILE_BYTES_MAX`.
 pub fn bytes_of(input: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if input.take(TEXT_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > TEXT_FILE_BYTES_MAX {
@@ -50,7 +50,7 @@ pub fn bytes_of(input: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text, with a line feed for each line end.
+/// Decodes UTF-8 or UTF-16 text, and converts every line ending to a line feed.
 pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
     let mut text = String::with_capacity(bytes.len());
     for (number, line) in (1..).zip(lines(&as_utf8(bytes))) {
@@ -66,12 +66,13 @@ pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
     Ok(text)
 }
 
-/// [`decode`] for a parser that has its own messages for binary files, such as one of PEM.
+/// Like [`decode`], but returns the bytes unchanged if they are not text. For parsers with their own errors for binary
+/// input, such as a PEM parser.
 pub fn as_text_if_possible(bytes: Vec<u8>) -> Vec<u8> {
     decode(&bytes, Comments::Trailing).map_or(bytes, String::into_bytes)
 }
 
-/// The text with its line ends as they are.
+/// Like [`decode`], but keeps the original line endings.
 pub fn decode_exact(bytes: &[u8]) -> Result<String, NotText> {
     decode(bytes, Comments::None)?;
     Ok(String::from_utf8_lossy(&as_utf8(bytes)).into_owned())
@@ -98,12 +99,13 @@ impl Comments {
 
 fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut previous = 0;
-    // The LF of a CRLF is left at the start of the next line.
+    // A CRLF is split at its CR, so the LF must be stripped from the start of the next line.
     let is_end = move |byte: &u8| std::mem::replace(&mut previous, *byte) != b'\r' && *byte == b'\n' || *byte == b'\r';
     bytes.split(is_end).map(|line| line.strip_prefix(b"\n").unwrap_or(line))
 }
 
-/// Reads a code unit, if a file that begins like this is UTF-16. Without a BOM, its first character must be ASCII.
+/// Detects UTF-16 from a file's first bytes, and returns the function that decodes a code unit in its byte order.
+/// Without a BOM, detection requires an ASCII first character.
 fn utf16_unit(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match start {
         [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
@@ -116,7 +118,8 @@ pub fn is_utf16(start: &[u8]) -> bool {
     utf16_unit(start).is_some()
 }
 
-/// Without a BOM. Damaged UTF-16 becomes a byte that is not UTF-8 either.
+/// Converts a file to UTF-8 without a BOM. Invalid UTF-16 becomes the byte 0xff, so that UTF-8 validation rejects it
+/// later.
 fn as_utf8(bytes: &[u8]) -> Vec<u8> {
     let mut utf8 = utf16_unit(bytes).map_or_else(|| bytes.to_vec(), |unit| transcoded(bytes, unit));
     if utf8.starts_with(BYTE_ORDER_MARK) {
@@ -137,7 +140,8 @@ fn transcoded(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
     utf8
 }
 
-/// Reads a file of any length as UTF-8. If its lines end with a lone CR, they end with a line feed here. The caller skips a BOM.
+/// Streams a UTF-8 or UTF-16 file of any length as UTF-8. Lone CR line endings become line feeds. The caller must skip
+/// any BOM.
 #[derive(Debug)]
 pub struct Utf8Stream<R> {
     input: R,
@@ -148,11 +152,12 @@ pub struct Utf8Stream<R> {
 #[derive(Clone, Copy, Debug)]
 struct StreamForm {
     unit: Option<fn([u8; 2]) -> u16>,
-    /// Decided by the first line end: later ones may be part of a value.
+    /// Whether lines end with a lone CR; `None` until known. Decided at the first line ending, because later ones may
+    /// be part of a value.
     ends_with_cr: Option<bool>,
 }
 
-/// Even, so that no code unit is split.
+/// The size of each read. Must be even, so that no UTF-16 code unit is split.
 const CHUNK_BYTES: u64 = 64 << 10;
 
 impl<R: BufRead> Utf8Stream<R> {
@@ -172,7 +177,7 @@ impl<R: BufRead> Utf8Stream<R> {
             ends_with_cr: None,
         });
         if let Some(unit) = form.unit {
-            // The second half of a surrogate pair.
+            // If the chunk ends inside a surrogate pair, read the pair's second half too.
             if chunk
                 .last_chunk()
                 .is_some_and(|last| (0xd800..0xdc00).contains(&unit(*last)))

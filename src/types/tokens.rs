@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::Namespace;
 use crate::json::{Duration, Timestamp};
 
-/// What a token may do. Each scope includes the ones before it.
-// Stored by index: append-only.
+/// The permission level of a token. Each scope includes the ones before it.
+// Variants are stored by position, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
@@ -38,7 +38,7 @@ impl Scope {
         }
     }
 
-    /// The reverse of [`Self::name`].
+    /// Returns the scope with this API name, or `None` if the name is unknown.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
@@ -66,7 +66,7 @@ pub struct NewToken {
     /// A name that says who uses the token.
     #[schemars(pattern("^[A-Za-z0-9._-]{1,64}$"))]
     pub name: String,
-    /// What the token may do.
+    /// The token's permission level.
     pub scope: Scope,
     /// Restrict the token to this namespace. Defaults to the request's namespace; without one, the token covers all namespaces and
     /// the cluster.
@@ -84,11 +84,11 @@ pub struct Token {
     /// `read`, `write`, `operate` or `admin`.
     // A string, so that a scope of a newer server can be shown.
     pub scope: String,
-    /// The namespace that it is restricted to. Null means all.
+    /// The namespace that the token is restricted to. Null means all.
     pub namespace: Option<String>,
-    /// When it was created.
+    /// When the token was created.
     pub created_at: Timestamp,
-    /// When it expires. Null means never.
+    /// When the token expires. Null means never.
     pub expires_at: Option<Timestamp>,
 }
 
@@ -97,7 +97,7 @@ pub struct Token {
 pub struct CreatedToken {
     /// The bearer token. It cannot be retrieved again.
     pub token: String,
-    /// Its name, scope and lifetime.
+    /// The token's name, scope and lifetime.
     #[serde(flatten)]
     pub details: Token,
 }
@@ -113,7 +113,7 @@ impl fmt::Debug for CreatedToken {
 /// The tokens of the cluster, or of one namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenList {
-    /// Sorted by name.
+    /// The tokens, sorted by name.
     pub tokens: Vec<Token>,
 }
 
@@ -158,7 +158,7 @@ impl Identity {
 pub struct SigningSecrets {
     /// The name that tasks use in `callback.sign_with`.
     pub name: String,
-    /// The namespace of those tasks.
+    /// The namespace of the tasks that these secrets sign.
     pub namespace: String,
     /// One secret, or two while the cluster secret is being rotated. Receivers should accept both.
     pub secrets: Vec<String>,

@@ -1,4 +1,5 @@
-//! Reads sizes, and durations for the flags and settings whose bare numbers have a fixed unit. Each error completes a sentence about the field.
+//! Parses sizes and durations for flags and settings, where a bare number has a fixed unit. Error messages are worded
+//! to follow the field's name.
 
 use crate::instant::read_duration;
 use crate::text::plain;

@@ -87,10 +87,10 @@ headers! {
     RESTORED_FROM "xcron-restored-from" "The time of the backup, if the run may have been done or deleted since.";
 }
 
-/// The header of a test call, which no run has. Its value is `true`.
+/// The header that marks a test call, with the value `true`. Real runs never have it.
 pub const TEST: &str = "xcron-test";
 
-/// How the [`ID`] of a test call begins. Unlike [`TEST`], it is signed.
+/// The prefix of a test call's [`ID`]. Unlike the [`TEST`] header, the id is covered by the signature.
 pub const TEST_ID_PREFIX: &str = "7e577e577e577e57";
 
 headers! {

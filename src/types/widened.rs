@@ -1,4 +1,4 @@
-//! Objects of the API that have more fields than their released structs, which get no new ones.
+//! Adds JSON fields to API objects without changing their released structs, where a new field would break programs.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ impl<T, F> Widened<T, F> {
     }
 }
 
-/// serde's `flatten` cannot read raw JSON.
+/// Parses the object once for each struct, because serde's `flatten` cannot read raw JSON.
 impl<'de, T: DeserializeOwned, F: DeserializeOwned> Deserialize<'de> for Widened<T, F> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = Box::<serde_json::value::RawValue>::deserialize(deserializer)?;
@@ -46,7 +46,7 @@ impl<T, F> std::ops::DerefMut for Widened<T, F> {
     }
 }
 
-/// That of `T`, to which [`widen`] adds the rest.
+/// Uses the schema of `T`. The fields of `F` are added to it separately, by [`widen`].
 impl<T: JsonSchema, F> JsonSchema for Widened<T, F> {
     fn schema_name() -> Cow<'static, str> {
         T::schema_name()
@@ -61,7 +61,8 @@ impl<T: JsonSchema, F> JsonSchema for Widened<T, F> {
     }
 }
 
-/// Adds these fields of `F` to those of the named schemas that the generator has.
+/// Copies the listed `fields` from the schema of `F` into each of the named `schemas`. Skips schemas that the generator
+/// does not have.
 pub fn widen<F: JsonSchema>(generator: &mut SchemaGenerator, schemas: &[&str], fields: &[&str]) {
     let more = F::json_schema(generator).to_value();
     for (_, schema) in generator
@@ -75,7 +76,7 @@ pub fn widen<F: JsonSchema>(generator: &mut SchemaGenerator, schemas: &[&str], f
     }
 }
 
-/// What a write has done that people often mean otherwise.
+/// Warnings about effects of a write that are often unintended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notes {
     /// Effects on runs that you may not expect, in sentences. Omitted if there are none.

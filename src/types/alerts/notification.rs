@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::json::Timestamp;
 use crate::task::Trigger;
 
-/// One message of an alert rule: a few events in full, and counts of all.
+/// One message of an alert rule. Counts all of its events, and describes a few in full.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertNotification {
-    /// The same as the `webhook-id` header.
+    /// The message's id, which is also sent as the `webhook-id` header.
     pub id: String,
     /// The namespace of the rule and its tasks.
     pub namespace: String,
@@ -19,7 +19,7 @@ pub struct AlertNotification {
     pub alert: Option<String>,
     /// When the message was composed.
     pub created_at: Timestamp,
-    /// The message as plain text, with mentions and markup disarmed.
+    /// The message as plain text, altered so that chat services do not act on mentions or markup in it.
     pub text: String,
     /// The exact number of events of each kind.
     pub totals: BTreeMap<String, u64>,
@@ -32,11 +32,11 @@ pub struct AlertNotification {
 /// The number of events that have the same kind, target and reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotifiedCount {
-    /// As in an event.
+    /// The kind of the events, such as `failed` or `late`.
     pub kind: String,
     /// The scheme, host and port of the callback.
     pub target: String,
-    /// As in an event.
+    /// The reason for the runs' outcome, such as `http_500`. Null if they have none.
     pub reason: Option<String>,
     /// The number of events.
     pub count: u64,
@@ -47,23 +47,24 @@ pub struct NotifiedCount {
 pub struct NotifiedEvent {
     /// `failed`, `overdue`, `still_overdue`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`.
     pub kind: String,
-    /// When it happened.
+    /// When the event happened.
     pub at: Timestamp,
     /// The id of the task.
     pub task: String,
-    /// The time zone of its schedule, if it has one.
+    /// The time zone of the task's schedule, if it has one.
     pub timezone: Option<String>,
-    /// The scheme, host and port of its callback.
+    /// The scheme, host and port of the task's callback.
     pub target: String,
-    /// The `webhook-id` of the run. Null for `no_success_for`, as are the next four fields.
+    /// The `webhook-id` of the run. For `no_success_for`, this field, `due_at`, `trigger`, `attempts` and `reason` are
+    /// null.
     pub fire_id: Option<String>,
     /// When the run was due.
     pub due_at: Option<Timestamp>,
-    /// What started the run.
+    /// How the run was started.
     pub trigger: Option<Trigger>,
-    /// The number of its attempts.
+    /// The number of attempts that the run has made.
     pub attempts: Option<u16>,
-    /// The reason for its outcome, such as `http_500`. Null while it has none.
+    /// The reason for the run's outcome, such as `http_500`. Null while the run has no outcome.
     pub reason: Option<String>,
     /// How many runs the event covers. More than 1 only for skipped and lost runs.
     pub runs: u64,
@@ -73,6 +74,6 @@ pub struct NotifiedEvent {
     pub elapsed_ms: Option<u64>,
     /// The start of the response, the error, or a job's message and output. It comes from the receiver: escape it before you show it.
     pub excerpt: String,
-    /// The run in the dashboard. Null if the nodes have no `public_url`.
+    /// The URL of the run's page in the dashboard. Null if the nodes have no `public_url`.
     pub link: Option<String>,
 }

@@ -10,7 +10,7 @@ use crate::json::Timestamp;
 /// The recent activity of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Activity {
-    /// When it was collected.
+    /// When these figures were collected.
     pub at: Timestamp,
     /// The number of `problems` in `GET /v1/cluster`.
     pub problems: usize,
@@ -28,7 +28,7 @@ pub struct Activity {
     pub minute: Period,
     /// The attempts of the last minute, by reason.
     pub reasons: BTreeMap<String, u64>,
-    /// Each of the last 120 whole seconds, oldest first.
+    /// Totals for each of the last 120 whole seconds, oldest first.
     pub seconds: Vec<Period>,
     /// Up to 50 namespaces with recent callbacks or flow limits, failing ones first.
     pub namespaces: Vec<ActiveNamespace>,
@@ -41,7 +41,7 @@ pub struct Activity {
 /// The tasks that are due within some time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DueSoon {
-    /// The time, in seconds from now.
+    /// The length of the time window, in seconds from now.
     pub within_secs: u64,
     /// The number of tasks.
     pub tasks: u64,
@@ -49,10 +49,10 @@ pub struct DueSoon {
     pub more: bool,
 }
 
-/// The first attempts that ended in a period, and how late they started.
+/// Statistics for one time interval: how many first attempts ended in it, and how late they had started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Period {
-    /// The start of the period, in seconds since the Unix epoch.
+    /// The start of the interval, in seconds since the Unix epoch.
     pub from_secs: u64,
     /// The number of runs.
     pub fires: u64,
@@ -82,7 +82,7 @@ pub struct NodeDisk {
 pub struct ActiveNamespace {
     /// The namespace's name.
     pub name: String,
-    /// Whether the latest attempt of any of its flows failed.
+    /// Whether the latest attempt failed in any of the namespace's flows.
     pub failing: bool,
 }
 
@@ -93,8 +93,8 @@ pub struct ClusterChange {
     pub at: Timestamp,
     /// The node's id.
     pub node: String,
-    /// The node is `alive`, is `lost`, or has `left`. It now `leads` the groups, or led them and they have `no_leader`. It was
-    /// `added` to them, or `removed`.
+    /// The kind of change. `alive`, `lost` and `left` describe the node itself. `leads`: the node now leads `groups`.
+    /// `no_leader`: it led them, and they now have no leader. `added`, `removed`: it gained or lost their replicas.
     pub change: String,
     /// The affected groups.
     pub groups: Vec<u16>,

@@ -1,4 +1,4 @@
-//! The names of nodes, and which node a name stands for.
+//! Validates node names, and resolves a name to a node id.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::status::{ClusterStatus, NodeStatus};
 use crate::limits::NODE_NAME_BYTES_MAX;
 
-/// Digits of a whole node id.
+/// The number of hexadecimal digits in a full node id.
 const ID_DIGITS: usize = 16;
 
 /// The status of a cluster, as one node sees it.
-// Programs build `ClusterStatus` and `NodeStatus` with literals, so those cannot get a field.
+// A separate type, because a new field in `ClusterStatus` or `NodeStatus` would break programs that use struct
+// literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ClusterStatus")]
 #[non_exhaustive]
 pub struct NamedStatus {
-    /// All but the names.
+    /// The cluster's status, without the node names.
     #[serde(flatten)]
     pub status: ClusterStatus,
     /// The name of each node that has one, by node id. A node that was replaced has the same name as its successor.
@@ -25,7 +26,7 @@ pub struct NamedStatus {
     pub names: BTreeMap<String, String>,
 }
 
-/// A name fits several nodes equally well.
+/// The error for a name that matches several nodes equally well.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("several nodes are named {name}; use one of their ids: {ids}")]
 #[non_exhaustive]
@@ -34,7 +35,7 @@ pub struct AmbiguousName {
     ids: String,
 }
 
-/// Whether a node may have this name. It must not be mistaken for an id, a flag or a part of a path.
+/// Whether `text` is a valid node name. The rules keep a name from being mistaken for an id, a flag or part of a path.
 pub fn is_node_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let is_id = text.len() == ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -43,18 +44,20 @@ pub fn is_node_name(text: &str) -> bool {
 }
 
 impl NamedStatus {
-    /// Adds the names of the nodes that `status` lists.
+    /// Combines a status with node names, dropping the names of nodes that `status` does not list.
     pub fn new(status: ClusterStatus, mut names: BTreeMap<String, String>) -> Self {
         names.retain(|id, _| status.nodes.iter().any(|node| node.id == *id));
         Self { status, names }
     }
 
-    /// The id of the node with this name. Among namesakes it prefers a live one, or a dead one without `prefers_alive`, and then
-    /// one that holds replicas.
+    /// Returns the id of the node with this name, or `None` if there is no such node.
+    ///
+    /// If several nodes share the name, `prefers_alive` chooses between live and dead ones. Among dead nodes, one that
+    /// still holds replicas wins. A remaining tie is an error.
     pub fn id_of(&self, name: &str, prefers_alive: bool) -> Result<Option<&str>, AmbiguousName> {
         let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
         let named = self.status.nodes.iter().filter(has_name);
-        // Two live namesakes are ambiguous whatever they hold.
+        // Two live nodes with the same name are ambiguous, even if only one holds replicas.
         let rank = |node: &NodeStatus| (node.alive == prefers_alive, node.alive || node.replicas != Some(0));
         let best = named.clone().map(rank).max();
         let ids: Vec<&str> = named
@@ -75,7 +78,8 @@ impl NamedStatus {
 mod tests {
     use super::*;
 
-    /// Nodes that are all named `web`: id, whether alive, and replicas.
+    /// Builds a status whose nodes are all named `web`. Each tuple is a node's id, whether it is alive, and its number
+    /// of replicas.
     fn namesakes(nodes: &[(&str, bool, usize)]) -> NamedStatus {
         let mut named = NamedStatus::default();
         for &(id, alive, replicas) in nodes {

@@ -21,7 +21,8 @@ pub struct NodeSettings {
     pub host: String,
     /// Each setting's value in TOML. Passwords and the watchdog's URL are replaced by `***`.
     pub settings: BTreeMap<String, String>,
-    /// The keys in `secret_file`, `header_key_file` and the `backup.key` of `xcron setup`, in the order of each file.
+    /// Fingerprints of the keys in `secret_file`, `header_key_file` and the `backup.key` of `xcron setup`, in the order
+    /// of each file.
     pub keys: BTreeMap<String, Vec<KeyFingerprint>>,
 }
 
@@ -43,8 +44,8 @@ impl NodeSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct KeyFingerprint {
-    /// Equal keys have equal ids.
+    /// The key's fingerprint. Equal keys have equal ids.
     pub id: String,
-    /// Whether the key is a text that anybody can know, such as the `BEGIN` line of a PEM file.
+    /// Whether the key is insecure because it is publicly known text, such as the `BEGIN` line of a PEM file.
     pub public: bool,
 }

@@ -19,12 +19,12 @@ pub struct StatusQuery {
 pub struct ClusterStatus {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
-    /// What is wrong, most severe first. Empty if the cluster is healthy.
+    /// The cluster's problems, most severe first. Empty if the cluster is healthy.
     #[serde(default)]
     pub problems: Vec<String>,
     /// The number of replicas that every group should have.
     pub copies_wanted: usize,
-    /// The nodes that gossip knows.
+    /// The nodes discovered through gossip.
     pub nodes: Vec<NodeStatus>,
     /// The groups that hold tasks.
     pub groups: Vec<GroupStatus>,
@@ -39,51 +39,51 @@ pub struct ClusterStatus {
 pub struct NodeStatus {
     /// The node's id, in hexadecimal.
     pub id: String,
-    /// Its address for clients.
+    /// The address at which clients reach the node.
     pub api: String,
-    /// Its address for other nodes.
+    /// The address at which other nodes reach the node.
     pub peer: String,
-    /// Its failure domain, such as a rack. Empty if not set.
+    /// The node's failure domain, such as a rack. Empty if not set.
     pub zone: String,
-    /// Its xcron version.
+    /// The xcron version that the node runs.
     pub version: String,
-    /// The commit that it was built from, if known.
+    /// The commit that the node's binary was built from, if known.
     #[serde(default)]
     pub commit: Option<String>,
-    /// The release of its time zone database, such as `2026a`.
+    /// The release of the node's time zone database, such as `2026a`.
     #[serde(default)]
     pub tzdata: Option<String>,
-    /// Whether its gossip arrives.
+    /// Whether gossip messages from the node are arriving.
     pub alive: bool,
-    /// Whether it is moving its replicas to other nodes.
+    /// Whether the node is moving its replicas to other nodes.
     pub draining: bool,
-    /// Whether it has left the cluster cleanly. It is then not alive, which is no problem.
+    /// Whether the node has left the cluster cleanly. Such a node is not `alive`, but does not count as a problem.
     #[serde(default)]
     pub left: bool,
-    /// A live node that now has its address. This node cannot come back there.
+    /// A live node that has taken over this node's address, so that this node cannot return there.
     #[serde(default)]
     pub successor: Option<String>,
-    /// How long the responding node has seen it alive or dead, in seconds.
+    /// The seconds since `alive` last changed, as seen by the responding node.
     #[serde(default)]
     pub since_secs: u64,
-    /// The number of groups that it leads.
+    /// The number of groups that the node leads.
     pub led: usize,
-    /// The number of groups with a replica on it, as their leaders report. Null while any group has no leader.
+    /// The number of groups with a replica on the node, as their leaders report. Null while any group has no leader.
     pub replicas: Option<usize>,
-    /// Whether its disk is too full to accept new tasks.
+    /// Whether the node's disk is too full to accept new tasks.
     #[serde(default)]
     pub disk_reserve: bool,
-    /// How fit it is to lead groups: `healthy`, `busy`, `returning`, `recovering`, `store_behind`, `losing_leases`,
-    /// `egress_blocked`, `disk_reserve` or `stalled`.
+    /// How fit the node is to lead groups: `healthy`, `busy`, `returning`, `recovering`, `store_behind`,
+    /// `losing_leases`, `egress_blocked`, `disk_reserve` or `stalled`.
     #[serde(default)]
     pub health: String,
-    /// Whether it has responded over TCP to the node that reports this status.
+    /// Whether this node responded over TCP to the node that reports the status.
     #[serde(default)]
     pub responds: bool,
-    /// The live nodes that it cannot reach over TCP.
+    /// The live nodes that this node cannot reach over TCP.
     #[serde(default)]
     pub unreachable: Vec<String>,
-    /// The offset of its wall clock from its peers' median, in milliseconds, as it reports it.
+    /// The offset of the node's wall clock from its peers' median, in milliseconds, as the node itself reports.
     pub clock_offset_ms: i64,
 }
 
@@ -97,7 +97,7 @@ pub struct GroupStatus {
     /// Set instead of `leader` if a live node claims the leadership in gossip but has not responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gossiped_leader: Option<String>,
-    /// Increases with every new leadership.
+    /// A counter that increases each time the group gets a new leader.
     pub generation: u64,
     /// The members that vote.
     pub voters: Vec<String>,
@@ -124,7 +124,7 @@ impl NodeStatus {
 }
 
 impl GroupStatus {
-    /// Whether neither a report nor gossip names a leader.
+    /// Whether the group has no known leader: none has responded, and no node claims the leadership in gossip.
     pub fn is_leaderless(&self) -> bool {
         self.leader.is_none() && self.gossiped_leader.is_none()
     }
@@ -149,7 +149,7 @@ impl ClusterStatus {
     /// The number of groups that have no leader, or fewer replicas or voters than the live nodes allow.
     pub fn unsettled(&self) -> usize {
         let replicas = self.eligible_nodes().min(self.copies_wanted);
-        // The number of voters is odd.
+        // Groups have an odd number of voters, so round down to an odd number.
         let voters = replicas.saturating_sub(1) | 1;
         let is_settled = |group: &&GroupStatus| {
             group.leader.is_some() && group.copies.is_some_and(|held| held >= replicas) && group.voters.len() >= voters

@@ -1,4 +1,5 @@
-//! The one reader of instants, dates and durations, in the forms that people type. Each error completes a sentence about the field.
+//! Parses instants, dates and durations in the forms that people type. Error messages are worded to follow the field's
+//! name, as in "`at` must be ...".
 
 use jiff::civil::{Date, Time};
 use jiff::{SignedDuration, Span, SpanRelativeTo};
@@ -25,12 +26,12 @@ const MONTHS: &str =
 const MONTH_NAMES: &str = "january february march april may june july august september october november december";
 const WEEKDAY_NAMES: &str = "monday tuesday wednesday thursday friday saturday sunday";
 
-/// What a text says of an instant, in milliseconds since 1970-01-01T00:00:00.
+/// A parsed date and time, in milliseconds since 1970-01-01T00:00:00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// In UTC.
+    /// A time in UTC: the text had an offset, or was Unix time.
     Absolute(u64),
-    /// On the clocks of a time zone that the text does not name.
+    /// A wall-clock time without an offset. The caller must supply the time zone.
     Local(u64),
 }
 
@@ -43,7 +44,7 @@ impl Written {
     }
 }
 
-/// Reads a date, a date and time with or without an offset, or Unix time. An instant between two milliseconds is the later one,
+/// Parses a date, a date and time with or without an offset, or Unix time. Fractions of a millisecond are rounded up,
 /// because no run may be early.
 pub fn read_instant(text: &str) -> Result<Written, &'static str> {
     let text = plain(text);
@@ -60,7 +61,8 @@ pub fn read_instant(text: &str) -> Result<Written, &'static str> {
     Ok(offset_minutes.map_or(Written::Local(ms), |_| Written::Absolute(ms)))
 }
 
-/// Reads a date whose year comes first, or whose month has its English name. Spreadsheets add the time 00:00.
+/// Parses a date that starts with the year or has an English month name. A trailing 00:00 is accepted, because
+/// spreadsheets add it.
 pub fn read_date(text: &str) -> Result<Date, &'static str> {
     let text = plain(text);
     let mut rest = Rest(text.trim());
@@ -71,7 +73,7 @@ pub fn read_date(text: &str) -> Result<Date, &'static str> {
 
 /// Reads a duration such as `90s`, `1h30m`, `1w`, `2 hours` or `P1DT12H`, in milliseconds. A day has 24 hours.
 pub fn read_duration(text: &str) -> Result<u64, &'static str> {
-    // Whole days are common, and each parser that refuses them first would allocate an error.
+    // Fast path for whole days: they are common, and each general parser that rejected them would allocate an error.
     let duration = match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
         Some(days) => SignedDuration::from_hours(i64::from(days) * 24),
         None => text.parse().or_else(|_| loose_duration(plain(text).trim()))?,
@@ -85,13 +87,13 @@ fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
     if is_number(text) {
         return Err(NO_UNIT);
     }
-    // Many tools write `1M` for a month.
+    // Reject `1M` instead of reading it as a minute, because many tools use it for a month.
     if text.strip_suffix('M').is_some_and(is_number) {
         return Err(MONTHS);
     }
     let text = text.to_ascii_lowercase();
     let (days, rest) = text.split_once('d').unwrap_or_default();
-    // The library takes no hours in clock form after the days.
+    // jiff does not accept days followed by a clock-style time, so parse the two parts separately.
     if let (Ok(days), Ok(rest)) = (days.parse::<u32>(), rest.parse::<SignedDuration>()) {
         let days = SignedDuration::from_secs(i64::from(days) * (DAY_MS / 1_000).cast_signed());
         return days
@@ -106,7 +108,7 @@ fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
     (span.to_duration(SpanRelativeTo::days_are_24_hours())).map_err(|_| NOT_A_DURATION)
 }
 
-/// The text that is not read yet.
+/// A parser's cursor, which holds the text that has not been consumed yet.
 #[derive(Clone, Copy)]
 struct Rest<'t>(&'t str);
 
@@ -117,12 +119,12 @@ impl<'t> Rest<'t> {
         digits
     }
 
-    /// Skips one of these characters, if it comes next.
+    /// Consumes the next character if it is in `any`, and returns whether it did.
     fn skip(&mut self, any: &[char]) -> bool {
         self.0.strip_prefix(any).map(|rest| self.0 = rest).is_some()
     }
 
-    /// `None` unless the whole text is a number.
+    /// Parses Unix time in seconds or milliseconds, and returns milliseconds. `None` unless the whole text is a number.
     fn unix_ms(mut self) -> Result<Option<u64>, &'static str> {
         let whole = self.digits();
         let fraction_ms = self.fraction_ms();
@@ -134,7 +136,7 @@ impl<'t> Rest<'t> {
         }
     }
 
-    /// Rounded up. `None` for a point without digits.
+    /// Parses an optional fraction of a second, rounded up to milliseconds. `None` for a decimal point without digits.
     fn fraction_ms(&mut self) -> Option<u64> {
         if !self.skip(&['.', ',']) {
             return Some(0);
@@ -245,9 +247,9 @@ impl<'t> Rest<'t> {
         }
     }
 
-    /// Reads the rest. `None` if there is none.
+    /// Parses the remaining text as an offset from UTC, in minutes. `None` if no text remains.
     fn offset_minutes(mut self) -> Result<Option<i64>, &'static str> {
-        // Java adds the zone in brackets, but the offset says it all.
+        // Java appends the zone's name in brackets. Ignore the name, because the offset already fixes the instant.
         let offset = self.0.strip_suffix(']').and_then(|rest| rest.split_once('['));
         self.0 = offset
             .filter(|(offset, _)| !offset.is_empty())

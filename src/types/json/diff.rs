@@ -1,4 +1,4 @@
-//! The differences between two JSON values. The order of members and blanks are none.
+//! Finds the differences between two JSON values, ignoring whitespace and the order of object members.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::json::{JsonMembers, RawJson};
 /// One value that a write would change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FieldChange {
-    /// Its path, such as `schedule.cron`.
+    /// The field's path, such as `schedule.cron`.
     pub field: String,
     /// The stored value; absent if there is none. A secret is `***`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -22,7 +22,8 @@ pub struct FieldChange {
     pub to: Option<RawJson>,
 }
 
-/// Sorted by field. Objects are compared member by member, and everything else as a whole.
+/// Returns the fields that differ between `old` and `new`, sorted by path. Objects are compared member by member, and
+/// other values as a whole.
 pub fn changes(old: &impl Serialize, new: &impl Serialize) -> serde_json::Result<Vec<FieldChange>> {
     let (old, new) = (
         serde_json::value::to_raw_value(old)?,

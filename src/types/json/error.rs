@@ -7,15 +7,16 @@ use serde::de::{self, Expected, Unexpected};
 use crate::json::invalid::{Fault, Invalid, misspelt};
 use crate::json::named::one_of;
 
-/// From this similarity on, a known name is suggested for an unknown one.
+/// The minimum Jaro-Winkler similarity at which a known field name is suggested for an unknown one.
 const SIMILAR: f64 = 0.75;
 
-/// The path grows while the error travels outwards, so a valid request pays nothing for it.
+/// A deserialization error with the path of the invalid field. The path is built as the error propagates, so it costs
+/// nothing for a valid request.
 #[derive(Debug, thiserror::Error)]
 #[error("{path} {complaint}")]
 pub(crate) struct Error {
     fault: Fault,
-    /// Such as `.schedule.any[0]`.
+    /// The path of the invalid field, such as `.schedule.any[0]`.
     path: String,
     complaint: String,
     /// An unknown field of the object at `path`, and the known one that it resembles.
@@ -23,7 +24,8 @@ pub(crate) struct Error {
 }
 
 impl Error {
-    /// The same error, seen from the object that has this member.
+    /// Prepends an object member's name to the error's path. A name with special characters is quoted in the message
+    /// instead.
     pub fn in_member(mut self, name: &str) -> Self {
         if is_plain(name) {
             self.path.insert_str(0, &format!(".{name}"));
@@ -33,7 +35,7 @@ impl Error {
         self
     }
 
-    /// The same error, seen from the array that has this item.
+    /// Prepends an array index to the error's path.
     pub fn in_item(mut self, index: usize) -> Self {
         self.path.insert_str(0, &format!("[{index}]"));
         self
@@ -48,7 +50,7 @@ impl Error {
     }
 }
 
-/// Whether a name cannot be mistaken for a path.
+/// Whether a name can appear unquoted in a path: it has only letters, digits, `_` and `-`.
 fn is_plain(name: &str) -> bool {
     !name.is_empty()
         && name
@@ -56,8 +58,8 @@ fn is_plain(name: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
 }
 
-/// What a visitor expects. serde describes numbers by their Rust types.
-fn wanted(expected: &dyn Expected) -> String {
+/// Describes the expected value for API users, replacing serde's Rust type names such as `u16`.
+fn describe_expected(expected: &dyn Expected) -> String {
     let expected = expected.to_string();
     match expected.as_str() {
         "u8" => "an integer from 0 to 255",
@@ -84,7 +86,7 @@ impl de::Error for Error {
     }
 
     fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::custom(format_args!("must be {}", wanted(expected)))
+        Self::custom(format_args!("must be {}", describe_expected(expected)))
     }
 
     fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {

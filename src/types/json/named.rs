@@ -1,4 +1,4 @@
-//! Enums that are written as one name.
+//! A macro for enums whose variants serialize as plain strings.
 
 /// Lists names for a message: `"a", "b" or "c"`.
 pub fn one_of(names: &[&str]) -> String {
@@ -37,7 +37,7 @@ macro_rules! named_enum {
             /// Each variant with its name, in the order of declaration.
             pub const ALL: [(&'static str, Self); [$($name),*].len()] = [$(($name, Self::$variant)),*];
 
-            /// Its name in the API.
+            /// Returns the variant's name in the API.
             pub fn name(self) -> &'static str {
                 Self::ALL.get(self as usize).map_or("unknown", |(name, _)| name)
             }

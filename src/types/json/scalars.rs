@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use crate::instant::{self, Written};
 use crate::json::strict::RAW_JSON;
 
-/// The methods of a `JsonSchema` that is written in place, without a name of its own.
+/// Generates the `JsonSchema` methods of a type whose schema is inlined instead of referenced by name.
 macro_rules! inline_schema {
     ($name:expr, $generator:pat => $schema:expr) => {
         fn inline_schema() -> bool {
@@ -120,7 +120,7 @@ impl JsonSchema for Timestamp {
 pub struct ScheduleTime(pub Written);
 
 impl ScheduleTime {
-    /// `None` for a local time.
+    /// Returns the absolute time, or `None` for a local time, which still needs a time zone.
     pub fn timestamp(self) -> Option<Timestamp> {
         self.0.absolute_ms().ok().map(Timestamp)
     }
@@ -152,7 +152,8 @@ impl FromStr for ScheduleTime {
 crate::as_text!(ScheduleTime, or a number);
 
 impl JsonSchema for ScheduleTime {
-    // A generated client keeps its date type, and writes a local time as one without an offset.
+    // Reuse the `date-time` schema, so that generated clients keep their date type. They send a local time by omitting
+    // the offset.
     inline_schema!("ScheduleTime", generator => Timestamp::json_schema(generator));
 }
 
@@ -324,7 +325,7 @@ impl<T> Patch<T> {
         }
     }
 
-    /// Sets a value that is given, and otherwise keeps the old one.
+    /// Converts `Some` to `Set`, and `None` to `Keep`.
     pub fn or_keep(value: Option<T>) -> Self {
         value.map_or(Self::Keep, Self::Set)
     }

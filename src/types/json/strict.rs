@@ -15,22 +15,24 @@ use crate::json::error::Error;
 use crate::json::invalid::Fault;
 use crate::json::object::{JsonMembers, type_of};
 
-// serde has no way to ask a deserializer for a service but the name of a newtype. Other deserializers call `visit_newtype_struct`.
-/// `visit_str` gets the JSON text of the value.
+// These newtype names request special handling from this deserializer, since serde has no other way to pass it options.
+// Other deserializers ignore the name and call `visit_newtype_struct`.
+/// Newtype name that makes the deserializer pass the value's raw JSON text to `visit_str`.
 pub const RAW_JSON: &str = "$xcron::RawJson";
-/// `visit_some` gets an object, so that its fields are still checked.
+/// Newtype name for a string or an object. An object is passed to `visit_some`, so that its fields are still checked
+/// strictly.
 pub const NAME_OR_OBJECT: &str = "$xcron::NameOrObject";
-/// An invalid string is a [`Fault::BadSchedule`].
+/// Newtype name that reports an invalid string as [`Fault::BadSchedule`].
 const SCHEDULE_TIME: &str = "$xcron::ScheduleTime";
-/// A map may repeat a key.
+/// Newtype name that allows duplicate keys in a map.
 const LAST_KEY_WINS: &str = "$xcron::LastKeyWins";
 
-/// For `deserialize_with`: a malformed time has the problem code of an invalid schedule, not that of a malformed request.
+/// For `deserialize_with`: reports a malformed time with the problem code `bad_schedule` instead of `malformed`.
 pub fn schedule_time<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     deserializer.deserialize_newtype_struct(SCHEDULE_TIME, Inner(PhantomData))
 }
 
-/// For `deserialize_with`: a map that may repeat a key.
+/// For `deserialize_with`: allows duplicate keys in a map, and keeps the last value of each.
 pub fn last_key_wins<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     deserializer.deserialize_newtype_struct(LAST_KEY_WINS, Inner(PhantomData))
 }
@@ -143,18 +145,19 @@ impl<'de> SeqAccess<'de> for Items<'de> {
     }
 }
 
-/// One value, whose syntax has been checked.
+/// A deserializer for one JSON value whose syntax has already been checked.
 #[derive(Clone, Copy)]
 struct Value<'de> {
     json: &'de str,
-    /// It belongs to a struct, where `null` counts as absent.
+    /// Whether the value is a struct field, where `null` counts as absent.
     is_field: bool,
     may_repeat_keys: bool,
 }
 
 impl<'de> Value<'de> {
-    /// The JSON text if it has the type of `empty`, which also stands in for a field that is `null`.
-    fn like(self, empty: &'static str) -> Result<&'de str, Error> {
+    /// Returns the JSON text, or an error if its type differs from that of `empty`, such as `[]`. Returns `empty` for a
+    /// struct field that is `null`.
+    fn expect_type(self, empty: &'static str) -> Result<&'de str, Error> {
         match self.json {
             "null" if self.is_field => Ok(empty),
             json if json.as_bytes().first() == empty.as_bytes().first() => Ok(json),
@@ -167,11 +170,11 @@ impl<'de> Value<'de> {
     }
 
     fn object(self) -> Result<Object<'de>, Error> {
-        decode(self.like("{}")?).map(Object::new)
+        decode(self.expect_type("{}")?).map(Object::new)
     }
 
     fn string(self) -> Result<Cow<'de, str>, Error> {
-        let json = self.like(r#""""#)?;
+        let json = self.expect_type(r#""""#)?;
         if json.contains('\\') {
             return decode(json).map(Cow::Owned);
         }
@@ -179,7 +182,7 @@ impl<'de> Value<'de> {
     }
 }
 
-/// The check of the syntax leaves only one error to find: half a surrogate pair in a string.
+/// Decodes JSON whose syntax has been checked. The only possible error is an unpaired surrogate escape in a string.
 fn decode<'de, T: Deserialize<'de>>(json: &'de str) -> Result<T, Error> {
     serde_json::from_str(json).map_err(|_| Error::custom("contains an invalid Unicode escape"))
 }
@@ -203,7 +206,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_bool(self.json == "true" || self.like("false")? != "false")
+        visitor.visit_bool(self.json == "true" || self.expect_type("false")? != "false")
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -238,7 +241,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let items: Vec<_> = decode(self.like("[]")?)?;
+        let items: Vec<_> = decode(self.expect_type("[]")?)?;
         visitor.visit_seq(Items(items.into_iter().enumerate()))
     }
 

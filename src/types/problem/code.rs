@@ -6,7 +6,7 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The columns of the table.
+/// The HTTP status and the documentation of one problem code.
 struct Row {
     status: u16,
     title: &'static str,
@@ -251,12 +251,12 @@ impl Code {
         self.row().title
     }
 
-    /// When the problem occurs. Markdown.
+    /// Explains when the problem occurs, in Markdown.
     pub fn explanation(&self) -> &'static str {
         self.row().explanation
     }
 
-    /// What a client can do about it. Markdown.
+    /// Explains how a client can fix the problem, in Markdown.
     pub fn advice(&self) -> &'static str {
         self.row().advice
     }
@@ -280,7 +280,7 @@ impl<'de> Deserialize<'de> for Code {
     }
 }
 
-/// A string and not an `enum`, because generated clients fail on a value that their `enum` lacks.
+/// The schema is a string instead of an `enum`, because generated clients would fail on codes that later releases add.
 impl JsonSchema for Code {
     fn inline_schema() -> bool {
         true

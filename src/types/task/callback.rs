@@ -139,7 +139,7 @@ object! {
     pub struct BatchingPatch {}
 }
 
-// The ordinals are stored: append only.
+// Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// Which attempts keep their response or error: those that failed, all, or none.
     #[derive(Default)]
@@ -176,7 +176,7 @@ named_enum! {
     }
 }
 
-// The ordinals are stored: append only.
+// Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// The HTTP method of a callback.
     #[derive(Default)]

@@ -5,11 +5,14 @@ pub const ID_PATTERN: &str = "^[A-Za-z0-9._:-]{1,64}$";
 /// The regular expression for the name of a namespace.
 pub const NAMESPACE_PATTERN: &str = "^[a-z0-9-]{1,32}$";
 
-/// Declares a struct whose fields may all be absent, and are not written while they have their defaults.
+/// Declares API structs whose fields may all be absent, and are not serialized while they have their defaults.
 ///
-/// With `field: Type => Patched`, the patch struct that follows has the field as `Patch<Patched>`, after its own fields. A third struct
-/// gets its own fields and then those of the first, and converts from and into it. serde's `flatten` cannot do that for a request.
-/// A fourth struct gets all fields of the third, followed by its own.
+/// Takes one, two or four structs, and copies fields between them, because request types cannot use serde's `flatten`:
+///
+/// 1. The base struct, such as `Definition`.
+/// 2. Its merge patch. After its own fields, this gets each `field: Type => Patched` of the base as `Patch<Patched>`.
+/// 3. A wider struct, such as `NewTask`: its own fields, then those of the base. Converts from and into the base.
+/// 4. A complete struct, such as `TaskSpec`: all fields of the third struct, then its own.
 macro_rules! object {
     ($(#[$meta:meta])* pub struct $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* }) => {
         #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]

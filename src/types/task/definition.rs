@@ -28,10 +28,10 @@ object! {
         labels: BTreeMap<String, String> => BTreeMap<String, Option<String>>,
         /// When the task runs. A patch replaces the schedule as a whole.
         schedule: Schedule => Schedule,
-        /// What happens to runs that were missed, for example while the cluster was down.
+        /// How to handle runs that were missed, for example while the cluster was down.
         misfire: Option<Misfire> => MisfirePatch,
-        /// What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest
-        /// one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot.
+        /// How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
+        /// `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot.
         overlap: Option<Overlap> => Overlap,
         /// The HTTP request that each run sends.
         callback: Callback => CallbackPatch,
@@ -45,7 +45,8 @@ object! {
         /// The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target.
         #[schemars(pattern(ID_PATTERN))]
         flow: Option<String> => String,
-        /// What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner.
+        /// The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
+        /// its own owner.
         #[schemars(pattern(ID_PATTERN))]
         owner: Option<String> => String,
         /// How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
@@ -71,7 +72,7 @@ object! {
         /// Create the task paused. `true` is short for `{}`.
         #[schemars(with = "Option<PauseRequest>")]
         paused: Patch<RawJson>,
-        /// How far the task had come in another cluster. `xcron import` sets it.
+        /// The progress that an imported task had made in its previous cluster. Set by `xcron import`.
         progress: Option<Progress>,
         /// If given, it must match the `namespace` query parameter.
         #[schemars(pattern(NAMESPACE_PATTERN))]
@@ -85,9 +86,9 @@ object! {
     pub struct TaskSpec {
         /// Runs the task once for each day, business day, week or month.
         period: Option<PeriodPolicy>,
-        /// The tasks whose periods come first. Requires `period`.
+        /// The tasks that must finish a period's dates before this task runs that period. Requires `period`.
         needs: Option<Needs>,
-        /// The periods that an imported task has done. `xcron import` sets it.
+        /// The state of an imported task's periods. Set by `xcron import`.
         ledger: Option<ExportedLedger>,
         /// How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is
         /// cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
@@ -96,7 +97,8 @@ object! {
     }
 }
 
-/// Reads an optional duration. A bare number gets an example, because people often mean minutes or seconds by it.
+/// Parses an optional duration string. The error for a bare number shows an example, because people often use one to
+/// mean minutes or seconds.
 fn duration_text<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let text =
         Option::<String>::deserialize(deserializer).map_err(|_| r#"must be a duration in a string, such as "15m""#);
@@ -137,11 +139,11 @@ impl NewTask {
 }
 
 object! {
-    /// What an imported task continues from.
+    /// The progress that an imported task had made in its previous cluster.
     pub struct Progress {
-        /// When the original was created. An interval without `anchor` counts from then.
+        /// When the original task was created. An interval without `anchor` counts from then.
         created_at: Option<Timestamp>,
-        /// How many of its `max_runs` it has had.
+        /// The number of runs that already count towards `max_runs`.
         runs: Option<u32>,
         /// The value of the placeholder `last_success`.
         last_success: Option<Timestamp>,
@@ -167,7 +169,7 @@ pub struct DeleteTask {
 }
 
 object! {
-    /// What happens to runs that could not start on time.
+    /// How to handle runs that could not start on time.
     pub struct Misfire {
         /// Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`.
         policy: Option<MisfirePolicy> => MisfirePolicy,
@@ -182,10 +184,10 @@ object! {
 object! {
     /// How much run history a task keeps.
     pub struct History {
-        /// How far back it reaches, up to `365d`. Default: `7d`.
+        /// How long outcomes are kept, up to `365d`. Default: `7d`.
         #[serde(rename = "for")]
         max_age: Option<Duration> => Duration,
-        /// Roughly how many outcomes it keeps, up to 10,000. Default: 1,000.
+        /// Roughly how many outcomes are kept, up to 10,000. Default: 1,000.
         #[schemars(range(min = 1, max = HISTORY_FIRES_MAX))]
         max_fires: Option<u32> => u32,
     }
@@ -194,44 +196,44 @@ object! {
     pub struct HistoryPatch {}
 }
 
-// The ordinals of these enums are stored: append only.
+// The variants of the following enums are stored by position, so add new ones only at the end.
 named_enum! {
     /// Which missed runs of a recurring task still start.
     #[derive(Default)]
     pub enum MisfirePolicy {
-        /// The latest starts, and the others are skipped.
+        /// The latest missed run starts, and the others are skipped.
         #[default]
         Latest = "latest",
-        /// All are skipped, except one that is only a few seconds late.
+        /// All missed runs are skipped, except one that is only a few seconds late.
         Skip = "skip",
-        /// All start, the oldest first.
+        /// All missed runs start, the oldest first.
         All = "all",
     }
 }
 
 named_enum! {
-    /// What happens to a run while the previous one has no outcome.
+    /// How to handle a run that is due while the previous one is unfinished.
     #[derive(Default)]
     pub enum Overlap {
-        /// It starts, alongside the retries of the previous one. Two attempts are never made at the same time.
+        /// The new run starts, alongside the retries of the previous one. Two attempts are never made at the same time.
         #[default]
         Allow = "allow",
-        /// It is skipped.
+        /// The new run is skipped.
         Skip = "skip",
-        /// It waits for the outcome. Of several, only the latest starts.
+        /// The new run waits for the previous one to end. If several are waiting, only the latest starts.
         QueueOne = "queue_one",
     }
 }
 
 impl Overlap {
-    /// The default under `/v1`: the runs of a recurring task come one after the other.
+    /// Returns the default policy of the `/v1` API: `QueueOne` for a recurring task, and `Allow` for a one-shot.
     pub fn standard(is_recurring: bool) -> Self {
         if is_recurring { Self::QueueOne } else { Self::Allow }
     }
 }
 
 named_enum! {
-    /// How often one run may reach its target.
+    /// The delivery guarantee: whether a callback may be sent more than once.
     #[derive(Default)]
     pub enum Delivery {
         /// The callback is sent again if its result is unknown, within the retry policy.

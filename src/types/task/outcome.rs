@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::Timestamp;
 use crate::named_enum;
 
-// The ordinals are stored: append only.
+// Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// The final result of a run.
     pub enum Verdict {
@@ -22,7 +22,7 @@ named_enum! {
 }
 
 named_enum! {
-    /// What started a run.
+    /// How a run was started.
     pub enum Trigger {
         /// The task's schedule.
         Schedule = "schedule",
@@ -32,7 +32,7 @@ named_enum! {
         Backfill = "backfill",
         /// A request to send a failed run again.
         Redrive = "redrive",
-        /// The outcome of another run, which `on_result` is notified of.
+        /// Another run has ended, and this run sends its outcome to `on_result`.
         Result = "result",
         _ => Unknown,
     }
@@ -41,19 +41,19 @@ named_enum! {
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcome {
-    /// The `webhook-id` of its callbacks, or `null` if there was no attempt.
+    /// The `webhook-id` of the run's callbacks, or `null` if there was no attempt.
     pub fire_id: Option<String>,
     /// When the run was due.
     pub due_at: Timestamp,
-    /// What started the run. `result` is an `on_result` notification.
+    /// How the run was started. `result` is an `on_result` notification.
     pub trigger: Trigger,
     /// How many consecutive due times this outcome covers. More than 1 only for skipped runs.
     pub dues: u64,
     /// The final result.
     pub verdict: Verdict,
-    /// Why, such as `http_200`, `timeout` or `misfire`.
+    /// The reason for the verdict, such as `http_200`, `timeout` or `misfire`.
     pub reason: String,
-    /// What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`.
+    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// The number of attempts.

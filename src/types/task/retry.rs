@@ -70,7 +70,8 @@ impl<'de, P: Deserialize<'de>> Deserialize<'de> for RetryRule<P> {
     }
 }
 
-/// Merges the union of an optional [`RetryRule`] with its `null`. Generators fail on a union in a union.
+/// Flattens the nested `anyOf` in the schema of an optional [`RetryRule`], because client generators fail on nested
+/// unions.
 pub(crate) fn flatten_union(schema: &mut Schema) {
     if let Some(Value::Array(variants)) = schema.get_mut("anyOf") {
         let inner = |variant: &Value| {

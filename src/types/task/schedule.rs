@@ -96,7 +96,7 @@ impl Schedule {
         self
     }
 
-    /// Whether it can be due more than once.
+    /// Whether the schedule can be due more than once.
     pub fn is_recurring(&self) -> bool {
         self.at.is_none() && self.after.is_none()
     }
@@ -150,18 +150,18 @@ object! {
         /// The IANA time zone of this entry. Default: that of the schedule or of its first cron expression, or `UTC`.
         #[schemars(length(max = TIMEZONE_BYTES_MAX))]
         timezone: Option<String>,
-        /// The start of an excluded period, inclusive.
+        /// The start of an excluded time range, inclusive.
         from: Option<ScheduleTime>,
-        /// The end of that period, exclusive.
+        /// The end of the excluded time range, exclusive.
         to: Option<ScheduleTime>,
     }
 }
 
 named_enum! {
-    /// Whose rules a cron expression follows.
+    /// The scheduler whose syntax a cron expression follows.
     #[derive(Default)]
     pub enum Dialect {
-        // The ordinals are stored: append only.
+        // Variants are stored by position, so add new ones only at the end.
         /// Linux crontabs, Kubernetes, GitHub Actions and Vercel.
         #[default]
         Linux = "linux",
@@ -181,7 +181,8 @@ object! {
         /// A calendar of the task's namespace.
         #[schemars(pattern(ID_PATTERN))]
         name: Option<String>,
-        /// What happens to a run on a holiday or weekend: `skip` (default), or it moves to the `next` or `previous` business day.
+        /// How to handle a run on a holiday or weekend: `skip` (default), or move it to the `next` or `previous`
+        /// business day.
         on_holiday: Option<OnHoliday>,
         /// Run on this business day of each month: 1 is the first, and -1 the last. Both day fields of `cron` must be `*`.
         #[schemars(range(min = -31, max = 31))]
@@ -190,15 +191,15 @@ object! {
 }
 
 named_enum! {
-    /// What happens to a run whose date is not a business day.
+    /// How to handle a run whose date is not a business day.
     #[derive(Default)]
     pub enum OnHoliday {
         /// There is no run.
         #[default]
         Skip = "skip",
-        /// It moves to the next business day.
+        /// The run moves to the next business day.
         Next = "next",
-        /// It moves to the previous business day.
+        /// The run moves to the previous business day.
         Previous = "previous",
     }
 }

@@ -64,7 +64,8 @@ impl TaskSpec {
         self
     }
 
-    /// Drops the fields that describe the task's state in a response, but would be instructions in a request.
+    /// Clears `id`, `namespace` and `paused`. A response uses them to describe the task, but sent back in a request
+    /// they would act as instructions.
     pub(crate) fn without_state(mut self) -> Self {
         (self.id, self.namespace, self.paused) = (None, None, Patch::Keep);
         self

@@ -15,7 +15,7 @@ pub struct EmptyRequest {}
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct RunTaskRequest {
-    /// Identify the new run in the response, at the cost of one more read. Defaults to `false`.
+    /// Return the new run's id and due time, at the cost of one more read. Defaults to `false`.
     #[serde(default, skip_serializing_if = "crate::json::is_default")]
     pub identify: bool,
 }
@@ -25,9 +25,10 @@ pub struct RunTaskRequest {
 pub struct RunTaskResponse {
     /// The task's id.
     pub id: String,
-    /// The version of its definition, starting at 1.
+    /// The version of the task's definition, starting at 1.
     pub revision: u32,
-    /// With `identify`: the new run. Absent if later runs or writes have already displaced it from the task's latest ones.
+    /// The new run, if the request set `identify`. Absent if later runs or writes have already pushed it out of the
+    /// task's recent runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<StartedRun>,
 }
@@ -35,9 +36,9 @@ pub struct RunTaskResponse {
 /// The run that a request has started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StartedRun {
-    /// The `webhook-id` of its callbacks.
+    /// The `webhook-id` of the run's callbacks.
     pub fire_id: String,
-    /// When it was due, which is when the request was applied.
+    /// The run's due time, which is when the request was applied.
     pub due_at: Timestamp,
 }
 

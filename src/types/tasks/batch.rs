@@ -14,7 +14,8 @@ pub struct BatchResponse {
 }
 
 impl BatchResponse {
-    /// Unlike `serde_json::from_slice`, it is compiled here, so an unoptimised caller is fast too.
+    /// Parses a batch response. This function is not generic, so it is compiled with this crate's optimisation level,
+    /// and stays fast for an unoptimised caller.
     pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(json)
     }
@@ -36,10 +37,11 @@ pub struct BatchResult {
     /// `true` after a successful delete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<bool>,
-    /// After a successful delete: whether it came before the callback.
+    /// After a successful delete: whether the callback was sent before the delete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fired: Option<Fired>,
-    /// When the burst that the task has joined will end, if that takes a second or more. Only some items of a burst have it.
+    /// If the task is due in a burst that takes a second or more to send, a note says when the burst will end. Only
+    /// some items of a burst have the note.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Why the item failed.

@@ -24,7 +24,7 @@ macro_rules! task_info {
                 $(#[$meta])*
                 pub $field: $type,
             )*
-            /// What the health report counts for this task.
+            /// The task's overdue work and open failures, as the health report counts them.
             #[serde(flatten)]
             pub unfinished: UnfinishedWork,
         }

@@ -71,7 +71,7 @@ pub struct Filter {
     pub due_before: Option<Timestamp>,
 }
 
-/// A bulk request may give a single label without an array.
+/// Returns the schema of `label`: an array of labels, or a single label, which a bulk request also accepts.
 fn one_or_more_labels(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"anyOf": [generator.subschema_for::<Vec<Label>>(), generator.subschema_for::<Label>()]})
 }
@@ -114,7 +114,7 @@ named_enum! {
 }
 
 impl Health {
-    /// The health of a task that a node of release 0.1.0 has returned.
+    /// The default for responses of release 0.1.0, which have no `health` field.
     pub(crate) fn unknown() -> Self {
         Self::Unknown
     }
@@ -147,10 +147,10 @@ named_enum! {
     }
 }
 
-/// What a list adds to each task.
+/// Query parameters that add details to each task in a list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListDetails {
-    /// Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks.
+    /// Include up to this many `outcomes` from each task's history. A page then has at most 100 tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 10)]
     pub outcomes: Option<Bounded<1, LISTED_OUTCOMES_MAX>>,
@@ -160,7 +160,7 @@ pub struct ListDetails {
     pub describe: Option<TextLanguage>,
 }
 
-/// How far a count goes.
+/// The query parameter that limits the work of counting tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountQuery {
     /// Stop after reading about this many tasks. Defaults to 10,000.
@@ -174,7 +174,7 @@ pub struct CountQuery {
 pub struct TaskCounts {
     /// The number of tasks.
     pub total: u64,
-    /// The same for each `health` that any of them has.
+    /// The number of matching tasks for each `health` value that occurs.
     pub health: BTreeMap<String, u64>,
     /// Whether the numbers are lower bounds, because the count stopped at its limit.
     pub more: bool,
