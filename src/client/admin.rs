@@ -36,7 +36,7 @@ impl Client {
         self.flow(Method::PUT, name, "").body(limits)
     }
 
-    /// Holds back the callbacks of a flow's tasks.
+    /// Pauses a flow. Its tasks send no callbacks until the flow is resumed.
     pub fn pause_flow(&self, name: &str, pause: &PauseFlow) -> Request<Flow> {
         self.flow(Method::POST, name, "/pause").body(pause)
     }
@@ -94,7 +94,8 @@ impl Client {
         self.request(Method::GET, "/v1/tokens")
     }
 
-    /// Creates an API token. Only this response contains its secret, so it is not retried after an unknown outcome.
+    /// Creates an API token. The token's secret appears only in this response, so the client does not retry the request
+    /// once a node may have received it.
     pub fn create_token(&self, token: &NewToken) -> Request<CreatedToken> {
         self.request(Method::POST, "/v1/tokens").body(token)
     }
@@ -132,7 +133,7 @@ impl Client {
         self.cluster().decode_as()
     }
 
-    /// Reads each node's values of the settings that must match.
+    /// Reads, from each node, the settings that must be equal across the cluster.
     pub fn cluster_settings(&self) -> Request<ClusterSettings> {
         self.request(Method::GET, "/v1/cluster/settings")
     }
@@ -147,19 +148,21 @@ impl Client {
         self.request(Method::GET, "/readyz").repeat(Repeat::Never).node_local()
     }
 
-    /// Reads the health report for the client's namespace, or without one for everything that the token may see.
+    /// Reads the health report for the client's namespace. A client without a namespace gets a report on everything
+    /// that its token may see.
     pub fn health_report(&self) -> Request<HealthReport> {
         self.scoped(Method::GET, "/v1/health")
     }
 
-    /// Closes the namespace's failures whose tasks have expired. The note says why.
+    /// Resolves the namespace's open failures whose tasks were removed at the end of their retention. `note` records
+    /// the reason.
     pub fn resolve_expired(&self, note: &str) -> Request<ExpiredResolved> {
         let mut request = ResolveExpired::default();
         note.clone_into(&mut request.note);
         self.scoped(Method::POST, "/v1/fires:resolve-expired").body(&request)
     }
 
-    /// Founds a cluster on the current node.
+    /// Initialises a new cluster, with the current node as its first member.
     pub fn init_cluster(&self) -> Request<ClusterFounded> {
         self.request(Method::POST, "/v1/cluster/init").node_local()
     }
@@ -185,7 +188,8 @@ impl Client {
         (self.request(Method::POST, "/v1/cluster/resume-firing")).repeat(Repeat::Always)
     }
 
-    /// Compares the replicas of each group. While groups are `pending`, repeat it with `.param("run", run)`.
+    /// Checks that the replicas of each group are intact and equal. While the response has `pending` groups, poll by
+    /// repeating the request with `.param("run", run)`, using the response's `run`.
     pub fn verify_cluster(&self) -> Request<Verification> {
         self.request(Method::POST, "/v1/cluster/verify")
     }
@@ -198,7 +202,8 @@ impl Client {
 
 /// Exports and backups.
 impl Client {
-    /// Exports the tasks, one on each line. Read all of them with [`lines`](Request::lines) or [`pages`](Request::pages).
+    /// Exports the tasks, one on each line. `finished` includes finished tasks. Read the whole export with
+    /// [`lines`](Request::lines) or [`pages`](Request::pages).
     ///
     /// A client without a namespace exports all namespaces.
     pub fn export(&self, finished: bool) -> Request<JsonLines> {
@@ -221,20 +226,21 @@ impl Client {
         self.request(Method::POST, "/v1/backup/complete").repeat(Repeat::Always)
     }
 
-    /// Reads the new entries of all groups, for a continuous backup.
+    /// Reads each group's log entries after the positions in `from`, for a continuous backup.
     pub fn backup_log(&self, from: &BackupLogRequest) -> Request<Bytes> {
         let request = self.request::<()>(Method::POST, "/v1/backup/log").body(from);
         request.repeat(Repeat::Always).decode_with(|body| Ok(body.clone()))
     }
 
-    /// Sends one step of a backup to a node that is waiting for a cluster.
+    /// Uploads one part of a backup to a node that belongs to no cluster yet, as one step of a restore.
     pub fn restore_cluster(&self, step: &RestoreRequest) -> Request<RestoreProgress> {
         self.request(Method::POST, "/v1/cluster/restore")
             .body(step)
             .repeat(Repeat::Always)
     }
 
-    /// Holds all runs, and refuses writes. Repeat it until no group is draining.
+    /// Freezes the cluster, so that it starts no runs and refuses writes. Repeat the request until `draining` is 0,
+    /// which means that every callback in flight has an outcome.
     pub fn freeze(&self) -> Request<FreezeStatus> {
         self.request(Method::POST, "/v1/cluster/freeze").repeat(Repeat::Always)
     }
@@ -244,7 +250,7 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
-    /// One page of the runs that would start if a hold ended now.
+    /// Lists one page of the overdue runs that would start at once if a cluster on hold resumed now.
     pub fn list_overdue(&self, from: &OverdueQuery) -> Request<OverduePage> {
         self.request(Method::GET, "/v1/cluster/overdue").query(from)
     }

@@ -27,12 +27,13 @@ impl Client {
         self.resource(Method::PUT, "channel", Some(name)).body(definition)
     }
 
-    /// Says in `changed` whether [`Self::put_channel`] would change anything.
+    /// Validates a channel without storing it. The response's `changed` says whether [`Self::put_channel`] would change
+    /// anything.
     pub fn preview_channel(&self, name: &str, definition: &ChannelDefinition) -> Request<Channel> {
         self.put_channel(name, definition).param("dry_run", true).read_only()
     }
 
-    /// Deletes a channel that no alert rule names.
+    /// Deletes a channel. Fails if an alert rule still uses the channel.
     pub fn delete_channel(&self, name: &str) -> Request<Removed> {
         self.resource(Method::DELETE, "channel", Some(name))
     }
@@ -61,17 +62,17 @@ impl Client {
         self.resource(Method::PUT, "alert", Some(name)).body(definition)
     }
 
-    /// Like [`Self::list_alerts`], with every condition.
+    /// Like [`Self::list_alerts`], but includes the conditions added after release 0.2.0, such as `lost`.
     pub fn list_alert_rules(&self) -> Request<AlertList<AlertConditions>> {
         self.list_alerts().decode_as()
     }
 
-    /// Like [`Self::get_alert`], with every condition.
+    /// Like [`Self::get_alert`], but includes the conditions added after release 0.2.0, such as `lost`.
     pub fn get_alert_rule(&self, name: &str) -> Request<AlertRule> {
         self.get_alert(name).decode_as()
     }
 
-    /// Like [`Self::put_alert`], with every condition.
+    /// Like [`Self::put_alert`], but accepts the conditions added after release 0.2.0, such as `lost`.
     pub fn put_alert_rule(&self, name: &str, definition: &AlertRuleDefinition) -> Request<AlertRule> {
         self.resource(Method::PUT, "alert", Some(name)).body(definition)
     }

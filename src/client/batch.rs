@@ -1,4 +1,4 @@
-//! Handles as much of a batch as fits into its request's timeout.
+//! Calls the handler for as many runs of a batch as can finish before xcron's request times out.
 
 use std::time::Duration;
 
@@ -8,13 +8,16 @@ use http::StatusCode;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// Shares of the timeout: by the first, a run that starts should have ended; by the second, the response leaves.
+/// Fractions of the request's timeout. A run starts only if it is expected to finish within `WORK_SHARE`. At
+/// `RESPONSE_SHARE`, the response is sent even if handlers are still running.
 const WORK_SHARE: f64 = 0.8;
 const RESPONSE_SHARE: f64 = 0.9;
-/// The longest timeout of a callback. Older nodes name none.
+/// The longest timeout that a callback can have. Assumed when an older node sends no `xcron-timeout` header.
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
-/// Whether each run is done. A handler that would hold up the response is dropped, as it would be with its connection.
+/// Handles up to `concurrency` runs at once, and returns for each run whether it succeeded.
+///
+/// Handlers that are still running when the response is due are dropped, as they would be if the connection closed.
 pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
     runs: Vec<T>,
     timeout_header: Option<&str>,
@@ -37,7 +40,7 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
             running.push(start(run).map(move |status| (index, began, status)));
             continue;
         }
-        // A receiver may run on another executor.
+        // Tokio's timer needs a Tokio runtime, and the application may use another executor.
         let ended = if named.is_some() && Handle::try_current().is_ok() {
             timeout(limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed), running.next())
                 .await

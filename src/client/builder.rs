@@ -13,7 +13,7 @@ use rustls_platform_verifier::Verifier;
 
 use crate::client::Client;
 use crate::error::{BoxError, Error, Result};
-use crate::sender::{Keys, RESPONSE_BYTES_MAX, Sender, header_value, random};
+use crate::sender::{KeyGenerator, RESPONSE_BYTES_MAX, Sender, header_value, random};
 use crate::transport::{Http, Transport};
 use xcron_types::id::Namespace;
 
@@ -27,7 +27,7 @@ pub struct Builder {
     timeout: Duration,
     retries: u32,
     response_bytes_max: usize,
-    keys: Option<Keys>,
+    keys: Option<KeyGenerator>,
     ca_file: Option<PathBuf>,
     tls: Option<ClientConfig>,
     transport: Option<Arc<dyn Transport>>,
@@ -39,7 +39,7 @@ impl Client {
         Self::builder().endpoint(endpoint).build()
     }
 
-    /// Starts with the default settings.
+    /// Returns a builder with the default settings.
     pub fn builder() -> Builder {
         Builder {
             endpoints: Vec::new(),
@@ -48,7 +48,9 @@ impl Client {
             timeout: Duration::from_secs(10),
             retries: 4,
             response_bytes_max: RESPONSE_BYTES_MAX,
-            keys: Some(Keys(Arc::new(|| format!("{:032x}", u128::from_be_bytes(random()))))),
+            keys: Some(KeyGenerator(Arc::new(|| {
+                format!("{:032x}", u128::from_be_bytes(random()))
+            }))),
             ca_file: None,
             tls: None,
             transport: None,
@@ -102,15 +104,15 @@ impl Builder {
 
     /// The time limit of one attempt, including its response. Default: 10 seconds.
     ///
-    /// Half of it may be spent on connecting. For a stream, it covers only the head of the response.
+    /// Connecting may take up to half of this time. For a stream, the limit covers only the response's headers.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// How often a request is retried after a pause. Default: 4.
+    /// The maximum number of retries with backoff. Default: 4.
     ///
-    /// Trying each endpoint once does not count, so failover also works with 0.
+    /// The first attempt at each endpoint does not count, so failover also works with 0.
     pub fn retries(mut self, retries: u32) -> Self {
         self.retries = retries;
         self
@@ -124,7 +126,7 @@ impl Builder {
 
     /// Generates the idempotency key of each write that has none. Default: 128 random bits.
     pub fn idempotency_keys(mut self, generate: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        self.keys = Some(Keys(Arc::new(generate)));
+        self.keys = Some(KeyGenerator(Arc::new(generate)));
         self
     }
 
@@ -189,7 +191,7 @@ impl Builder {
     fn default_tls(&self) -> Result<ClientConfig, BoxError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
-        // Plain HTTP must work on a machine without certificates.
+        // Skip loading the system's certificates, so that plain HTTP works on a machine that has none.
         if !self.endpoints.iter().any(|url| url.starts_with("https://")) {
             let config = config.with_root_certificates(RootCertStore::empty());
             return Ok(config.with_no_client_auth());
@@ -210,7 +212,7 @@ impl Builder {
     }
 }
 
-/// An endpoint as the client uses it: with a scheme, and without a trailing slash.
+/// Normalises a node's URL: adds `http://` if there is no scheme, and removes trailing slashes.
 pub fn endpoint_url(endpoint: &str) -> String {
     let endpoint = endpoint.trim_end_matches('/');
     if endpoint.contains("://") {

@@ -19,17 +19,18 @@ impl Client {
         self.resource(Method::GET, "calendar", Some(name))
     }
 
-    /// Creates or replaces a calendar, and moves the runs of its tasks.
+    /// Creates or replaces a calendar, and reschedules the tasks that use it.
     pub fn put_calendar(&self, name: &str, definition: &CalendarDefinition) -> Request<Calendar> {
         self.resource(Method::PUT, "calendar", Some(name)).body(definition)
     }
 
-    /// Lists the runs that [`Self::put_calendar`] would move, add or remove, in `effect`.
+    /// Validates a calendar without storing it. The response's `effect` lists the runs that [`Self::put_calendar`]
+    /// would move, add or remove.
     pub fn preview_calendar(&self, name: &str, definition: &CalendarDefinition) -> Request<Calendar> {
         self.put_calendar(name, definition).param("dry_run", true).read_only()
     }
 
-    /// Deletes a calendar that no pending task names.
+    /// Deletes a calendar. Fails if a pending task still uses the calendar.
     pub fn delete_calendar(&self, name: &str) -> Request<Removed> {
         self.resource(Method::DELETE, "calendar", Some(name))
     }

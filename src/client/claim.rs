@@ -1,4 +1,12 @@
-//! One execution of a long job: its claim, its heartbeats, and its final report.
+//! Runs one execution of a long job, which passes through these states:
+//!
+//! 1. Claiming: the first heartbeat asks xcron for the sole right to run the job. If the claim loses, nothing runs.
+//! 2. Running: the handler works while heartbeats are sent in the background.
+//! 3. Stopping, only after a cancellation: the handler is dropped, and heartbeats continue until every clone of its
+//!    `Claim` is dropped too.
+//! 4. Reporting: the result is retried until a node accepts it.
+//!
+//! For example, if two receivers get the same callback, both send a claim, and only the winner calls its handler.
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
@@ -16,19 +24,23 @@ use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportReques
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 use xcron_types::webhook::TEST_ID_PREFIX;
 
-/// A job learns of its cancellation from a heartbeat, and counts as stopped after 30 seconds without one. So some are sent in any case.
+/// The shortest and longest interval between heartbeats.
+///
+/// Heartbeats are sent even if the task does not require them: their responses carry cancellations, and xcron treats a
+/// cancelled job as stopped after 30 seconds without a heartbeat.
 const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(10));
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// However short a job's timeout is, its reports outlast a change of leader.
+/// Minimum time for which a report is retried, so that even a job with a short timeout survives a leader election.
 const REPEAT_FOR_MIN: Duration = Duration::from_mins(1);
-/// xcron waits no longer for a job that is stopping.
+/// How long to wait for cancelled work to stop. xcron itself stops waiting after this time.
 const STOPPING_MAX: Duration = Duration::from_mins(10);
-/// At shutdown: how long cancelled work may take to stop, and then its report.
+/// Time limit for each of two shutdown steps: waiting for cancelled work to stop, and sending its final report.
 const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(5);
 
-/// The right to do a job's work.
+/// Proof that xcron has chosen this execution to run a long job.
 ///
-/// A cancelled job counts as stopping until every clone is dropped. So give one to each thread or task that the work starts.
+/// A cancelled job counts as stopping until every clone is dropped, so give a clone to each thread or task that the
+/// handler starts.
 #[derive(Clone, Debug)]
 pub struct Claim {
     pub(crate) period: Option<String>,
@@ -45,12 +57,14 @@ impl Claim {
         }
     }
 
-    /// A fencing token, which rises with each claim of the task. `None` in a test call, and if the cluster cannot take claims yet.
+    /// Returns the fencing token, which increases with each claim of the task. `None` in a test call, or if the cluster
+    /// has not been upgraded to support claims.
     pub fn fence(&self) -> Option<u64> {
         self.fence
     }
 
-    /// In [`Receiver::receive_job`](crate::Receiver::receive_job): the label of the run's period. It comes from a header, which is not signed.
+    /// Returns the label of the run's period, such as `2027-03-02`. Only
+    /// [`Receiver::receive_job`](crate::Receiver::receive_job) sets the label, from a header that is not signed.
     pub fn period(&self) -> Option<&str> {
         self.period.as_deref()
     }
@@ -62,8 +76,10 @@ impl Claim {
 }
 
 impl Reporter {
-    /// Call this before the process ends. It refuses new jobs and waits for the others; after `grace`, it cancels them and reports them
-    /// as failed. Returns whether all have ended.
+    /// Shuts down gracefully; call this before the process exits. Refuses new jobs, and waits up to `grace` for running
+    /// jobs. Any that remain are cancelled and reported as failed.
+    ///
+    /// Returns `false` if a job did not stop in time after its cancellation.
     pub async fn close(&self, grace: Duration) -> bool {
         for (phase, limit) in [
             (Shutdown::Grace, grace),
@@ -82,7 +98,8 @@ impl Reporter {
         *self.phase.borrow() != Shutdown::NotBegun
     }
 
-    /// [`run_claimed`](Self::run_claimed) for work that needs no [`Claim`]. `work` must do nothing until it is polled.
+    /// Like [`run_claimed`](Self::run_claimed), for work that needs no [`Claim`]. `work` must do nothing until it is
+    /// polled, because the claim may lose.
     pub async fn run<E: Display>(
         &self,
         job: &JobHeaders,
@@ -91,10 +108,12 @@ impl Reporter {
         self.run_claimed(job, |_| work).await
     }
 
-    /// Claims a long job and does its work: sends heartbeats while it runs, and then its output or error until a node accepts that.
+    /// Claims a long job and runs it. Sends heartbeats meanwhile, then reports the job's output or error, retrying
+    /// until a node accepts the report.
     ///
-    /// Returns `None` without starting if another execution has the job, or if it is a test call. Returns `None`, and drops the work, if
-    /// the job is cancelled. Fails if the claim or the result cannot be reported within the job's timeout, or a minute if that is longer.
+    /// Returns `None` without starting the work if another execution has the job, or if this is a test call. If the job
+    /// is cancelled, drops the work and returns `None`. Fails if the claim or the result cannot be reported within the
+    /// job's timeout, or within a minute if that is longer.
     pub async fn run_claimed<E: Display, F: Future<Output = Result<String, E>>>(
         &self,
         job: &JobHeaders,
@@ -151,9 +170,10 @@ impl Reporter {
         delivered.map(|ClaimResponse { cancel, late, .. }| Some(ReportResponse { cancel, late }))
     }
 
-    /// Moves an execution to the report URL of a later request. If it has lost the claim there, its next heartbeat stops it.
+    /// Handles a repeated callback for a running job: switches the execution to the new report URL, and resends any
+    /// result. If the claim at the new URL loses, the next heartbeat cancels the job.
     async fn claim_again(&self, job: &JobHeaders, execution: &Execution) -> Result<()> {
-        // The URL is not signed, so it is used only once a node has accepted it.
+        // The callback's signature does not cover the URL, so switch only after a node has accepted a report there.
         self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
         locked(&execution.path).clone_from(&job.report_path);
         let result = locked(&execution.result).clone();
@@ -184,7 +204,7 @@ impl Reporter {
         }
     }
 
-    /// Repeats a report until a node accepts it, none ever will, or the job's time is over.
+    /// Sends a report, retrying until a node accepts it, the error is permanent, or the job's timeout has passed.
     async fn deliver(&self, job: &JobHeaders, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
         let deadline = sleep(job.timeout.unwrap_or_default().max(REPEAT_FOR_MIN)).deadline();
         loop {
@@ -197,12 +217,13 @@ impl Reporter {
     }
 }
 
-/// The final report, or `None` once cancelled work has ended.
+/// Runs `work` and returns its final report. After a cancellation, drops `work`, waits for all clones of its claim to
+/// be dropped, and returns `None`.
 async fn until_cancelled<E: Display>(
     work: impl Future<Output = Result<String, E>>,
     cancelled: &watch::Sender<bool>,
 ) -> Option<ReportRequest> {
-    // Work that has seen the cancellation may return early, which is no success.
+    // Check for cancellation first: a handler that noticed it may return `Ok` early, which must not count as success.
     tokio::select! {
         biased;
         () = async { drop(cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
@@ -217,7 +238,7 @@ async fn until_cancelled<E: Display>(
     None
 }
 
-/// A node would refuse a longer text, and the result with it.
+/// Builds a success report. Keeps only the end of a long output, because a node rejects an oversized report entirely.
 fn success(output: &str) -> ReportRequest {
     let start = output.ceil_char_boundary(output.len().saturating_sub(JOB_OUTPUT_BYTES_MAX));
     ReportRequest {

@@ -1,4 +1,5 @@
-//! The client, and what its methods share. `tasks.rs` and `admin.rs` have one method for each operation.
+//! The client, and the helpers that build its requests. Modules such as `tasks.rs` and `admin.rs` add one method for
+//! each API operation.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ impl Client {
         Request::new(self.sender.clone(), method, path)
     }
 
-    /// A request for the `calendar`, `flow`, `channel` or `alert` with this name, or without one for the list of that `kind`.
+    /// Builds a request for a named resource. `kind` is `calendar`, `flow`, `channel` or `alert`. Without `name`, the
+    /// request goes to the list of that kind.
     pub fn resource<T: DeserializeOwned>(&self, method: Method, kind: &str, name: Option<&str>) -> Request<T> {
         let repeat = if method.is_safe() || method == Method::PUT {
             Repeat::Always
@@ -62,10 +64,11 @@ impl Client {
     }
 }
 
-/// An id or a name as one segment of a path. Unescaped, `ci#2` would name `ci`.
+/// Percent-encodes an id or a name as one path segment. Unescaped, a request for `ci#2` would act on `ci`.
 pub(crate) fn segment(name: &str) -> String {
     if matches!(name, "." | "..") {
-        // A URL parser would resolve these, even as `%2E`, and so choose another route. Escaped twice, they reach the node, which refuses them.
+        // A URL parser resolves `.` and `..`, even as `%2E`, which would select another route. Escaped twice, they
+        // reach the node, which rejects them.
         return "%252E".repeat(name.len());
     }
     name.bytes().fold(String::new(), |mut escaped, byte| {

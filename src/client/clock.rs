@@ -9,7 +9,7 @@ use crate::sender::Repeat;
 use crate::stream::Stream;
 use xcron_types::clock::{AdvanceEvent, AdvanceRequest, ClockReading};
 
-/// The clock.
+/// Reading a node's clock, and advancing a test clock.
 impl Client {
     /// Reads a node's clock.
     pub fn clock(&self) -> Request<ClockReading> {

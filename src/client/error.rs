@@ -41,7 +41,7 @@ pub enum Error {
     #[error("the outcome of the request is unknown")]
     Unknown {
         idempotency_key: Option<String>,
-        /// What went wrong with the last attempt.
+        /// The error of the last attempt.
         source: Box<Error>,
     },
     /// A read timed out, or its response was cut off or too large.
@@ -83,13 +83,15 @@ impl Error {
         }
     }
 
-    /// Whether the response looks like that of another service.
+    /// Whether the response seems to come from a service other than xcron, because it has no error message in xcron's
+    /// format.
     pub fn is_foreign(&self) -> bool {
         matches!(self, Self::UnexpectedResponse { body, .. } if message(body).is_none())
     }
 }
 
-/// The reason in an error that is not a problem document: `/readyz` has a `reason`, and unknown paths have a `message`.
+/// Extracts the message from a JSON error that is not a problem document: `/readyz` has a `reason`, and unknown paths
+/// have a `message`.
 fn message(body: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Fields {

@@ -39,7 +39,7 @@ pub use test_node::TestNode;
 pub use transport::{Body, Transport, TransportError};
 pub use xcron_types as types;
 
-/// The examples of a release still compile.
+/// Compiles the README examples of earlier releases as doctests, to catch breaking changes.
 #[cfg(doctest)]
 #[doc = include_str!("../../tests/releases/7924237/examples/README.md")]
 struct ReadmeOf7924237;

@@ -1,4 +1,4 @@
-//! For receivers: passes each run to a handler once, whatever HTTP server has received its callback.
+//! Verifies and deduplicates callbacks, and passes each new run to a handler. Works with any HTTP server.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Display;
@@ -20,15 +20,15 @@ use xcron_types::json::Timestamp;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook::{self, BatchedRun};
 
-/// How many runs, and how many tasks, are remembered.
+/// Maximum number of run ids kept for deduplication, and of tasks whose highest generation is kept.
 const REMEMBERED_MAX: usize = 100_000;
-/// How long the response to a long job waits for its claim.
+/// How long the HTTP response to a long job's callback waits for xcron to decide the job's claim.
 const CLAIM_WAIT: Duration = Duration::from_secs(5);
 
 /// One run of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceivedRun {
-    /// Its `webhook-id`, which is the same in every attempt.
+    /// The run's `webhook-id`, which is the same in every attempt.
     pub id: String,
     pub task: String,
     pub due: Timestamp,
@@ -44,9 +44,10 @@ impl ReceivedRun {
     }
 }
 
-/// Checks signatures, skips test calls, drops repeats, refuses the requests of replaced nodes, and unpacks batches.
+/// Checks signatures, skips test calls, drops duplicates, rejects callbacks from former leaders, and unpacks batches.
 ///
-/// It remembers in memory. To survive a restart, also store [`ReceivedRun::id`] in the transaction that does the work.
+/// Deduplication uses memory only. To survive a restart, also store [`ReceivedRun::id`] in the transaction that does
+/// the work.
 #[derive(Debug)]
 pub struct Receiver {
     secrets: Option<Vec<SigningSecret>>,
@@ -57,12 +58,12 @@ pub struct Receiver {
 
 #[derive(Debug, Default)]
 struct Memory {
-    /// Whether each run is done, or in progress.
+    /// The state of each run, by id: `Some(true)` is done, `Some(false)` is in progress, and `None` may be handled.
     runs: Recent<Option<bool>>,
     generations: Recent<u64>,
 }
 
-/// The newest [`REMEMBERED_MAX`] entries.
+/// A map that evicts its oldest entries beyond [`REMEMBERED_MAX`].
 #[derive(Debug, Default)]
 struct Recent<T> {
     values: HashMap<String, T>,
@@ -81,7 +82,8 @@ impl<T: Default> Recent<T> {
     }
 }
 
-/// Frees a run whose handler has failed, panicked or was dropped.
+/// Guard for a run in progress. On drop, records the run as done, or releases it for a retry if its handler failed,
+/// panicked or was dropped.
 struct Reservation<'r> {
     receiver: &'r Receiver,
     id: String,
@@ -129,8 +131,11 @@ impl Receiver {
         self
     }
 
-    /// Calls `handle` for each new run of a callback that has arrived at `now`, and returns the response. A run whose handler fails is
-    /// retried by its task's policy. One whose handler succeeds is done: for work that goes on, use [`receive_job`](Self::receive_job).
+    /// Calls `handle` for each new run in a callback, and returns the HTTP response. `now` is the callback's arrival
+    /// time.
+    ///
+    /// If the handler fails, xcron retries the run according to the task's policy. If the handler succeeds, the run is
+    /// done, so use [`receive_job`](Self::receive_job) for work that continues after the response.
     pub async fn receive<E, F>(
         &self,
         headers: &HeaderMap,
@@ -211,7 +216,8 @@ impl Receiver {
         if timeout(CLAIM_WAIT, is_decided).await == Ok(true) {
             return response(StatusCode::ACCEPTED, "");
         }
-        // An open claim goes on, because it may have won. If it has not, xcron can try another receiver.
+        // An unanswered claim keeps being retried, because it may already have won. If it has not, this 503 lets xcron
+        // try another receiver.
         response(
             StatusCode::SERVICE_UNAVAILABLE,
             "no node has accepted the claim; check the reporter's origins",
@@ -239,7 +245,8 @@ impl Receiver {
         runs(headers, body).ok_or_else(|| (StatusCode::BAD_REQUEST, "this is not a callback of xcron".to_owned()))
     }
 
-    /// The error is the status for a run that must not be handled now.
+    /// Marks the run as in progress, or fails with the status to respond: 200 if the run is done, and 409 if it is in
+    /// progress or comes from a former leader.
     fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, StatusCode> {
         let mut memory = locked(&self.memory);
         let highest = memory.generations.of(&format!("{namespace}/{}", run.task));
@@ -268,7 +275,7 @@ async fn finish<E>(
         Ok(started) => started,
         Err(status) => return status,
     };
-    // A panic must not take the results of a batch's other runs with it.
+    // Catch panics, so that the results of the batch's other runs are still reported.
     let is_done = matches!(AssertUnwindSafe(work).catch_unwind().await, Ok(Ok(())));
     if let Some(mut reservation) = reservation {
         reservation.is_done = is_done;
@@ -345,7 +352,8 @@ mod tests {
             .collect()
     }
 
-    /// The status, unless the handler never ends.
+    /// Passes a callback to the receiver, and returns the response's status. `None` if the handler does not finish at
+    /// once.
     fn send(receiver: &Receiver, id: &str, generation: &str, handle: impl AsyncFn() -> Result<(), ()>) -> Option<u16> {
         let headers = headers(&[
             (webhook::ID, id),

@@ -17,13 +17,13 @@ use xcron_types::limits::{REPORT_ORIGINS_MAX, URL_BYTES_MAX};
 use xcron_types::problem::{Code, Retry};
 use xcron_types::webhook;
 
-/// A slower node is passed over, so that a report reaches another one in time.
+/// Timeout of a report to one node. Kept short, to leave time for trying another node.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the callback of a long job says about its reports. The callback's signature covers none of it.
+/// The headers that tell a long job where and how often to report. The callback's signature does not cover them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobHeaders {
-    /// The path of the report URL. It belongs to the callback's `webhook-id`, and is a credential.
+    /// The path of the report URL, which is valid only for this run. Keep it secret: anyone who has it can report.
     pub report_path: String,
     /// The origins that accept reports. Prefer a list of your own if others can reach your receiver.
     pub origins: Vec<String>,
@@ -34,7 +34,8 @@ pub struct JobHeaders {
 }
 
 impl JobHeaders {
-    /// Fails if the callback is not a long job, or if its report URL belongs to another run.
+    /// Reads the job headers of a callback. Fails if the callback is not a long job, or if its report URL belongs to
+    /// another run.
     pub fn parse(headers: &HeaderMap) -> Result<Self> {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let url = header(webhook::REPORT_URL).ok_or_else(|| {
@@ -46,7 +47,7 @@ impl JobHeaders {
         let foreign = || Error::Invalid(format!("{} is not a report URL of this run", webhook::REPORT_URL));
         let (origin, report) = url.split_once(REPORTS_PATH).ok_or_else(foreign)?;
         let (id, signed) = report.split_once('.').ok_or_else(foreign)?;
-        // Any other character could lead to another route.
+        // Restrict the characters, so that a forged URL cannot send reports to another API route.
         let is_plain = |text: &str| (text.bytes()).all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
         if header(webhook::ID) != Some(id) || !is_plain(id) || !is_plain(signed) || url.len() > URL_BYTES_MAX {
             return Err(foreign());
@@ -70,17 +71,18 @@ impl JobHeaders {
 /// Sends the reports of long jobs to a fixed list of origins. It needs no token, and follows no redirect. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Reporter {
-    /// One for each origin. Never empty.
+    /// One client for each origin. Never empty.
     clients: Arc<[Client]>,
-    /// The one that accepted the last report.
+    /// The index of the client whose origin accepted the last report, and is tried first.
     current: Arc<AtomicUsize>,
-    /// The jobs that it runs, by `webhook-id`.
+    /// The jobs that this reporter is running, by `webhook-id`.
     pub(crate) executions: Arc<Mutex<HashMap<String, Weak<Execution>>>>,
-    /// Each execution holds a receiver until it has reported.
+    /// The shutdown phase. Each execution subscribes until it has sent its final report, so `close` can wait for the
+    /// last subscriber to go.
     pub(crate) phase: watch::Sender<Shutdown>,
 }
 
-/// How far [`Reporter::close`] has come.
+/// The phases of [`Reporter::close`], in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Shutdown {
     NotBegun,
@@ -89,11 +91,11 @@ pub(crate) enum Shutdown {
     Abandoning,
 }
 
-/// What a running job shares with later requests for its run.
+/// The state of a running job that a repeated callback for the same run needs to read or update.
 #[derive(Debug)]
 pub(crate) struct Execution {
     claimant: String,
-    /// That of the newest request.
+    /// The path of the report URL from the newest callback.
     pub(crate) path: Mutex<String>,
     pub(crate) result: Mutex<Option<ClaimedReport>>,
 }
@@ -128,7 +130,8 @@ impl Reporter {
         Self::with_settings(&Client::builder().timeout(REPORT_TIMEOUT), origins)
     }
 
-    /// The same with the timeout, TLS settings and transport of a builder that has no endpoint.
+    /// Like [`Self::new`], but takes the timeout, TLS settings and transport from `settings`, which must have no
+    /// endpoint.
     pub fn with_settings(settings: &Builder, origins: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
         let client = |origin: &str| {
             settings
@@ -151,20 +154,21 @@ impl Reporter {
         })
     }
 
-    /// A random `claimant`, for all reports of one execution.
+    /// Generates a random `claimant` id. Send the same id in every report of one execution.
     pub fn new_claimant() -> String {
         format!("{:032x}", u128::from_be_bytes(random()))
     }
 
     /// Tries each origin once, until one accepts the report. A report is safe to repeat.
     ///
-    /// The error is [permanent](Self::is_permanent) only if that of every origin is.
+    /// The error is [permanent](Self::is_permanent) only if every origin failed permanently.
     pub async fn send(&self, report_path: &str, report: &ReportRequest) -> Result<ReportResponse> {
         let ClaimResponse { cancel, late, .. } = self.send_claimed(report_path, &report.clone().into()).await?;
         Ok(ReportResponse { cancel, late })
     }
 
-    /// The same with `claimant` and `in_doubt`. A node that cannot take them yet gets the report again without both.
+    /// Like [`Self::send`], for a report with `claimant` and `in_doubt`. If a node does not support these fields yet,
+    /// the report is resent without them.
     pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.clients.len());
         let mut failure = None;
@@ -188,7 +192,7 @@ impl Reporter {
 }
 
 async fn post(client: &Client, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
-    // Marked as a read, it fails with its own cause rather than with an unknown outcome.
+    // Mark the request as a read, so that a failure returns the actual error instead of `Error::Unknown`.
     let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
     let names_new_field = |detail: &str| detail.contains("claimant") || detail.contains("in_doubt");
     match request(report).await {
@@ -201,7 +205,8 @@ async fn post(client: &Client, path: &str, report: &ClaimedReport) -> Result<Cla
     }
 }
 
-/// No lock is held while a handler runs, so a panic leaves nothing half changed.
+/// Locks the mutex, ignoring poisoning. That is safe because no lock is held while a handler runs, so a handler's panic
+/// cannot leave the data half changed.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

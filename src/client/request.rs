@@ -32,9 +32,9 @@ pub struct Request<T> {
 struct Draft {
     sender: Arc<Sender>,
     message: Message,
-    /// Kept apart, so that a request's namespace replaces the client's.
+    /// The `namespace` parameter. Stored outside the path until the request is sent, so that it can be overridden.
     namespace: Option<String>,
-    /// The first mistake in the options. It is reported when the request is sent.
+    /// The error from the first invalid option, which is returned when the request is sent.
     invalid: Option<String>,
 }
 
@@ -73,7 +73,7 @@ impl<T: DeserializeOwned> Request<T> {
             is_read,
             is_node_local: false,
         };
-        // With an empty id, the path would name another operation.
+        // Reject empty segments: with an empty id, the path would select another operation.
         let route = path.split('?').next().unwrap_or_default();
         let has_gap = !route.starts_with('/') || route.ends_with('/') || route.contains("//");
         let draft = Draft {
@@ -144,7 +144,7 @@ impl<T> Request<T> {
         self.header(CONTENT_TYPE, "application/json")
     }
 
-    /// Adds the fields of a struct to the body, which must be an object without them.
+    /// Adds the fields of a struct to the JSON body. The body must be an object that does not have these fields yet.
     pub fn with_fields(self, fields: &impl Serialize) -> Self {
         let more = serde_json::to_vec(fields).unwrap_or_default();
         match (self.draft.message.body.strip_suffix(b"}"), more.strip_prefix(b"{")) {
@@ -184,7 +184,7 @@ impl<T> Request<T> {
         })?;
         let next = next_path(&head.headers).map(|path| {
             let mut draft = draft;
-            // The link has all parameters.
+            // The link already contains every query parameter, including the namespace.
             (draft.message.path, draft.namespace) = (path.to_owned(), None);
             Self { draft, decode }
         });
@@ -202,7 +202,7 @@ impl<T> Request<T> {
         self.decode_with(|_| Ok(())).send().await
     }
 
-    /// This page and all after it, each fetched when it is needed. The stream ends after an error.
+    /// Streams this page and all later ones, fetching each when it is needed. The stream ends after an error.
     ///
     /// A page may be empty although more pages follow.
     pub fn pages(self) -> Stream<Response<T>>
@@ -229,7 +229,7 @@ impl<T> Request<T> {
         self
     }
 
-    /// For a `POST` that changes nothing.
+    /// Marks a request as having no effect, such as a dry run, so that it is always safe to retry.
     pub(crate) fn read_only(mut self) -> Self {
         self.draft.message.is_read = true;
         self.repeat(Repeat::Always)
@@ -321,7 +321,8 @@ fn append_param(path: &mut String, name: &str, value: &str) {
     path.push_str(&pair.append_pair(name, value).finish());
 }
 
-/// The target of the `Link` header. Only a path is followed, so the token never goes to another host.
+/// Returns the next page's path from the `Link` header. Absolute URLs are ignored, so that the token never goes to
+/// another host.
 fn next_path(headers: &HeaderMap) -> Option<&str> {
     let link = headers.get(LINK)?.to_str().ok()?;
     let path = link.strip_prefix('<')?.strip_suffix(">; rel=\"next\"")?;

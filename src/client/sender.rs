@@ -17,57 +17,57 @@ use xcron_types::problem::{Certainty, Problem, Retry};
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Default limit of a response: enough for the status of thousands of nodes and groups.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 128 << 20;
-/// The first pause between retries. It doubles up to the second value; an election takes about a second.
+/// The initial and maximum delay between retries. The delay doubles each time; a leader election takes about a second.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
-/// A longer `Retry-After` is left to the caller.
+/// The longest `Retry-After` that the client waits for. With a longer one, the error is returned to the caller.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 /// Makes the idempotency key of a write.
 #[derive(Clone)]
-pub(crate) struct Keys(pub(crate) Arc<dyn Fn() -> String + Send + Sync>);
+pub(crate) struct KeyGenerator(pub(crate) Arc<dyn Fn() -> String + Send + Sync>);
 
-impl fmt::Debug for Keys {
+impl fmt::Debug for KeyGenerator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Keys")
+        f.write_str("KeyGenerator")
     }
 }
 
-/// When a request may be sent again although a node may have received it.
+/// Whether a request may be retried after a node may already have received it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
     Always,
-    /// The node recognises the repetition by its idempotency key.
+    /// Retry only with an idempotency key, by which the node recognises the duplicate.
     WithKey,
     Never,
 }
 
-/// A request without its endpoint.
+/// An HTTP request that can be sent to any node, with the rules for retrying it.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) method: Method,
-    /// With the query string.
+    /// The request's path, including the query string.
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     pub(crate) repeat: Repeat,
     /// Whether the request has no effect, whatever its method.
     pub(crate) is_read: bool,
-    /// The request is about the node that gets it, so no other node can stand in.
+    /// Whether the request concerns the receiving node itself, and so must not fail over to another node.
     pub(crate) is_node_local: bool,
 }
 
-/// What all clones of a client share.
+/// The transport, endpoints and retry settings that all clones of a client share.
 #[derive(Debug)]
 pub(crate) struct Sender {
     pub(crate) transport: Arc<dyn Transport>,
-    /// Never empty.
+    /// The base URLs of the nodes. Never empty.
     pub(crate) endpoints: Vec<String>,
-    /// The endpoint that requests go to first. It changes only when it fails.
+    /// The index of the endpoint that requests try first. Changes only when that endpoint fails.
     pub(crate) current: AtomicUsize,
     pub(crate) authorization: Option<HeaderValue>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) retries: u32,
-    pub(crate) keys: Option<Keys>,
+    pub(crate) keys: Option<KeyGenerator>,
     pub(crate) response_bytes_max: usize,
 }
 
@@ -78,22 +78,22 @@ pub(crate) type Success<B> = (String, http::Response<B>);
 #[error("the size limit is exceeded")]
 pub(crate) struct TooLarge;
 
-/// What may follow a failed attempt.
+/// The classification of a failed attempt, which decides whether to retry and whether to fail over.
 struct Failure {
     may_be_applied: bool,
     may_succeed_later: bool,
-    /// Another node may do better.
+    /// Whether the failure may be specific to this node, so that another node is worth trying.
     is_node_fault: bool,
 }
 
 impl Sender {
-    /// Returns the whole response. The timeout covers its body.
+    /// Sends a request and reads the whole response. The timeout includes reading the body.
     pub(crate) async fn fetch(&self, message: Message) -> Result<Success<Bytes>> {
         let read = |url: String, body| async move { self.collect(&url, body).await };
         self.send(message, read).await
     }
 
-    /// Returns the response as soon as its head has arrived.
+    /// Sends a request, and returns as soon as the response's headers arrive, so that the body can be streamed.
     pub(crate) async fn open(&self, message: Message) -> Result<Success<Body>> {
         self.send(message, |_, body| std::future::ready(Ok(body))).await
     }
@@ -113,13 +113,13 @@ impl Sender {
                 Err(error) => error,
             };
             let failure = Failure::of(&error);
-            // A later rejection says nothing about an earlier attempt.
+            // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
             is_unknown |= failure.may_be_applied && !message.is_read;
             let moves_on = failure.is_node_fault && !message.is_node_local;
             if moves_on {
                 let failed = index;
                 index = (failed + 1) % self.endpoints.len();
-                // Concurrent requests that fail on the same node move on only once.
+                // Compare first, so that concurrent failures on one node advance the shared index only once.
                 let _ = (self.current).compare_exchange(failed, index, Ordering::Relaxed, Ordering::Relaxed);
             }
             if failure.may_succeed_later && (may_repeat || !failure.may_be_applied) {
@@ -147,7 +147,7 @@ impl Sender {
     /// Gives a write its idempotency key, unless it has one, and returns the key.
     fn add_key(&self, message: &mut Message) -> Result<Option<String>> {
         let needs_key = message.method != Method::GET && !message.headers.contains_key(IDEMPOTENCY_KEY);
-        if let Some(Keys(generate)) = self.keys.as_ref().filter(|_| needs_key) {
+        if let Some(KeyGenerator(generate)) = self.keys.as_ref().filter(|_| needs_key) {
             let key = header_value("the idempotency key", &generate()).map_err(Error::Invalid)?;
             message.headers.insert(IDEMPOTENCY_KEY, key);
         }
@@ -155,7 +155,8 @@ impl Sender {
         Ok(key.map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()))
     }
 
-    /// The wait before the next retry, or `None` if there is none.
+    /// Returns the delay before the next retry. `None` means give up: no retries are left, or `Retry-After` is too
+    /// long.
     fn pause(&self, error: &Error, retries: u32) -> Option<Duration> {
         if retries >= self.retries {
             return None;
@@ -168,7 +169,7 @@ impl Sender {
             return Some(*wait).filter(|wait| *wait <= RETRY_AFTER_MAX);
         }
         let longest = BACKOFF.0.saturating_mul(1 << retries.min(16)).min(BACKOFF.1);
-        // Between half of it and all of it, so that clients that failed together do not return together.
+        // Wait a random 50% to 100% of the delay, so that clients that failed together do not retry together.
         let [jitter] = random();
         Some(longest / 2 + longest * u32::from(jitter) / 510)
     }
@@ -230,7 +231,7 @@ impl Failure {
                 problem.retry != Retry::Never,
                 matches!(problem.status, 503 | 504),
             ),
-            // A proxy may have lost the node's response.
+            // A proxy may return 5xx even though the node applied the request.
             Error::UnexpectedResponse { status, .. } if status.is_server_error() => (true, true, true),
             Error::UnexpectedResponse { status, .. } => (
                 *status == StatusCode::REQUEST_TIMEOUT,
@@ -257,7 +258,7 @@ fn rejection(url: &str, head: &http::response::Parts, body: Bytes) -> Error {
             source: None,
         };
     };
-    // Nodes send seconds, never a date.
+    // Nodes send `Retry-After` in seconds, never as a date.
     let seconds = (head.headers.get(RETRY_AFTER)).and_then(|value| value.to_str().ok()?.parse().ok());
     Error::Rejected {
         problem,
@@ -272,7 +273,8 @@ pub(crate) fn no_response(url: &str, source: impl Into<BoxError>) -> Error {
     }
 }
 
-/// Without a limit, no timer is used.
+/// Awaits `work`, and fails with `NoResponse` after `limit`. Without a limit no timer is created, so no Tokio runtime
+/// is needed.
 pub(crate) async fn within<T>(limit: Option<Duration>, url: &str, work: impl Future<Output = T>) -> Result<T> {
     let Some(limit) = limit else { return Ok(work.await) };
     let result = tokio::time::timeout(limit, work).await;

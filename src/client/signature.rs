@@ -48,9 +48,10 @@ pub fn verify_callback(
     Ok(())
 }
 
-/// Whether a verified callback is a test call, which should get 200 and start no work.
+/// Returns whether a verified callback is a test call, which should get 200 and start no work.
 ///
-/// Fails if only the unsigned header `xcron-test` says so. That may be a real run, so neither do its work nor respond with a success.
+/// Fails if the unsigned header `xcron-test` is set but the signed id is not a test id. Such a request may be a real
+/// run, so neither do its work nor respond with a success.
 pub fn is_test_call(headers: &HeaderMap) -> Result<bool, Error> {
     let prefix = webhook::TEST_ID_PREFIX.as_bytes();
     let is_marked = (headers.get(webhook::ID)).is_some_and(|id| id.as_bytes().starts_with(prefix));
@@ -65,7 +66,7 @@ pub fn is_test_call(headers: &HeaderMap) -> Result<bool, Error> {
 mod tests {
     use super::*;
 
-    // The example of the specification.
+    // The example from the Standard Webhooks specification.
     const SIGNATURE: &str = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
     const BODY: &str = r#"{"test": 2432232314}"#;
     const SENT_SECS: u64 = 1_614_265_330;

@@ -60,7 +60,7 @@ impl Lines {
         }
     }
 
-    /// Exactly `count` values, one on each line.
+    /// Streams one JSON value per line. Fails if the body ends before `count` values have arrived.
     pub(crate) fn values<T: DeserializeOwned + Send + 'static>(self, count: usize) -> Stream<T> {
         Box::pin(stream::try_unfold((self, count), |(mut lines, left)| async move {
             match lines.next().await? {
@@ -71,7 +71,8 @@ impl Lines {
         }))
     }
 
-    /// One value on each line, however long it takes, up to one that `is_last`.
+    /// Streams one JSON value per line, without an idle timeout, up to and including the value for which `is_last` is
+    /// true. Fails if the body ends earlier.
     pub(crate) fn values_until<T: DeserializeOwned + Send + 'static>(mut self, is_last: fn(&T) -> bool) -> Stream<T> {
         self.idle_timeout = None;
         Box::pin(stream::try_unfold(Some(self), move |lines| async move {

@@ -44,7 +44,7 @@ impl Client {
     /// Creates the task with this id, or replaces its whole definition.
     pub fn put_task(&self, id: &str, task: &TaskSpec) -> Request<TaskRevision> {
         let mut task = task.clone();
-        // The API takes the id from the path. A different one stays in the body, so that the node refuses the request.
+        // The API takes the id from the path. A conflicting id stays in the body, so that the node rejects the request.
         task.id.take_if(|own| own == id);
         let request = self.task(Method::PUT, id, "").body(&task);
         request.removing_period_if(task.period.is_none() && task.schedule.is_recurring())
@@ -80,12 +80,13 @@ impl Client {
         self.delete_task(id).param("if_unsent", true)
     }
 
-    /// Reads when a task was deleted, and whether its callback came first.
+    /// Reads when a task was deleted, and whether its callback had been sent by then.
     pub fn get_deletion(&self, id: &str) -> Request<TaskDeletion> {
         self.task(Method::GET, id, "/deletion").repeat(Repeat::Always)
     }
 
-    /// Shows the request of a run with its placeholders replaced. Without `fire_id`, that of a manual run that starts now.
+    /// Shows a run's HTTP request with its placeholders replaced. Without `fire_id`, shows the request that a manual
+    /// run would send now.
     pub fn get_request(&self, id: &str, fire_id: Option<&str>) -> Request<RenderedRequest> {
         let mut query = RequestQuery::default();
         query.fire_id = fire_id.map(str::to_owned);
@@ -94,7 +95,7 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
-    /// Lets an imported task go on where the exported one was.
+    /// Sets an imported task's next due time, so that its schedule continues where the exported task left off.
     pub fn position_task(&self, id: &str, position: &TaskPosition) -> Request<TaskRevision> {
         self.task(Method::POST, id, "/position")
             .body(position)
@@ -109,7 +110,8 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
-    /// Raises the generations of all callbacks above those of any older cluster, for an import.
+    /// Raises the `xcron-generation` of future callbacks above that of any older cluster, so that receivers do not
+    /// reject imported tasks as stale.
     pub fn raise_generations(&self) -> Request<RaisedGenerations> {
         self.request(Method::POST, "/v1/cluster/generations:raise")
             .repeat(Repeat::Always)
@@ -148,12 +150,13 @@ impl Client {
             .body(&ResolvePeriod { note: note.to_owned() })
     }
 
-    /// Lists the ledgers of tasks that were deleted or have lost their `period`.
+    /// Lists the retired ledgers: the period records of tasks that were deleted, or whose `period` was removed.
     pub fn list_ledgers(&self) -> Request<LedgerPage> {
         self.scoped(Method::GET, "/v1/ledgers")
     }
 
-    /// Fills the unused ledger of a task, or keeps an exported ledger for a task that does not exist.
+    /// Imports an exported ledger (the record of a task's periods). Fills the task's ledger if that is still unused. If
+    /// the task does not exist, the ledger is kept for its id.
     pub fn import_ledger(&self, id: &str, content: &LedgerContent) -> Request<TaskRevision> {
         self.task(Method::POST, id, "/import-ledger").body(content)
     }
@@ -185,7 +188,8 @@ impl Client {
         self.task(Method::POST, id, "/backfill").body(range)
     }
 
-    /// The same with local dates, and with the periods that it runs.
+    /// Like [`backfill`](Self::backfill), but also accepts dates in the task's time zone, and returns the periods that
+    /// will run.
     pub fn backfill_range(&self, id: &str, range: &BackfillRange) -> Request<Widened<BackfillResponse, Backfilled>> {
         self.task(Method::POST, id, "/backfill").body(range)
     }
@@ -228,7 +232,7 @@ impl Request<TaskRevision> {
         self.with_fields(fields).removing_period_if(fields.period.is_none())
     }
 
-    /// Lets a replace take the id of a deleted task. Nodes reject it on other actions.
+    /// Allows a replace to reuse the id of a deleted task. Nodes reject this option on other actions.
     pub fn revive(self) -> Self {
         self.param("revive", true)
     }
@@ -238,7 +242,8 @@ impl Request<TaskRevision> {
         self.param("restart", true)
     }
 
-    /// With [`restart`](Self::restart): the task is due at most this long after the first restart since its last run.
+    /// Limits how long repeated [`restart`](Self::restart)s can postpone the task: it is due at most `max_wait` after
+    /// the first restart since its last run.
     pub fn max_wait(self, max_wait: impl Into<Duration>) -> Self {
         self.param("max_wait", max_wait.into())
     }
@@ -308,7 +313,7 @@ impl Client {
         self.operation(Method::GET, id)
     }
 
-    /// Cancels a bulk operation on the current node. What it has done stays.
+    /// Cancels a bulk operation on the current node. Changes that were already made are not undone.
     pub fn cancel_operation(&self, id: &str) -> Request<Operation> {
         self.operation(Method::DELETE, id)
     }
@@ -334,13 +339,13 @@ impl Client {
     /// Closes open failures without sending anything.
     pub fn resolve_fires(&self, resolve: &ResolveRequest) -> Request<ResolveResponse> {
         let request = self.scoped(Method::POST, "/v1/fires:resolve").body(resolve);
-        selecting(request, resolve.dry_run, resolve.fires.is_some())
+        with_retry_rule(request, resolve.dry_run, resolve.fires.is_some())
     }
 
     /// Sends failed runs again.
     pub fn redrive(&self, redrive: &RedriveRequest) -> Request<RedriveResponse> {
         let request = self.scoped(Method::POST, "/v1/fires:redrive").body(redrive);
-        selecting(request, redrive.dry_run, redrive.fires.is_some())
+        with_retry_rule(request, redrive.dry_run, redrive.fires.is_some())
     }
 
     /// Counts the runs of the next 24 hours, by minute.
@@ -358,12 +363,13 @@ impl Client {
     }
 }
 
-/// Says when a request that selects failed runs may be repeated.
-fn selecting<T>(request: Request<T>, dry_run: Option<bool>, has_ids: bool) -> Request<T> {
+/// Sets the retry rule of a redrive or resolve request. Only dry runs and requests with explicit run ids are safe to
+/// repeat.
+fn with_retry_rule<T>(request: Request<T>, dry_run: Option<bool>, has_ids: bool) -> Request<T> {
     match (dry_run, has_ids) {
         (Some(true), _) => request.read_only(),
         (_, true) => request.repeat(Repeat::WithKey),
-        // A filter would select other runs the second time.
+        // Repeating a request with a filter would act on further runs.
         (_, false) => request,
     }
 }

@@ -30,7 +30,7 @@ impl TestNode {
         )
     }
 
-    /// The same with this program.
+    /// Like [`Self::start`], but starts the node with the given command.
     pub fn start_with(mut xcron: Command, now: Timestamp) -> io::Result<Self> {
         xcron.args(["dev", "--port", "0", "--until-stdin-ends", "--clock", &now.to_string()]);
         let mut process = xcron.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -55,7 +55,7 @@ impl TestNode {
         })
     }
 
-    /// Its origin, such as `http://127.0.0.1:40123`.
+    /// The node's base URL, such as `http://127.0.0.1:40123`.
     pub fn url(&self) -> &str {
         &self.url
     }
@@ -64,10 +64,11 @@ impl TestNode {
         &self.client
     }
 
-    /// Applies a file of tasks. Its `${NAME}` comes from `variables`, or else from the environment.
+    /// Runs `xcron apply` on a file of tasks. Each `${NAME}` in the file comes from `variables`, or else from the
+    /// environment.
     pub fn apply(&self, file: impl AsRef<Path>, variables: &[(&str, &str)]) -> io::Result<()> {
         let mut xcron = Command::new(&self.program);
-        // These may describe a production cluster.
+        // The developer's token and namespace may belong to a production cluster, so do not pass them on.
         xcron
             .env_remove("XCRON_TOKEN")
             .env_remove("XCRON_NAMESPACE")
@@ -82,7 +83,7 @@ impl TestNode {
         Err(io::Error::other(String::from_utf8_lossy(&output.stderr)))
     }
 
-    /// Moves the clock by this long. Returns the attempts on the way.
+    /// Advances the test clock, and returns the callback attempts that the node made meanwhile.
     pub async fn advance(&self, by: impl Into<Duration>) -> Result<Vec<ClockAttempt>> {
         self.advance_with(&AdvanceRequest {
             by: Some(by.into()),
@@ -91,7 +92,7 @@ impl TestNode {
         .await
     }
 
-    /// The same for any advance.
+    /// Like [`Self::advance`], but takes the full request, for example to advance to a given time.
     pub async fn advance_with(&self, advance: &AdvanceRequest) -> Result<Vec<ClockAttempt>> {
         let attempts = self
             .client
@@ -107,7 +108,7 @@ impl TestNode {
 
 impl Drop for TestNode {
     fn drop(&mut self) {
-        // This closes its standard input first.
+        // `wait` closes the node's standard input first, which makes the node exit.
         drop(self.process.wait());
     }
 }

@@ -47,7 +47,7 @@ impl Http {
             .connect_timeout(connect_timeout)
             // A redirect could turn a write into a GET, whose 200 would look like the write's success.
             .redirect(reqwest::redirect::Policy::none())
-            // Only the sender knows which requests are safe to repeat.
+            // Disable reqwest's retries: only `Sender` knows which requests are safe to repeat.
             .retry(reqwest::retry::never())
             .no_proxy()
             .http1_only()
@@ -58,7 +58,7 @@ impl Http {
 
 impl Transport for Http {
     fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Body>, TransportError>> {
-        // The URL of a job's report is a secret, so no cause may quote it.
+        // Strip the URL from errors, because a job's report URL is a secret.
         let cause = |error: reqwest::Error| BoxError::from(error.without_url());
         Box::pin(async move {
             let request = reqwest::Request::try_from(request).map_err(|error| TransportError::NotSent(cause(error)))?;
