@@ -21,7 +21,7 @@ from typing import Any
 Schema = dict[str, Any]
 
 HEADER = "# Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh\n"
-# The modules, and the schemas that typed calls use. One that they refer to goes into the first module that needs it.
+# The root schemas of each generated module. A schema that they refer to goes into the first module that needs it.
 MODULES = {
     "schedules": "PreviewRequest Preview",
     "definitions": "BatchItem Definition DefinitionPatch",
@@ -76,7 +76,7 @@ def references(schema: Schema) -> list[str]:
 
 
 def reachable(roots: Iterable[str], schemas: dict[str, Schema]) -> list[str]:
-    """The roots and all that they refer to, each after its own references."""
+    """Returns the root schemas and all that they refer to, with dependencies first."""
     graph: dict[str, list[str]] = {}
     pending = list(roots)
     while pending:
@@ -87,7 +87,7 @@ def reachable(roots: Iterable[str], schemas: dict[str, Schema]) -> list[str]:
 
 
 def annotation(schema: Schema, is_request: bool) -> str:
-    """In a request, it also allows the Python values that the client converts."""
+    """Returns the Python type of a schema. Request types also accept values such as `datetime` and `timedelta`."""
     if unknown := schema.keys() & {"allOf", "const", "not", "prefixItems", "properties"}:
         raise NotImplementedError(f"{unknown} in {schema}")
     if "$ref" in schema:

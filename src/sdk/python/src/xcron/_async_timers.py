@@ -23,7 +23,7 @@ def _driven(
 ) -> Callable[Concatenate["AsyncTimers", P], Coroutine[Any, Any, T]]:
     async def method(self: "AsyncTimers", /, *args: P.args, **kwargs: P.kwargs) -> T:
         if args and is_async(args[0]) and hasattr(args[0], "get_bind"):
-            # A session waits for its connection here, so that the pool also limits the number of threads.
+            # Acquire the session's connection before starting a thread, so that the pool also limits the threads.
             await args[0].connection()  # type: ignore[attr-defined]
         return await drive(lambda: blocking(self._timers, *args, **kwargs))
 
@@ -92,7 +92,7 @@ class AsyncTimers:
     _fire = _driven(Timers._fire)
 
     def close(self) -> None:
-        """Stops the background thread. Nothing is lost without this call."""
+        """Stops the background thread. Calling this is optional: no timer is lost if the process just exits."""
         self._timers.close()
 
     def __enter__(self) -> Self:

@@ -1,4 +1,4 @@
-"""Handles as much of a batch as fits into its request's timeout."""
+"""Calls the handler for as many runs of a batch as can finish before xcron's request times out."""
 
 import contextvars
 import math
@@ -9,32 +9,40 @@ from concurrent import futures
 
 from ._run import Run
 
-# Shares of the timeout: by the first, a run that starts should have ended; by the second, the response leaves.
+# Fractions of the request's timeout. A run starts only if it is expected to finish within WORK_SHARE. At
+# RESPONSE_SHARE, the response is sent even if handlers are still running.
 WORK_SHARE, RESPONSE_SHARE = 0.8, 0.9
-# The difference between the clocks is measured anew after this long, in case one of them was set.
+# The offset between the node's clock and ours is measured again after this long, in case either was adjusted.
 OFFSET_SECS_MAX = 300
 
 
 class Arrivals:
-    """Tells when a request was sent. It may have waited for a free worker, and the node's clock may differ."""
+    """Estimates when xcron sent a request.
+
+    The request may have waited for a free worker, and the node's clock may differ from ours. The smallest recent
+    difference between the two times is taken as the clock offset.
+    """
 
     def __init__(self) -> None:
         self._offset, self._measured_at = math.inf, -math.inf
 
     def sent_at(self, headers: Mapping[str, str]) -> float:
-        """By the monotonic clock."""
+        """Returns the request's estimated send time, on the scale of `time.monotonic()`."""
         now, timestamp = time.monotonic(), headers.get("webhook-timestamp", "")
         if not re.fullmatch(r"[0-9]{1,15}", timestamp):
             return now
         offset = now - int(timestamp)
         if offset < self._offset or now - self._measured_at > OFFSET_SECS_MAX:
             self._offset, self._measured_at = offset, now
-        # The timestamp has whole seconds.
+        # Allow one second, because the timestamp is truncated to whole seconds.
         return now - max(0, offset - self._offset - 1)
 
 
 def run_batch(runs: Sequence[Run], handle: Callable[[Run], bool], sent_at: float, threads: int | None) -> list[str]:
-    """Returns the ids of the runs that are not done. Without `threads`, the response has to wait for a slow run."""
+    """Handles the runs, and returns the ids of those that failed or did not finish in time.
+
+    Without `threads`, handlers run in the calling thread, so a slow one delays the response.
+    """
     header = runs[0].headers.get("xcron-timeout", "") if runs else ""
     timeout = float(header) if re.fullmatch(r"[0-9]{1,6}(\.[0-9]+)?", header) else math.inf
     done: set[str] = set()

@@ -15,13 +15,13 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 APP_LOOP: contextvars.ContextVar[asyncio.AbstractEventLoop | None] = contextvars.ContextVar("xcron", default=None)
-"""The event loop for which the current thread works."""
+"""The application's event loop, in a worker thread that was started from that loop."""
 
 _thread = threading.local()
 
 
 def loop_context() -> contextvars.Context:
-    """The context for a thread that works for the running event loop."""
+    """Copies the current context for a worker thread, with `APP_LOOP` set to the running event loop."""
     context = contextvars.copy_context()
     context.run(APP_LOOP.set, asyncio.get_running_loop())
     return context
@@ -32,7 +32,10 @@ def is_driven() -> bool:
 
 
 def wait(value: Any) -> Any:
-    """Returns the result of an awaitable, which needs a thread of `drive`. Any other value is returned as it is."""
+    """Blocks for the result of an awaitable, and returns any other value unchanged.
+
+    Waiting works only in a thread that `drive` started.
+    """
     if not inspect.isawaitable(value):
         return value
     result: Future[object] = Future()
@@ -41,7 +44,10 @@ def wait(value: Any) -> Any:
 
 
 async def drive(work: Callable[[], T]) -> T:
-    """Runs `work` in a new thread. In a pool, calls that wait for a row's lock could starve the lock's holder."""
+    """Runs `work` in a new thread, and awaits whatever that thread passes to `wait`.
+
+    A thread pool would be unsafe: calls that wait for a row lock could fill it and starve the lock's holder.
+    """
     loop = asyncio.get_running_loop()
     requests: asyncio.Queue[tuple[Awaitable[object], Future[object]] | None] = asyncio.Queue()
     outcome: Future[T] = Future()
@@ -60,7 +66,7 @@ async def drive(work: Callable[[], T]) -> T:
         try:
             request = await requests.get()
         except asyncio.CancelledError as error:
-            # A thread cannot be interrupted, and needs this task to end its transaction.
+            # Defer the cancellation: the thread cannot be interrupted, and needs this task to end its transaction.
             cancelled = error
             continue
         if request is None:

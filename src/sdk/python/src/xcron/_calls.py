@@ -31,7 +31,7 @@ class Pages(Generic[T]):
 
     def turn(self, page: dict[str, Any]) -> list[T]:
         assert self.next
-        # A short or empty page is not the end.
+        # Only a missing token ends the list. A short or empty page does not.
         token = page.get("next_page_token")
         self.next = replace(self.next, params={**self.next.params, "page_token": token}) if token else None
         self.missing += [group for group in page.get("incomplete", []) if group not in self.missing]
@@ -45,7 +45,7 @@ class Pages(Generic[T]):
 def _path(kind: str, name: str, action: str = "") -> str:
     if not name:
         raise ValueError("an id or name must not be empty")
-    # httpx would resolve the segments "." and "..".
+    # Escape "." and "..", which httpx would otherwise resolve as relative path segments.
     segment = name.replace(".", "%2E") if name in (".", "..") else quote(name, safe=":")
     return f"/v1/{kind}/{segment}{action}"
 
@@ -74,7 +74,7 @@ def request(
     A write that a node may have received is repeated only if you declare it `idempotent`.
     Pass `failover=False` for routes that concern a single node.
     """
-    # Without the slash, a path could extend the host's name, and take the token elsewhere.
+    # Without a leading slash, the path would extend the host name, and the token could go to another host.
     if not path.startswith("/") or "?" in path or "#" in path or not path.isprintable():
         raise ValueError("the path must start with '/', and the query belongs in `params`")
     method = method.upper()
@@ -89,8 +89,8 @@ def request(
 
 def create_task(*, idempotency_key: str | None = None, **task: Unpack[t.NewTask]) -> Call[TaskWritten]:
     """Creates a task. It also succeeds if an identical task has this `id`."""
-    # Without an id, only its own idempotency key makes a create safe to repeat.
-    # The result of a batch lacks the notes on a new task's periods.
+    # Two kinds of create are never batched. One without an id needs its own idempotency key to be retried safely. One
+    # with a period needs the response's notes, which batch results lack.
     is_item = task.get("id") and not task.get("period") and "delete" not in task
     item = task if is_item and idempotency_key is None else None
     return Call("POST", "/v1/tasks", IDEMPOTENT, task, idempotency_key=idempotency_key, as_item=item)
@@ -111,10 +111,11 @@ def put_task(
 ) -> Call[TaskWritten]:
     """Creates a task, or replaces its whole definition.
 
-    Without `period`, the task keeps its `period` and `needs`; `period=None` removes both.
-    `if_match` is the revision that it must have. `revive` takes the id of a deleted task.
-    `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
-    `open_runs` decides for all runs that have not ended; the result's `notes` name those that were cancelled.
+    - Without `period`, the task keeps its `period` and `needs`; `period=None` removes both.
+    - `if_match` is the revision that the stored task must have.
+    - `revive` allows reusing the id of a deleted task.
+    - `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
+    - `open_runs` keeps or cancels all unfinished runs. The result's `notes` list the cancelled ones.
     """
     params = {"revive": revive or None, "restart": restart or None, "max_wait": max_wait, "open_runs": open_runs}
     headers = {**_if_match(if_match), "if-none-match": "*" if if_absent else None}
@@ -145,7 +146,7 @@ def delete_task(
 ) -> Call[t.TaskDeleted]:
     """Deletes a task. No attempt starts after the response, whose `fired` says whether one was sent before.
 
-    With `if_unsent`, it fails with `already_sent` unless `fired` would be `no`, and the task goes on.
+    With `if_unsent`, a task whose callback may have been sent is kept, and the call fails with `already_sent`.
     """
     params = {"if_unsent": if_unsent or None}
     item = {"delete": task_id} if if_match is None and not if_unsent and idempotency_key is None else None
@@ -259,7 +260,8 @@ def list_tasks(**query: Unpack[t.TaskQuery]) -> Pages[t.Task]:
 
 
 def _doubt_failures(results: list[t.BatchResult]) -> None:
-    # The node speaks only of this attempt. The lost one may have applied an item that has failed now.
+    # A result describes only the latest attempt. An earlier attempt, whose response was lost, may have applied an item
+    # that failed now.
     for result in results:
         if problem := result.get("problem"):
             problem["certainty"] = "unknown"
@@ -289,7 +291,7 @@ def list_failed(**query: Unpack[t.FailedQuery]) -> Pages[t.FailedFire]:
 
 
 def _on_failures(action: str, which: Mapping[str, object], key: str | None) -> Call[Any]:
-    # A filter would select other runs the second time.
+    # A request with a filter is not retried, because a repeat would act on further runs.
     effect = READ if which.get("dry_run") else IDEMPOTENT if which.get("fires") else UNREPEATABLE
     return Call("POST", f"/v1/fires:{action}", effect, which, idempotency_key=key)
 
@@ -323,7 +325,7 @@ def get_calendar(name: str, /) -> Call[t.Calendar]:
 
 
 def put_calendar(name: str, /, *, dry_run: bool = False, **calendar: Unpack[t.CalendarDefinition]) -> Call[t.Calendar]:
-    """Creates or replaces a calendar, and moves the runs of its tasks. A dry run lists them in `effect`."""
+    """Creates or replaces a calendar, and reschedules its tasks. A dry run lists the affected runs in `effect`."""
     effect = READ if dry_run else IDEMPOTENT
     return Call("PUT", _path("calendars", name), effect, calendar, {"dry_run": dry_run or None})
 
@@ -352,7 +354,7 @@ def put_flow(name: str, /, **limits: Unpack[t.FlowLimits]) -> Call[t.Flow]:
 
 
 def pause_flow(name: str, /, **pause: Unpack[t.PauseFlow]) -> Call[t.Flow]:
-    """Holds back the callbacks of a flow's tasks."""
+    """Pauses a flow. Its tasks send no callbacks until the flow is resumed."""
     return Call("POST", _path("flows", name, "/pause"), IDEMPOTENT, pause)
 
 

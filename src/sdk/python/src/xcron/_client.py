@@ -119,7 +119,7 @@ class _BaseClient(Generic[Transport]):
         return self._transports.get()
 
     def _with(self, *, timeout: float, retries: int) -> Self:
-        """A client on the same connections."""
+        """Returns a copy with another timeout and retry count, which shares this client's connections."""
         client = copy.copy(self)
         client._settings = replace(self._settings, timeout=timeout, retries=retries)
         return client
@@ -200,9 +200,11 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
 
     @cached_property
     def _sharing(self) -> PerProcess[Sharing] | None:
-        # A batch waits for its slowest item, so the other calls need the time for that, and a retry of their own.
+        # Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item,
+        # and after a failure each call needs a retry of its own.
         is_patient = self._settings.timeout >= Settings.timeout and self._settings.retries > 0
-        # A custom transport may add credentials that depend on its caller, or expect certain routes.
+        # Never batch automatically on a custom transport, which may add per-caller credentials or expect certain
+        # routes.
         return self._new_sharing(is_explicit=False) if is_patient and not self._has_own_transport else None
 
     def _new_sharing(self, *, is_explicit: bool) -> PerProcess[Sharing]:
@@ -210,7 +212,7 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
         return PerProcess(lambda: Sharing(transports.get(), settings, is_explicit=is_explicit))
 
     def _blocking(self) -> Client:
-        """A client with the same settings, for threads that must work before the event loop has started."""
+        """Returns a blocking client with the same settings, for threads that may run before the event loop starts."""
         if self._has_own_transport:
             raise TypeError("timers call xcron from threads, so pass a blocking Client with your transport")
         client = Client(self._settings.endpoints, ca_file=self._ca_file)
@@ -218,9 +220,10 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
         return client
 
     def with_shared_requests(self, enabled: bool = True) -> Self:
-        """A client on the same connections, whose creates with an id and deletes travel in batches, or never do.
+        """Returns a client that combines deletes, and creates that have an id, into batch requests.
 
-        By default, only such creates do, and only while many are in progress.
+        With `enabled=False`, the new client never batches. Either way it shares this client's connections. By default,
+        only such creates are batched, and only while many are in progress.
         """
         client = copy.copy(self)
         client._sharing = self._new_sharing(is_explicit=True) if enabled else None

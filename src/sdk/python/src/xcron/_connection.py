@@ -11,7 +11,7 @@ from ._bridge import is_driven, wait
 Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
 Row: TypeAlias = tuple[Any, ...]
 
-# By the module of a connection's class, or by the name that SQLAlchemy gives the database.
+# Maps a driver's module name, or SQLAlchemy's name for a database, to the SQL dialect.
 _DIALECTS: dict[str, Dialect] = {
     "sqlite": "sqlite",
     "sqlite3": "sqlite",
@@ -45,7 +45,7 @@ def is_async(tx: object) -> bool:
 
 
 def _modules(value: object) -> list[str]:
-    # The proxies of tracing libraries pass `__class__` through.
+    # Check `__class__` too, because the proxies of tracing libraries report the wrapped class there.
     return [kind.__module__.partition(".")[0] for kind in (*type(value).__mro__, *value.__class__.__mro__)]
 
 
@@ -94,7 +94,7 @@ class Connection:
             self._style = "qmark" if self.dialect == "sqlite" else "format"
 
     def run(self, statement: str, *values: object) -> list[Row]:
-        """Each `?` in the statement stands for a value."""
+        """Executes a statement and returns its rows. Each `?` in the statement stands for one of `values`."""
         marker, numbers = {"qmark": "?", "numeric_dollar": "${}"}.get(self._style, "%s"), itertools.count(1)
         statement = re.sub(r"\?", lambda _: marker.format(next(numbers)), statement)
         if hasattr(self._outer, "exec_driver_sql"):
@@ -106,7 +106,7 @@ class Connection:
             return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
 
     def is_transactional(self) -> bool:
-        """Whether a write would wait for a commit."""
+        """Whether writes on this connection belong to a transaction, instead of being autocommitted."""
         driver = self._driver
         if self.dialect == "sqlite":
             begins_itself = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
@@ -115,7 +115,7 @@ class Connection:
             return True
         if self.dialect == "postgresql" and hasattr(driver, "info"):
             return bool(driver.info.transaction_status != 0)
-        # Not every driver knows of a BEGIN. Without one, a savepoint is refused, or gone at once.
+        # Some drivers do not track a manual BEGIN. Probe with a savepoint, which works only inside a transaction.
         try:
             self.run("SAVEPOINT xcron")
             self.run("RELEASE SAVEPOINT xcron")

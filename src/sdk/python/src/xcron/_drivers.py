@@ -24,7 +24,7 @@ _FAILURES = (XcronError, httpx.RequestError, TimeoutError)
 
 def tls_context(urls: Sequence[str], ca_file: str | os.PathLike[str] | None = None) -> ssl.SSLContext:
     if not any(url.startswith("https:") for url in urls):
-        # It trusts nobody. Loading the certificates would be most of the cost of creating a client.
+        # Plain HTTP needs no CA certificates, and loading them would be most of the cost of creating a client.
         return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context = httpx.create_ssl_context()
     if ca_file := ca_file or os.environ.get("XCRON_CA_FILE"):
@@ -33,7 +33,10 @@ def tls_context(urls: Sequence[str], ca_file: str | os.PathLike[str] | None = No
 
 
 def per_process(own: T | None, default: Callable[[], T]) -> PerProcess[T]:
-    """Processes that shared a connection would read each other's responses."""
+    """Gives each process its own connections, using the user's transport `own` or else `default()`.
+
+    After a fork, processes that shared a connection would read each other's responses.
+    """
     parent = os.getpid()
 
     def make() -> T:
@@ -53,7 +56,7 @@ def send(transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T
             with closing(transport.handle_request(exchange.request())) as response:
                 for chunk in response.iter_bytes():
                     exchange.receive(chunk)
-                    # httpx limits each read, but not their sum.
+                    # Enforce the overall deadline here, because httpx's timeout applies to each read separately.
                     if time.monotonic() > deadline:
                         raise TimeoutError
             return exchange.result(response)
@@ -77,7 +80,11 @@ async def send_async(
     earlier: asyncio.Future[None] | None = None,
     failed: FailedAttempt | None = None,
 ) -> T:
-    """Each attempt first waits for `earlier`, within its timeout. `failed` counts as the first attempt."""
+    """Sends a call with retries and failover.
+
+    `earlier` is a pending write to the same task, which each attempt waits for within its timeout. `failed` is a failed
+    batch request that counts as the first attempt.
+    """
     exchange = Exchange(settings, call)
     if failed:
         exchange.endpoint = failed.endpoint
@@ -89,7 +96,7 @@ async def send_async(
                 await asyncio.wait([earlier], timeout=settings.timeout)
                 if not earlier.done() or time.monotonic() >= deadline:
                     raise StillWaitingError("timed out behind an earlier write to the same task")
-                # The earlier writes may have found that a node is down.
+                # Reload the endpoint, because the earlier writes may have failed over to another node.
                 earlier, exchange.endpoint = None, settings.current
             return await attempt_async(transport, exchange, deadline - time.monotonic())
         except _FAILURES as error:

@@ -1,4 +1,4 @@
-"""The exceptions of the SDK. A client raises one class for each answer to "was my write applied?"."""
+"""The exceptions of the SDK. The class of a client's exception shows whether a write may have been applied."""
 
 from .types import MissingGroup, Problem
 
@@ -27,7 +27,10 @@ class NotSentError(XcronError):
 
 
 class UnknownOutcomeError(XcronError):
-    """A write may have been applied, or may still be. Repeat a write to a task with this `idempotency_key`."""
+    """A write may have been applied, or may still be.
+
+    To apply a write to a task exactly once, repeat it with this error's `idempotency_key`.
+    """
 
     def __init__(self, reason: str, idempotency_key: str | None) -> None:
         super().__init__(reason, idempotency_key)

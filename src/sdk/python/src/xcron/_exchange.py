@@ -25,9 +25,9 @@ from ._generated.routes import UNSCOPED
 
 T = TypeVar("T")
 
-# The first pause between retries, which doubles up to the second value. An election takes about a second.
+# The initial and maximum delay between retries, in seconds. A leader election takes about a second.
 BACKOFF = (0.2, 2.0)
-# A longer Retry-After is left to the caller.
+# The longest Retry-After that the client waits for. With a longer one, the caller gets the error.
 RETRY_AFTER_MAX = 30.0
 CONNECT_TIMEOUT = 3.0
 _UNSCOPED = re.compile("|".join(UNSCOPED))
@@ -37,10 +37,10 @@ _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.
 
 
 class Effect(enum.Enum):
-    """What a request does, which decides whether it is sent again after a node may have received it."""
+    """The kind of effect that a request has, which decides whether to retry after a node may have received it."""
 
     READ = enum.auto()
-    # It sets a value, or the node recognizes the repeat by its idempotency key.
+    # Safe to repeat: the request sets a value, or the node recognizes the duplicate by its idempotency key.
     IDEMPOTENT = enum.auto()
     UNREPEATABLE = enum.auto()
 
@@ -56,20 +56,20 @@ class Call(Generic[T]):
     params: Mapping[str, object] = field(default_factory=dict)
     headers: Mapping[str, str | None] = field(default_factory=dict)
     idempotency_key: str | None = None
-    # The field of the response that is the result, instead of the whole.
+    # If set, the call returns only this field of the response.
     pick: str | None = None
     # Whether a response that is not JSON is returned as bytes.
     allow_bytes: bool = False
     failover: bool = True
     # Corrects the result if an earlier attempt may have been applied.
     after_doubt: Callable[[T], None] | None = None
-    # The item of a batch that does the same, if there is one.
+    # The equivalent item of a batch request, or None if the call cannot be batched.
     as_item: object = None
 
 
 @dataclass
 class Settings:
-    """What the calls of a client share."""
+    """The endpoints, credentials and limits that all calls of a client share."""
 
     endpoints: list[str]
     token: str | None = field(default=None, repr=False)
@@ -77,7 +77,7 @@ class Settings:
     timeout: float = 10.0
     retries: int = 4
     max_response_bytes: int = 128 << 20
-    # The endpoint that requests go to first. It changes only when it fails.
+    # The index of the endpoint that requests try first. Changes only when that endpoint fails.
     current: int = 0
 
 
@@ -90,7 +90,7 @@ class FailedAttempt:
 
 
 class Encoded(bytes):
-    """A body that is JSON already."""
+    """A request body that is already serialized as JSON, and is sent unchanged."""
 
 
 class StillWaitingError(NotSentError):
@@ -108,7 +108,7 @@ def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
         except httpx.InvalidURL:
             is_valid = False
         if not is_valid:
-            # Without the URL, which may hold a password.
+            # Leave the URL out of the message, because it may contain a password.
             raise ValueError("a node's URL must look like http://HOST:PORT, without a user name, query or fragment")
     if not urls:
         raise ValueError("the list of nodes is empty")
@@ -149,13 +149,13 @@ def _query(params: Mapping[str, Any]) -> str:
 
 
 def backoff(retries: int, longest: float = BACKOFF[1]) -> float:
-    """Jittered, so that clients that failed together do not return together."""
+    """Returns the exponential retry delay in seconds, with jitter so that clients do not all retry together."""
     return min(BACKOFF[0] * 2.0 ** min(retries, 16), longest) * random.uniform(0.5, 1)
 
 
 def rejection(response: httpx.Response, body: bytes) -> XcronError:
     """The error for a response whose status is not a success."""
-    # Nodes send seconds, never a date.
+    # Nodes send Retry-After in seconds, never as a date.
     seconds = response.headers.get("retry-after", "")
     retry_after = float(seconds) if re.fullmatch(r"[0-9]+", seconds) else None
     try:
@@ -168,7 +168,7 @@ def rejection(response: httpx.Response, body: bytes) -> XcronError:
 
 
 def classify(error: XcronError) -> tuple[bool, bool, bool]:
-    """Whether the request may have been applied, may succeed later, and may do better at another node."""
+    """Returns three flags: the request may have been applied, a retry may succeed, another node is worth trying."""
     match error:
         case NotSentError():
             return False, True, not isinstance(error, StillWaitingError)
@@ -179,13 +179,16 @@ def classify(error: XcronError) -> tuple[bool, bool, bool]:
         case UnexpectedResponseError(status=status) if status < 500:
             return status == 408, status in (408, 429), False
         case _:
-            # No response, or a proxy that may have lost the node's.
+            # With no response, or a 5xx from a proxy, the node may still have applied the request.
             return True, True, True
 
 
 class Exchange(Generic[T]):
-    """A driver sends `request()`, passes the body to `receive()`, and returns `result()`. On an error it asks
-    `retry()`."""
+    """The state of one call across its attempts.
+
+    The I/O code sends `request()`, passes the response's body to `receive()`, and returns `result()`. After an error,
+    `retry()` returns the delay before the next attempt, or raises.
+    """
 
     def __init__(self, settings: Settings, call: Call[T]) -> None:
         self._settings, self._call = settings, call
@@ -199,7 +202,7 @@ class Exchange(Generic[T]):
         scope = {} if _UNSCOPED.fullmatch(f"{call.method} {call.path}") else {"namespace": settings.namespace}
         query = _query({**scope, **call.params})
         self._target = f"{call.path}?{query}" if query else call.path
-        # Encoded once: a key covers only identical requests.
+        # Encode the body once, because an idempotency key deduplicates only identical requests.
         self._content = None if call.body is None else encode(call.body)
         headers = {
             "user-agent": "xcron-python",
@@ -262,13 +265,13 @@ class Exchange(Generic[T]):
         settings, call = self._settings, self._call
         error = self.as_error(cause)
         may_be_applied, may_succeed_later, is_node_fault = classify(error)
-        # A later rejection says nothing about an earlier attempt.
+        # Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
         self._in_doubt |= may_be_applied and call.effect is not Effect.READ
 
         moves_on = is_node_fault and call.failover
         if moves_on:
             failed, self.endpoint = self.endpoint, (self.endpoint + 1) % len(settings.endpoints)
-            # Concurrent calls that fail on the same node move on only once.
+            # Compare first, so that concurrent failures on one node advance the shared index only once.
             if settings.current == failed:
                 settings.current = self.endpoint
 

@@ -1,4 +1,4 @@
-"""Calls a handler of any kind, and tells its success from its failure."""
+"""Waits for blocking and `async` handlers, and turns a returned error response into an exception."""
 
 import asyncio
 import inspect
@@ -15,7 +15,7 @@ Loop: TypeAlias = asyncio.AbstractEventLoop | None
 
 @dataclass(frozen=True)
 class Response:
-    """What to answer. The body is JSON."""
+    """The HTTP response to send to xcron. The body is JSON."""
 
     status: int
     body: bytes
@@ -26,7 +26,7 @@ class ErrorResponse(XcronError):
 
 
 class BusyError(XcronError):
-    """Another transaction holds what the run needs. Nothing has failed, and xcron should try again."""
+    """A lock or a concurrency limit blocks the run for now. The receiver responds 409, so that xcron retries."""
 
 
 def respond(status: int, detail: str) -> Response:
@@ -34,7 +34,10 @@ def respond(status: int, detail: str) -> Response:
 
 
 def resolve(result: object, loop: Loop = None, is_cancelled: Callable[[], bool] | None = None) -> object:
-    """Waits for the result of an `async` handler, on the server's event loop if there is one. Raises for an error."""
+    """Returns a handler's result, awaiting it if necessary, on `loop` if one is given.
+
+    Raises if the handler returned an exception or a response with an error status.
+    """
     if inspect.isawaitable(result):
         result = _wait(result, loop, is_cancelled)
     if isinstance(result, Exception):
@@ -52,7 +55,7 @@ def _wait(awaitable: Awaitable[object], loop: Loop, is_cancelled: Callable[[], b
             if is_cancelled():
                 task.cancel()
                 break
-        # The run counts as ended only once the handler's own cleanup has.
+        # Await even a cancelled task, so that the run ends only after the handler's cleanup.
         return await task
 
     if loop is None:

@@ -18,14 +18,14 @@ MESSAGE_BYTES_MAX = 1 << 10
 OUTPUT_BYTES_MAX = 16 << 10
 # A long stack trace keeps this much of its start and of its end.
 TRACE_END_BYTES = 4000
-# A cancellation arrives only in the response to a heartbeat.
+# The longest interval between heartbeats. Kept short, because only their responses tell a job of its cancellation.
 INTERVAL_MAX = 10.0
-# A node stores one heartbeat a second.
+# The interval between progress reports. A node stores at most one heartbeat a second, so more would be wasted.
 PROGRESS_INTERVAL = 1.0
 
 
 def clip(text: str, size: int, *, keep_end: bool = False) -> str:
-    """xcron refuses a whole report if one of its texts has too many bytes."""
+    """Truncates text to `size` bytes of UTF-8, because xcron rejects a whole report if one text is too long."""
     data = text.encode(errors="replace")
     return (data[-size:] if keep_end else data[:size]).decode(errors="ignore")
 
@@ -35,7 +35,7 @@ def instance() -> str:
 
 
 def failure_report(reason: str | BaseException) -> ReportRequest:
-    """The final report of a failed job. The instance comes last, because alerts quote the end of the output."""
+    """Builds a failed job's final report. The host and pid come last, because alerts quote the end of the output."""
     if isinstance(reason, str):
         return {"status": "failed", "message": reason, "output": instance()}
     message = f"{type(reason).__name__}: {reason}"
@@ -55,7 +55,7 @@ class Pulse:
     """Sends a job's heartbeats from a thread, so that they go on while its handler blocks."""
 
     def __init__(self, reporter: Reporter | None = None, limit: str = "", require_progress: bool = False) -> None:
-        """`limit` is the header with the longest time between two reports."""
+        """`limit` is the `xcron-job-heartbeat` header: the most seconds that may pass between two reports."""
         self.reporter = reporter
         self.cancelled = threading.Event()
         self.has_won = self.saw_cancel = False
@@ -71,7 +71,11 @@ class Pulse:
         self._blocks = 0
 
     def running_report(self) -> ReportRequest:
-        """Names the instance until the job has a message of its own, because a killed job sends no final report."""
+        """Builds a heartbeat.
+
+        The default message names this host and pid, because a killed job sends no final report that would identify
+        them.
+        """
         return {"message": instance(), **self.latest}
 
     def update(self, news: ReportRequest, blocks: int = 0) -> None:
@@ -82,14 +86,18 @@ class Pulse:
             self._changed.notify()
 
     def end(self, *, abandon: bool = False) -> None:
-        """With `abandon`, the heartbeats' thread reports a failure: no new thread can start while Python exits."""
+        """Stops the heartbeats.
+
+        With `abandon`, the heartbeat thread also reports the job as failed and in doubt. That thread is reused, because
+        no new one can start while Python exits.
+        """
         with self._changed:
             self._is_abandoned = abandon and not self._has_ended
             self._has_ended = True
             self._changed.notify()
 
     def beat(self) -> None:
-        """Runs from the claim until the job ends."""
+        """Sends heartbeats until the job ends, and applies any cancellation or fencing token in the responses."""
         assert self.reporter
         shortest = min(PROGRESS_INTERVAL, self._interval)
         while True:
@@ -104,7 +112,7 @@ class Pulse:
                 report, self._has_news = self.running_report(), False
             response = self.reporter.heartbeat(report, self._interval)
             if response is None:
-                # It is repeated early.
+                # Flag an update, so that the heartbeat is retried before the usual interval has passed.
                 self.update({"status": "running"})
             elif response["cancel"]:
                 self.cancelled.set()
@@ -118,7 +126,7 @@ class Pulse:
 
 @dataclass(frozen=True, kw_only=True)
 class Job(Run):
-    """A run that goes on after the response. One that you construct in a unit test reports nothing."""
+    """A long job: a run that continues after the HTTP response. A `Job` constructed in a unit test sends no reports."""
 
     _pulse: Pulse = field(default_factory=Pulse, repr=False, compare=False)
 
@@ -147,12 +155,18 @@ class Job(Run):
 
     @property
     def fence(self) -> int | None:
-        """A fencing token that rises with each claim of the task. `None` if the cluster cannot take claims yet."""
+        """A fencing token that increases with each claim of the task.
+
+        `None` if the cluster has not been upgraded to support claims.
+        """
         return self._pulse.fence
 
     @property
     def cancelled(self) -> bool:
-        """Whether the job should stop. A handler that has seen this has failed, even if it returns."""
+        """Whether the job should stop.
+
+        Once this has returned true, the job fails even if its handler returns normally.
+        """
         if is_cancelled := self._pulse.cancelled.is_set():
             self._pulse.saw_cancel = True
         return is_cancelled

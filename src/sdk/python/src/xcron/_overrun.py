@@ -1,4 +1,7 @@
-"""Keeps the limit of timers while handlers hang. xcron cannot, because it sends the next timer after a timeout."""
+"""Enforces the timers' concurrency limit while handlers hang.
+
+xcron cannot, because it sends the next timer once a request times out.
+"""
 
 import threading
 import time
@@ -7,17 +10,22 @@ from contextlib import contextmanager
 
 from ._handlers import BusyError
 
-# Half of a callback's default timeout, which also covers the waits before its handler.
+# A handler counts as hung after this time. This is only half of a callback's default timeout, because the timeout also
+# covers the waits before the handler starts.
 SLOW_SECS = 5.0
 
 
 class RunningHandlers:
-    """The handlers of one process. A refusal spends an attempt, so there is none while all handlers are quick."""
+    """Tracks the timer handlers that are running in this process.
+
+    Refusing a timer uses up one of its attempts, so a timer is refused only if the limit is reached and a handler seems
+    to hang.
+    """
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
         self._lock = threading.Lock()
-        # The start and the key of each handler, oldest first.
+        # The start time and timer key of each running handler, oldest first.
         self._running: list[tuple[float, str]] = []
 
     @contextmanager

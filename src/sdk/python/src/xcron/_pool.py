@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable
 
 import httpx
 
-# As in httpx, further requests wait for a connection.
+# The maximum number of concurrent requests. As in httpx, further requests wait for a connection.
 REQUESTS_MAX = 100
 
 
@@ -18,7 +18,7 @@ class TransportPool(httpx.AsyncBaseTransport):
     def __init__(self, tls: ssl.SSLContext) -> None:
         self._tls = tls
         self._permits = asyncio.Semaphore(REQUESTS_MAX)
-        # The first transport imports httpcore, which should not delay a request.
+        # Create the first transport now, so that its import of httpcore does not delay a request.
         self._all = [httpx.AsyncHTTPTransport(verify=tls)]
         self._idle = self._all.copy()
 

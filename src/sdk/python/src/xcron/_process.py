@@ -1,4 +1,4 @@
-"""What must not cross a fork: connections, threads, and the locks that threads hold."""
+"""Per-process values, for things that are unsafe to share across a fork: connections, threads and locks."""
 
 import os
 from collections.abc import Callable
@@ -8,7 +8,10 @@ T = TypeVar("T")
 
 
 class PerProcess(Generic[T]):
-    """A value that each process makes for itself. It compares pids, because uWSGI forks without Python's hooks."""
+    """A value that is created again in each process.
+
+    Forks are detected by pid, because uWSGI forks without calling Python's fork hooks.
+    """
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make

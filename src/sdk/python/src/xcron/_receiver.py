@@ -33,13 +33,15 @@ from .types import ReportRequest
 
 log = logging.getLogger("xcron")
 
-# The largest batch that xcron sends.
+# The size of the largest request body that xcron sends: a full batch.
 BODY_BYTES_MAX = 4 << 20
-# How long a job's response waits for its claim, so that a refusal shows in the run's history.
+# How long the HTTP response to a job's callback waits for the claim, so that a refused claim shows in the run's
+# history.
 CLAIM_WAIT_SECS_MAX = 1.0
-# At shutdown: how long a cancelled handler may take to stop, and then its report.
+# Time limit for each of two shutdown steps: waiting for cancelled handlers to stop, and sending their reports.
 STOP_SECS_MAX = 5.0
-# With both of those, it fits into the 30 seconds that gunicorn and Kubernetes allow.
+# How long jobs may keep running at exit. With twice STOP_SECS_MAX added, shutdown fits into the 30 seconds that
+# gunicorn and Kubernetes allow.
 GRACE_SECS = 10.0
 
 Handler: TypeAlias = Callable[[Run], object]
@@ -64,10 +66,10 @@ _KNOWN = {
 
 
 def _failure(error: Exception, is_timer: bool = False) -> Response:
-    # The text of any other exception may hold secrets, and is in the log.
+    # Respond with the message only for the SDK's own exceptions. Other messages may hold secrets, and are in the log.
     is_own = type(error) in (XcronError, DatabaseSetupError, ErrorResponse)
     if is_timer and not is_own:
-        # Alerts quote this response. Database drivers put the values of a statement on later lines.
+        # Send only the first line: alerts quote this response, and drivers put a statement's values on later lines.
         return respond(500, clip(f"{type(error).__name__}: {error}".splitlines()[0], 256))
     return respond(500, str(error) if is_own else type(error).__name__)
 
@@ -79,7 +81,7 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
         threading.Thread(target=job._pulse.beat, name="xcron-heartbeat", daemon=True).start()
         output = resolve(handler(job), loop, lambda: job.cancelled)
         if job._pulse.saw_cancel:
-            # It may have returned early, and a late success would close the run's failure.
+            # The handler may have returned early, so reporting success could close a failure whose work is not done.
             return failure_report("returned after it was cancelled")
         if isinstance(output, str):
             return {"status": "succeeded", "output": clip(output, OUTPUT_BYTES_MAX, keep_end=True)}
@@ -108,11 +110,14 @@ class Receiver:
         transport: httpx.BaseTransport | None = None,
         require_progress: bool = False,
     ) -> None:
-        """`secret` is the output of `xcron secret NAME`. `origins` are the nodes that long jobs report to.
+        """Creates a receiver.
 
-        `max_threads` limits the callbacks that `handle_async` handles at once. `ca_file` and `transport` are for
-        reports. With `batch_concurrency`, the runs of a batch leave the request's thread for this many others.
-        With `require_progress`, a job that has called `progress` must keep calling it, so that xcron notices a hang.
+        - `secret` is the output of `xcron secret NAME`.
+        - `origins` are the nodes that long jobs report to. `ca_file` and `transport` apply to those reports.
+        - `max_threads` limits the callbacks that `handle_async` handles at once.
+        - With `batch_concurrency`, a batch's runs are handled on this many worker threads, instead of on the request's
+          thread.
+        - With `require_progress`, a job that has called `progress` must keep calling it, so that xcron notices a hang.
         """
         if max_jobs < 1 or (batch_concurrency is not None and batch_concurrency < 1) or tolerance <= timedelta(0):
             raise ValueError("max_jobs, batch_concurrency and tolerance must be positive")
@@ -124,7 +129,8 @@ class Receiver:
             self._origins = Origins(urls, transports)
         self._store = MemoryStore() if store is None else store
         self._tolerance, self._max_jobs, self._require_progress = tolerance, max_jobs, require_progress
-        # Its own pool: in the loop's, threads that wait for handlers could starve those that the handlers wait for.
+        # Use a separate pool. In the event loop's default pool, threads that wait for handlers could take all the
+        # threads that those handlers need.
         self._pool = PerProcess(lambda: futures.ThreadPoolExecutor(max_threads, "xcron-callback"))
         self._batch_concurrency, self._arrivals = batch_concurrency, Arrivals()
         self._changed = threading.Condition()
@@ -137,9 +143,11 @@ class Receiver:
     def handle(
         self, handler: Handler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
     ) -> Response:
-        """Calls `handler` for the callback, or for each run of a batch. If it raises, xcron retries that run.
+        """Calls `handler` for the callback, or for each run of a batch.
 
-        A test call reaches it only with `test_calls`.
+        If the handler raises, xcron retries that run.
+
+        Test calls reach the handler only with `test_calls`.
         """
         return self._handle(handler, headers, body, None, test_calls)
 
@@ -155,8 +163,8 @@ class Receiver:
     ) -> Response:
         """Claims the run, starts `handler` in a thread if the claim wins, and returns 202.
 
-        Its result or its exception becomes the final report. A test call reaches it only with `test_calls`; then the
-        response waits for it, and nothing is reported.
+        The handler's result or exception becomes the final report. Test calls reach the handler only with `test_calls`;
+        the response then waits for the handler, and nothing is reported.
         """
         return self._start_job(handler, headers, body, None, test_calls)
 
@@ -168,10 +176,10 @@ class Receiver:
         return await self._in_thread(lambda: self._start_job(handler, headers, body, loop, test_calls))
 
     def close(self, timeout: float | None = 30) -> bool:
-        """Refuses new jobs, and waits for the others to be reported. Returns whether all were.
+        """Refuses new jobs, and returns whether all running jobs finished and reported within `timeout` seconds.
 
-        Those that are left are cancelled, and reported as failed unless they finish. Python calls it at its exit.
-        On an event loop, call it through `asyncio.to_thread`.
+        Remaining jobs are cancelled, and reported as failed unless they finish. This method is called automatically
+        when Python exits. On an event loop, call it through `asyncio.to_thread`.
         """
         with self._changed:
             self._is_closing = True
@@ -222,7 +230,8 @@ class Receiver:
             return respond(400, f"not a callback of xcron: {error}")
         is_marked = headers.get("xcron-test") == "true" or headers.get("webhook-id", "").startswith(TEST_ID_PREFIX)
         if is_marked and not all(run.is_test for run in runs):
-            # The header is not signed. If someone has added it to a real run, a success would lose that run.
+            # The xcron-test header is not signed, so it may have been added to a real run. A success response would
+            # lose that run.
             return respond(409, "nothing was run: a test call must have a test id, which older nodes do not send")
         return runs
 
@@ -235,7 +244,8 @@ class Receiver:
         sent_at = self._arrivals.sent_at(runs[0].headers if runs else {})
         if len(runs) == 1 and "xcron-batch" not in runs[0].headers:
             return self._run(handler, runs[0], loop, test_calls)
-        # A WSGI handler may depend on what its thread holds, such as a connection.
+        # By default a WSGI handler stays on the request's thread, because it may use thread-locals such as a
+        # connection.
         threads = self._batch_concurrency or (1 if loop else None)
         failed = run_batch(runs, lambda run: self._run(handler, run, loop, test_calls).status == 200, sent_at, threads)
         return Response(200, json.dumps({"failed": failed}).encode())
@@ -269,7 +279,7 @@ class Receiver:
         try:
             self._store.finish(run, succeeded)
         except Exception:
-            # The outcome stands. Calling work that is done a failure would have it done twice.
+            # Only log the store's error. Reporting finished work as failed would make xcron run it again.
             log.exception("the store did not record the end of run %s", run.id)
 
     def _start_job(
@@ -297,11 +307,11 @@ class Receiver:
         try:
             return response.result(CLAIM_WAIT_SECS_MAX)
         except TimeoutError:
-            # A claim without a response may have won, so it goes on.
+            # An unanswered claim may already have won, so accept the job and keep retrying the claim.
             return _ACCEPTED
 
     def _admit(self, run: Run, path: str, pulse: Pulse, execute: Callable[[], None]) -> Response | None:
-        """Starts `execute` in a thread, or returns the response that says why not."""
+        """Starts `execute` in a thread and returns `None`, or returns the response for a job that is not started."""
         try:
             claim = self._store.claim(run)
         except Exception as error:
@@ -312,11 +322,12 @@ class Receiver:
             running = self._running.get(run.id)
             if running and claim in ("new", "running"):
                 if running.cancelled.is_set() or not running.has_won:
-                    # It is about to fail, or may never start: neither must be the result of the new attempt.
+                    # The existing execution is about to fail, or may never start, so it must not take over the new
+                    # attempt.
                     return _KNOWN["running"]
                 assert running.reporter
                 running.reporter.redirect(path)
-                # A rerun reopens the claim.
+                # Send a heartbeat soon, because a rerun must be claimed again.
                 running.update({"status": "running"})
                 return _ACCEPTED
             if claim != "new":
@@ -349,10 +360,10 @@ class Receiver:
                     response.set_result(_ACCEPTED)
                     outcome = _work(handler, job, loop)
                 elif not claim and self._give_up.is_set():
-                    # The claim may have won, and xcron would wait for the job until its timeout.
+                    # Report a failure: if the unanswered claim won, xcron would otherwise wait for the job's timeout.
                     outcome = failure_report("the receiver closed before the job started")
             finally:
-                # Before the report, which may cause a rerun at once.
+                # Release the run before reporting, because the report may trigger a rerun at once.
                 with self._changed:
                     del self._running[job.id]
                 self._finish(job, outcome is not None and outcome["status"] == "succeeded")

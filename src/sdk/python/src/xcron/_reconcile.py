@@ -1,4 +1,4 @@
-"""Makes sure that xcron is working on every overdue row. The retries themselves are xcron's, so that it can alert."""
+"""Repairs the xcron task of every overdue timer. Retrying is left to xcron, so that it can alert on failures."""
 
 import enum
 import re
@@ -12,12 +12,12 @@ from ._timer_tasks import EPOCH, TimerRow, TimerTasks, now_ms, to_ms
 from ._transactions import Transactions
 from .types import FireRef, Task
 
-# A page of the largest definitions fits into one batch.
+# The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request.
 PAGE_ROWS = 250
 RECONCILE_SECS_MAX = 15
-# The longest delay of the default retry policy, which is therefore never hurried.
+# Only a retry that is further away than this is brought forward. Equals the default retry policy's longest delay.
 RETRY_WAIT_MS_MAX = 10 * 60_000
-# Together with RETRY_WAIT_MS_MAX, this keeps two attempts less than an hour apart.
+# The longest wait between two checks of a row. With RETRY_WAIT_MS_MAX added, attempts are less than an hour apart.
 BACKOFF_MS_MAX = 45 * 60_000
 
 
@@ -29,12 +29,15 @@ class NextStep(enum.Enum):
 
 
 def next_check_ms(timer: TimerRow, now: int, every_ms: int) -> int:
-    """A row waits as long as it has been overdue, so the time between its checks doubles."""
+    """Returns when to check the row again.
+
+    The wait equals the time that the timer has been overdue, so it doubles with each check.
+    """
     return max(timer.due_ms, now) + min(max(now - timer.due_ms, every_ms), BACKOFF_MS_MAX)
 
 
 def next_step(timer: TimerRow, task: Task | None, target: tuple[str, str], now: int, every_ms: int) -> NextStep:
-    """`target` is the URL and the `sign_with` that the task should have."""
+    """Chooses how to repair an overdue timer's task. `target` is the URL and `sign_with` that the task should have."""
     if task is None:
         return NextStep.REARM
     if task["paused"]:
@@ -79,7 +82,10 @@ class Reconciliation:
         return self.created
 
     def _handle(self, page: list[TimerRow], deadline: float) -> bool:
-        """Returns false if other transactions hold all of the rows, so that the next page would be the same."""
+        """Repairs the tasks of a page of timers.
+
+        Returns false if other transactions have locked all the rows, because reading again would return the same page.
+        """
         changes: dict[TimerRow, TimerRow] = {}
         lost: list[TimerRow] = []
         redrives: list[FireRef] = []
@@ -111,7 +117,7 @@ class Reconciliation:
 
     def _rearm(self, lost: list[TimerRow]) -> dict[TimerRow, TimerRow]:
         """Creates new tasks, and returns each old row with its replacement."""
-        # Most tasks that count as delivered have run since the page was read, and their rows are gone.
+        # Read the rows again: most timers with a delivered task have been deleted meanwhile, and need no new task.
         current = set(self.database.keep_books(lambda rows: rows.read([timer.id for timer in lost])))
         renewed = {timer: self._checked(timer._replace(arms=timer.arms + 1)) for timer in lost if timer in current}
         for timer, problem in zip(list(renewed), self.tasks.create(list(renewed.values())), strict=True):

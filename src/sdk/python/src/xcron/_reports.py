@@ -19,12 +19,13 @@ from .types import ReportRequest, ReportResponse
 
 log = logging.getLogger("xcron")
 
-# From the start of one try to the next, so that a new leader hears of the job before it gives up on it.
+# The longest time between the starts of two report attempts, so that a new leader hears from the job before declaring
+# it lost.
 RETRY_INTERVAL_MAX = 5.0
-# It leaves a second of that for the pause after a heartbeat.
+# The timeout of one report. Leaves one second of RETRY_INTERVAL_MAX for the pause after a heartbeat.
 TIMEOUT = 4.0
 PATHS_MAX = 4
-# A report URL lasts for the job's timeout, at most a week, and a week more.
+# How long a report is retried. A report URL expires a week after the job's timeout, which is at most a week.
 RETRY_SECS_MAX = 14 * 24 * 3600
 
 
@@ -33,7 +34,7 @@ def report_path(run: Run) -> str:
     url = run.headers.get("xcron-report-url")
     if url is None:
         raise ValueError("this route runs long jobs: set callback.completion in the task")
-    # Any other character could lead to another route.
+    # Restrict the characters, so that a forged URL cannot send reports to another API route.
     path = re.search(rf"/v1/reports/{re.escape(run.id)}\.[A-Za-z0-9._-]{{1,2048}}\Z", url)
     if not path or not run.id.isalnum():
         raise ValueError("xcron-report-url is not a report URL of this run")
@@ -55,7 +56,10 @@ class Origins:
         self._current = 0
 
     def send(self, path: str, report: ReportRequest, timeout: float) -> ReportResponse:
-        """Tries each origin once. The error is permanent only if that of every origin is."""
+        """Tries each origin once, until one accepts the report.
+
+        The error is permanent only if every origin failed permanently.
+        """
         first, errors = self._current, []
         for step in range(len(self._urls)):
             index = (first + step) % len(self._urls)
@@ -72,14 +76,15 @@ class Origins:
         raise min(errors, key=_is_permanent)
 
     def _post(self, settings: Settings, path: str, report: ReportRequest) -> ReportResponse:
-        # As a read, it fails with its own cause rather than with an unknown outcome.
+        # Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
         call: Call[ReportResponse] = Call("POST", path, Effect.READ, report)
         try:
             return send(self._transport.get(), settings, call)
         except RejectedError as error:
             if error.code != "malformed" or not re.search("claimant|in_doubt", error.problem["detail"]):
                 raise
-        # This node cannot take claims yet. That is not remembered, because an upgrade may end at any time.
+        # This node does not support claims yet, so resend without their fields. The next report tries them again,
+        # because the cluster's upgrade may finish at any time.
         body = {name: value for name, value in report.items() if name not in ("claimant", "in_doubt")}
         return send(self._transport.get(), settings, replace(call, body=body))
 
@@ -96,7 +101,7 @@ class Reporter:
         self._claimant = uuid.uuid4().hex
 
     def redirect(self, path: str) -> None:
-        """A repeated request has brought a new URL. The first is always kept, in case the later ones are forged."""
+        """Adds the report URL of a repeated callback. The first URL is always kept, in case later ones are forged."""
         first, *others = self._paths
         if path not in self._paths:
             self._paths = [first, *[*others, path][1 - PATHS_MAX :]]
@@ -113,15 +118,15 @@ class Reporter:
         return self._origins.send(first, report, timeout)
 
     def heartbeat(self, report: ReportRequest, interval: float) -> ReportResponse | None:
-        """Returns `None` if it must be repeated."""
+        """Sends one heartbeat, and returns the response. `None` means that the heartbeat must be sent again."""
         paths = self._paths
         try:
-            # A node that hangs must leave time for the next one.
+            # Use a short timeout, so that there is time to try the next node if this one hangs.
             response = self._send(report, min(TIMEOUT, max(interval, 1)))
         except XcronError as error:
             log.warning("a heartbeat of run %s failed: %s", self._run_id, error)
             return None
-        # The response for a replaced URL is about an earlier attempt.
+        # Ignore the response if the report URL has changed meanwhile, because it concerns an earlier attempt.
         return response if paths is self._paths else None
 
     def deliver(self, report: ReportRequest, give_up: threading.Event) -> ReportResponse | None:

@@ -14,10 +14,10 @@ TEST_ID_PREFIX = "7e577e577e577e57"
 
 @dataclass(frozen=True, kw_only=True)
 class Run:
-    """One due time of a task. Outside a batch, the signature covers only `id` and `body`."""
+    """One run of a task, as a handler receives it. Outside a batch, the signature covers only `id` and `body`."""
 
     id: str
-    """The same on every attempt. It is the `webhook-id`, and the API's `fire_id`."""
+    """The run's id, which is the same on every attempt: the `webhook-id` header, and the API's `fire_id`."""
     namespace: str
     task: str
     due: datetime
@@ -35,7 +35,7 @@ class Run:
 
     @property
     def period(self) -> str | None:
-        """The label of its period, such as `2027-03-02`, if the task has `period`."""
+        """The label of the run's period, such as `2027-03-02`, if the task has `period`."""
         return self.headers.get("xcron-period")
 
     def json(self) -> Any:
@@ -50,7 +50,7 @@ def _number(value: object) -> int:
 
 
 def _name(value: str) -> str:
-    # Bounded, because a store keeps it.
+    # Limit the length, because the store keeps these values.
     if not re.fullmatch(r"[!-~]{1,128}", value):
         raise ValueError("not a name")
     return value
@@ -70,7 +70,7 @@ def _read(item: BatchedRun, headers: Mapping[str, str], body: bytes) -> Run:
 
 
 def read_runs(headers: Mapping[str, str], body: bytes) -> list[Run]:
-    """The run of a callback, or those of a batch. Raises `ValueError` for any other request."""
+    """Parses a callback or a batch into its runs. Raises `ValueError` for any other request."""
     try:
         if "xcron-batch" in headers:
             items = json.loads(body)

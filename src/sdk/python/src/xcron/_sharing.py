@@ -19,15 +19,16 @@ from ._drivers import attempt_async, send_async
 from ._errors import NoResponseError, NotSentError, RejectedError, UnexpectedResponseError, UnknownOutcomeError
 from ._exchange import Call, Effect, Encoded, Exchange, FailedAttempt, Settings, classify, encode
 
-# By default, this many concurrent creates get their own requests, which have the lowest latency.
+# Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency.
 ALONE_MAX = 8
-# While this many batches are in flight, further calls gather until their batch is full or GATHER_SECONDS have passed.
+# Once this many batches are in flight, further calls are queued until their batch is full or the gather time has
+# passed.
 IN_FLIGHT = 2
 GATHER_SECONDS = 0.01
 ITEMS_MAX = 100
-# A larger item travels alone, so a batch stays below the node's 4 MiB.
+# The largest item to batch. A larger one gets its own request, so that a batch stays below the node's 4 MiB.
 ITEM_BYTES_MAX = 32 << 10
-# How long the default mode sends no batch after a proxy has blocked one.
+# How long automatic batching stays off after a proxy has blocked a batch request.
 BLOCKED_SECONDS = 60
 
 
@@ -38,14 +39,14 @@ class Alone:
     failed: FailedAttempt | None = None
 
 
-# The JSON of each item, by the future that gets the item's result or `Alone`.
+# The calls queued for a batch: maps each call's future to its JSON item. The future gets the result or `Alone`.
 Waiting = dict[asyncio.Future[Any], bytes]
 
 
 class Sharing:
     def __init__(self, transport: httpx.AsyncBaseTransport, settings: Settings, *, is_explicit: bool) -> None:
         self._transport, self._settings, self._is_explicit = transport, settings, is_explicit
-        # For each task, the end of the writes that a later one must wait for, because it could overtake their batch.
+        # By task id, the pending writes that a later write must wait for, so that it cannot overtake a batched write.
         self._earlier_writes: dict[str, asyncio.Future[None]] = {}
         self._waiting: Waiting = {}
         self._in_flight: set[asyncio.Task[None]] = set()
@@ -84,7 +85,7 @@ class Sharing:
             del self._earlier_writes[task_id]
 
     async def _share(self, call: Call[Any]) -> Any:
-        # Encoded here, a value that is not JSON fails only its own call.
+        # Encode before queueing, so that a value that cannot be serialized fails only this call, not the batch.
         item, is_delete = encode(call.as_item), call.method == "DELETE"
         result = await self._enqueue(item) if len(item) <= ITEM_BYTES_MAX else Alone()
         if not isinstance(result, Alone):
@@ -92,16 +93,16 @@ class Sharing:
                 fields = ("deleted", "fired") if is_delete else ("id", "revision", "notes")
                 return {name: result[name] for name in fields if name in result}
             result = self._after_problem(result and result["problem"], is_delete)
-        # The caller may have changed its objects meanwhile.
+        # Reuse the encoded body, because the caller may have mutated its arguments meanwhile.
         call = call if is_delete else replace(call, body=Encoded(item))
         return await send_async(self._transport, self._settings, call, failed=result.failed)
 
     def _after_problem(self, problem: Any, is_delete: bool) -> Alone:
         if problem and problem["certainty"] == "not_done":
-            # Sent again, a delete that found nothing could hit a task that a later call has created.
+            # Do not resend a delete that found nothing: it could remove a task that a later call has created.
             if is_delete and problem["code"] == "task_not_found":
                 raise RejectedError(problem)
-            # Only a single request gets the exact error, with its Retry-After.
+            # Resend the item as a separate request to get its exact error, because batch results lack Retry-After.
             return Alone()
         error = RejectedError(problem) if problem else NoResponseError("the batch has no result for this call")
         if is_delete:
@@ -122,7 +123,7 @@ class Sharing:
             self._waiting.pop(future, None)
 
     def _flush(self, batch: Waiting) -> None:
-        """Sends the batch, unless it has left already."""
+        """Sends the batch, unless it has already been sent."""
         if batch is not self._waiting:
             return
         self._waiting = {}
@@ -157,7 +158,8 @@ class Sharing:
             _, may_succeed_later, _ = classify(error)
             if may_succeed_later or error.status < 300:
                 raise
-            # One item may be the cause of a refusal, or a proxy may allow only the routes of single calls.
+            # Fall back to separate requests: one item may have caused the rejection, or a proxy may block the batch
+            # route.
             return Alone()
 
     async def _send_once(self, batch: Call[list[Any]]) -> list[Any] | Alone:
@@ -171,12 +173,13 @@ class Sharing:
             return results
         may_be_applied, may_succeed_later, _ = classify(error)
         may_be_proxy = not isinstance(error, RejectedError | NotSentError)
-        # Some proxies block a route by closing the connection. Once a batch has passed, that is more likely an outage.
+        # Some proxies block a route by closing the connection. But if a batch has succeeded before, a closed
+        # connection more likely means an outage.
         if may_be_proxy and not (may_succeed_later and self._has_batch_succeeded):
             self._blocked_until = time.monotonic() + BLOCKED_SECONDS
         if may_succeed_later:
             return Alone(FailedAttempt(error, exchange.endpoint))
-        # A failure that is final for the batch need not be final for a single call.
+        # The batch cannot be retried, but its calls may still succeed as separate requests.
         if may_be_applied or (isinstance(error, UnexpectedResponseError) and error.status < 300):
             return Alone(FailedAttempt(NoResponseError(str(error)), exchange.endpoint))
         return Alone()

@@ -21,17 +21,17 @@ def parse_secrets(secret: str | Sequence[str] | None) -> list[bytes]:
         keys = [base64.b64decode(text.removeprefix("whsec_"), validate=True) for text in texts]
     except ValueError:
         keys = [b""]
-    # The prefix keeps the name in `sign_with` from passing as its secret.
+    # Require the prefix, to catch users who pass the secret's name (`sign_with`) instead of its value.
     if not all(keys) or not all(text.startswith("whsec_") for text in texts):
         raise ValueError("a secret must be 'whsec_' and base64, as `xcron secret NAME` prints it")
     return keys
 
 
 def check(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, tolerance: timedelta, now: float) -> None:
-    """`headers` has lower-case names."""
+    """Raises `SignatureError` unless the request is recent and signed with a key. Header names must be lower-case."""
     message_id, timestamp = headers.get("webhook-id", ""), headers.get("webhook-timestamp", "")
     signatures = headers.get("webhook-signature", "")
-    # With a dot in the id, the same signed text could be split into another id, timestamp and body.
+    # Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
     is_id = message_id and message_id.isascii() and "." not in message_id
     if not (is_id and signatures and signatures.isascii() and re.fullmatch(r"[0-9]{1,15}", timestamp)):
         raise SignatureError("webhook-id, webhook-timestamp or webhook-signature is missing or invalid")

@@ -19,7 +19,11 @@ _FIND_TABLE = {
 
 @dataclass(frozen=True)
 class Table:
-    """Its first column is the key `id`, and its last is `check_ms`: when a row needs attention."""
+    """The definition of one of the SDK's tables.
+
+    The key `id` comes before `own_columns`. After them comes `check_ms`: when background work should next look at the
+    row.
+    """
 
     name: str
     own_columns: tuple[str, ...]
@@ -45,7 +49,7 @@ RUNS = Table("xcron_runs", ("holder VARCHAR(32)", "generation BIGINT"))
 
 
 class Rows:
-    """A table within the transaction of `tx`."""
+    """Reads and writes one table within the transaction `tx`."""
 
     def __init__(self, tx: Any, table: Table) -> None:
         self.connection, self._table, self._columns = Connection(tx), table, ", ".join(table.columns)
@@ -62,7 +66,7 @@ class Rows:
             raise
 
     def create(self) -> None:
-        # Even with IF NOT EXISTS, CREATE INDEX waits for every open order, and all new orders wait behind it.
+        # Check first: even with IF NOT EXISTS, CREATE INDEX waits for all current writers and blocks new ones.
         if self.run(_FIND_TABLE[self.dialect]):
             return
         if self.dialect == "postgresql":
@@ -73,13 +77,16 @@ class Rows:
             self.run(statement)
 
     def lock(self, row: Row) -> Row:
-        """Locks and returns the row with this id, or else inserts this one. It waits for any other writer of the id."""
+        """Locks and returns the stored row with the same id, inserting the given row if there is none.
+
+        Waits for any other transaction that is writing this id.
+        """
         insert = f"INSERT INTO {{table}} ({self._columns}) VALUES ({', '.join('?' * len(row))})"
         if self.dialect != "mysql":
             upsert = f"{insert} ON CONFLICT (id) DO UPDATE SET check_ms = {{table}}.check_ms"
             return self.run(f"{upsert} RETURNING {self._columns}", *row)[0]
         self.run(f"{insert} ON DUPLICATE KEY UPDATE check_ms = check_ms", *row)
-        # A plain SELECT would read the transaction's snapshot.
+        # FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
         return self.run(f"SELECT {self._columns} FROM {{table}} WHERE id = ? FOR UPDATE", row[0])[0]
 
     def lock_quickly(self, row: Row) -> Row:
@@ -104,10 +111,10 @@ class Rows:
         return self.run(select + suffix, *ids) if ids else []
 
     def try_lock(self, ids: Sequence[str]) -> list[Row]:
-        """Locks and returns those of the rows that no other transaction holds."""
+        """Locks and returns the rows with these ids, skipping any that another transaction has locked."""
         if self.dialect != "sqlite":
             return self.read(ids, " FOR UPDATE SKIP LOCKED")
-        # Any write takes the lock of the whole database.
+        # SQLite has no row locks. This delete matches nothing, but takes the write lock of the whole database.
         self.delete("")
         return self.read(ids)
 

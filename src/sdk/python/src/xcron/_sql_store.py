@@ -25,14 +25,17 @@ log = logging.getLogger("xcron")
 DONE = "done"
 PAGE_ROWS = 250
 LEASE = "lease:"
-# Processes of release 0.3.0 know only the run's own row, which keeps them out for this long.
+# How long a claim keeps out processes of release 0.3.0, which do not read lease rows.
 OLD_RELEASE_HOLD = timedelta(minutes=5)
 # Allowance for clock skew, and for the time that a replaced leader needs to notice.
 FENCE_MARGIN = timedelta(seconds=10)
 
 
 class Entry(NamedTuple):
-    """A run or lease with its holder, or `namespace/task` with its generation. The row expires at `check_ms`."""
+    """A row that records the holder of a run or lease, or the highest generation of `namespace/task`.
+
+    The row expires at `check_ms`.
+    """
 
     id: str
     holder: str
@@ -58,7 +61,7 @@ def _lock(rows: Rows, id: str) -> Entry:
 
 def _sweep(rows: Rows) -> bool:
     """Removes a page of expired rows, and returns whether there may be more."""
-    # A lease that has just lapsed may yet be renewed.
+    # Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
     before = _in(-timedelta(hours=1))
     ids = [row[0] for row in rows.due(before, PAGE_ROWS)]
     leases = map(Entry._make, rows.read([LEASE + id for id in ids]))
@@ -71,7 +74,10 @@ def _sweep(rows: Rows) -> bool:
 
 
 class SqlStore:
-    """Remembers runs in PostgreSQL, MySQL or SQLite. A dead process loses its runs after `lease`."""
+    """Deduplicates runs across processes, in PostgreSQL, MySQL or SQLite.
+
+    Once a process has been dead for `lease`, others can claim its runs.
+    """
 
     def __init__(
         self,
@@ -106,9 +112,9 @@ class SqlStore:
         return "new"
 
     def mark_done(self, tx: Any, run: Run) -> None:
-        """Records the run in the handler's own transaction, so that its writes commit once. Call it last.
+        """Marks the run as done in the handler's transaction, so that the handler's writes commit only once.
 
-        Raises if another process has done the run meanwhile. The transaction must then roll back.
+        Call this last. Raises if another process has done the run meanwhile. The transaction must then roll back.
         """
         rows = self._database.join(tx)
         if _lock(rows, run.id).holder == DONE:
@@ -143,7 +149,11 @@ class SqlStore:
         return "new"
 
     def _is_stale(self, run: Run, task: Entry) -> bool:
-        """A replaced leader starts no attempts, so a lower generation that was sent later comes from a new cluster."""
+        """Whether the callback comes from a former leader, judging by its generation.
+
+        A former leader starts no new attempts, so a lower generation that was sent well after the higher one comes from
+        a new cluster, and is accepted.
+        """
         sent = run.headers.get("webhook-timestamp", "")
         fenced_until = task.check_ms / 1000 + (FENCE_MARGIN - self._retention).total_seconds()
         return run.generation < task.generation and not (sent.isdecimal() and float(sent) > fenced_until)
@@ -165,7 +175,7 @@ class SqlStore:
                 rows.update(lease._replace(check_ms=_in(self._lease)))
 
     def _renew(self, leases: _Leases) -> None:
-        """Renews the leases and removes what has expired, for as long as there is either."""
+        """Renews leases and deletes expired rows in a loop, until this process holds no runs and nothing is expired."""
         has_expired = False
         while True:
             time.sleep(0.05 if has_expired else self._lease.total_seconds() / 3)

@@ -1,4 +1,4 @@
-"""What a receiver remembers: which runs it has handled, and each task's highest generation."""
+"""The receiver's deduplication store, which records handled runs and each task's highest generation."""
 
 import threading
 from collections import OrderedDict
@@ -12,7 +12,10 @@ Claim: TypeAlias = Literal["done", "stale", "running", "new"]
 
 
 class Store(Protocol):
-    """Implement it on your database to share it between processes. It is called from threads, and may block."""
+    """Records which runs are in progress or done, so that a receiver can drop duplicates.
+
+    Implement this on your database to share it between processes. The methods are called from threads, and may block.
+    """
 
     def claim(self, run: Run) -> Claim:
         """Atomically returns the first that applies:
@@ -24,7 +27,7 @@ class Store(Protocol):
         """
 
     def finish(self, run: Run, succeeded: bool) -> None:
-        """Ends the claim. A run that has not succeeded must be `new` again."""
+        """Releases the claim. If the run did not succeed, a later `claim` must return `new` again."""
 
 
 class MemoryStore:
@@ -35,7 +38,7 @@ class MemoryStore:
             raise ValueError("the capacity must be at least 1")
         self._capacity = capacity
         self._lock = threading.Lock()
-        # Apart from the others, so that a run in progress is never evicted.
+        # Kept outside the bounded maps, so that a run in progress is never evicted.
         self._running: set[str] = set()
         self._done: OrderedDict[str, int] = OrderedDict()
         self._generations: OrderedDict[tuple[str, str], int] = OrderedDict()
@@ -49,7 +52,8 @@ class MemoryStore:
                 return "stale"
             if run.id in self._running:
                 return "running"
-            # Only now: the generation is not signed, so a replay of a known run must not raise it.
+            # Record the generation only for new runs. It is not signed, so a replay of a known run could otherwise
+            # raise it and lock the task out.
             self._remember(self._generations, task, run.generation)
             self._running.add(run.id)
             return "new"

@@ -1,4 +1,4 @@
-"""The rows of timers, and the tasks that stand for them in xcron."""
+"""The database rows of timers, and the xcron tasks that call the application when each timer is due."""
 
 import hashlib
 import json
@@ -15,7 +15,7 @@ from .types import FireRef, Problem, Task
 
 log = logging.getLogger("xcron")
 
-# Three handlers and `reconcile` leave a connection to the shop even in a pool of five.
+# Three handlers and `reconcile` still leave the application one connection in a pool of five.
 DEFAULT_CONCURRENCY = 3
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -25,18 +25,19 @@ def now_ms() -> int:
 
 
 def to_ms(duration: timedelta) -> int:
-    """Rounded up, because a timer must never be early."""
+    """Converts a duration to milliseconds, rounding up because a timer must never be early."""
     return -(-duration // timedelta(milliseconds=1))
 
 
 class TimerRow(NamedTuple):
     id: str
-    # Empty in a row that only holds the lock of its id, or marks the transaction of a handler.
+    # A random id that changes each time the key is scheduled, so that outdated callbacks are ignored. Empty in a
+    # placeholder row that only locks its key, and in the marker row of a running handler.
     token: str = ""
     definition: str = ""
     due_ms: int = 0
     arms: int = 0
-    # 0 if xcron does not have the task.
+    # When the reconciler next checks this row, in Unix milliseconds. 0 if xcron does not have the task yet.
     check_ms: int = 0
 
     @property
@@ -52,13 +53,13 @@ class TimerTasks:
 
     @property
     def flow(self) -> str:
-        """The flow of the timers that name none."""
+        """The name of the default flow, for timers that are scheduled without `flow`."""
         return f"timers-{self._url_hash()}"
 
     def create(self, timers: Sequence[TimerRow]) -> list[Problem | None]:
-        """Returns for each timer why xcron does not have its task."""
+        """Creates the timers' tasks. Returns each timer's problem, or `None` if xcron now has its task."""
         problems = self._create([self._task(timer) for timer in timers])
-        # Only xcron's clock says whether an instant has passed.
+        # xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
         late = [index for index, problem in enumerate(problems) if problem and problem["code"] == "past"]
         again = [self._task(timers[index]) | {"schedule": {"after": "0s"}} for index in late]
         for index, problem in zip(late, self._create(again), strict=True):
@@ -89,7 +90,11 @@ class TimerTasks:
             log.info("the task %s was not retried now: %s", refused["task"], refused["detail"])
 
     def limit_flow(self, concurrency: int | None) -> int:
-        """Returns the limit. Only `concurrency` replaces an existing one, and never that of `xcron apply`."""
+        """Sets the concurrency limit of the timers' flow, and returns the limit for this process to enforce.
+
+        An existing limit is replaced only if `concurrency` is given. A flow that `xcron apply` manages is never
+        changed.
+        """
         flow = self.client.get_flow(self.flow)
         wanted = concurrency or flow["concurrency"] or DEFAULT_CONCURRENCY
         if wanted != flow["concurrency"] and not flow.get("owner"):
@@ -98,7 +103,7 @@ class TimerTasks:
 
     def put_reconciler(self, every: timedelta) -> None:
         url = self.url()
-        # With this placeholder, a run that succeeds closes the failures before it.
+        # Using the last_success placeholder makes a successful run close the task's earlier failures.
         body = {"reconcile": "{{last_success}}"}
         self.client.put_task(
             f"timers-reconcile-{self._url_hash()}",

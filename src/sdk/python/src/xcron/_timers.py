@@ -31,10 +31,12 @@ from ._transactions import Adapter, Database, Transactions
 log = logging.getLogger("xcron")
 
 DEFINITION_BYTES_MAX = 16_000
-# After this time, `reconcile` removes a marker that a handler has committed.
+# A marker row replaces a timer's row while its handler runs. If the handler wrongly commits the marker, `reconcile`
+# removes it after this time.
 MARKER_MS = 86_400_000
 MARKER_PREFIX = "xcron-running-"
-# Beyond these, a task is not deleted, which costs one callback.
+# Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond either,
+# the obsolete task stays in xcron, which costs one ignored callback.
 OBSOLETE_MAX, COMMIT_WAIT_SECS_MAX = 10_000, 30
 _KEY = re.compile(r"[^\x00-\x1f\x7f-\x9f]{1,255}(?<! )")
 
@@ -52,7 +54,7 @@ H = TypeVar("H", bound=Callable[[Any, Timer], object])
 
 @dataclass
 class _Upkeep:
-    """What the calls of one process leave to its background thread."""
+    """The state that one process's timer calls share with its background thread."""
 
     started: threading.Lock = field(default_factory=threading.Lock)
     closed: threading.Event = field(default_factory=threading.Event)
@@ -62,7 +64,7 @@ class _Upkeep:
 
 
 def _checked(key: str) -> str:
-    # MySQL ignores trailing spaces.
+    # Reject trailing spaces: MySQL ignores them in comparisons, so two different keys would collide.
     if not _KEY.fullmatch(key):
         raise ValueError("a timer's key has 1 to 255 characters, without control characters or a trailing space")
     return key
@@ -113,7 +115,7 @@ class Timers:
         self._database.keep_books(Rows.create)
 
     def handler(self, name: str) -> Callable[[H], H]:
-        """Registers `handler(tx, timer)`. It must write through `tx`, and neither commit nor roll back."""
+        """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back."""
 
         def register(handler: H) -> H:
             if self._handlers.setdefault(name, handler) is not handler:
@@ -141,7 +143,10 @@ class Timers:
         flow: str | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> None:
-        """Sets or replaces the timer of `key`, if `tx` commits. It works while xcron is down."""
+        """Sets or replaces the timer for `key`.
+
+        Takes effect only if `tx` commits, and works even while xcron is down.
+        """
         definition = {"handler": handler, "body": body, "retry": retry, "flow": flow, "labels": labels}
         if isinstance(after, timedelta) and at is None:
             definition["after_ms"] = max(0, to_ms(after))
@@ -150,7 +155,7 @@ class Timers:
             due_ms = to_ms(at - EPOCH)
         else:
             raise TypeError("pass either `after`, a timedelta, or `at`, a datetime with a time zone")
-        # A process without any handler only schedules.
+        # Validate the handler's name, unless this process has no handlers and only schedules timers for others.
         if self._handlers:
             self._handler(handler)
         text = encode({name: value for name, value in definition.items() if value is not None})
@@ -161,13 +166,13 @@ class Timers:
         timer = TimerRow(_checked(key), uuid.uuid4().hex, text.decode(), due_ms)
         if not (upkeep.is_down or self._is_offline):
             timer = timer._replace(check_ms=max(due_ms, now_ms()) + to_ms(self._every))
-        # The row comes first, so that an early callback waits for this transaction.
+        # Lock the row before creating the task, so that an early callback waits for this transaction to end.
         stored = TimerRow(*rows.lock(timer))
         try:
             if timer.check_ms and not self._create(timer, upkeep):
                 timer = timer._replace(check_ms=0)
         except Exception:
-            # The caller may commit all the same.
+            # Remove the new row, because the caller may catch this error and still commit.
             if stored.token == timer.token:
                 rows.delete(key)
             raise
@@ -189,7 +194,7 @@ class Timers:
         return bool(stored.token)
 
     def receive(self, run: Run) -> None:
-        """The handler of the route at `url`."""
+        """Handles xcron's callbacks for timers and for reconciliation. Serve this handler at `url`."""
         self._upkeep()
         if "reconcile" in (call := run.json()):
             self.reconcile()
@@ -200,7 +205,7 @@ class Timers:
             error.add_note(f"in the timer {call.get('key')!r}")
             raise
 
-    # The row decides, so a receiver need not ask its store.
+    # The timer's row already prevents duplicates, so the receiver can skip its store.
     vars(receive)["xcron_deduplicates"] = True
 
     def reconcile(self) -> int:
@@ -211,7 +216,7 @@ class Timers:
         return Reconciliation(self._database, self._tasks, to_ms(self._every)).run()
 
     def close(self) -> None:
-        """Stops the background thread. Nothing is lost without this call."""
+        """Stops the background thread. Calling this is optional: no timer is lost if the process just exits."""
         self._upkeeps.get().closed.set()
 
     def __enter__(self) -> Self:
@@ -226,7 +231,10 @@ class Timers:
         return self._handlers[name]
 
     def _fire(self, key: str, token: str | None = None) -> bool:
-        """Runs the handler if `key` has a timer with this token, or with any for `None`. Returns whether it ran."""
+        """Runs the handler of the timer for `key`, and returns whether it ran.
+
+        If `token` is given, the stored timer must have that token.
+        """
 
         def fire(tx: Any, rows: Rows) -> bool:
             try:
@@ -240,15 +248,16 @@ class Timers:
             if is_current := bool(stored.token) and token in (None, stored.token):
                 self._run_handler(tx, rows, stored)
             elif token and rows.read([MARKER_PREFIX + token]):
-                # Running the handler again could repeat its writes, and a success would hide that some may be missing.
+                # A leftover marker means that the handler committed on its own. Fail the run: calling the handler
+                # again could repeat its writes, and a success would hide that some may be missing.
                 raise XcronError(f"the handler of {key!r} has committed by itself: check whether its work is complete")
             return is_current
 
         return self._database.run(fire)
 
     def _run_handler(self, tx: Any, rows: Rows, timer: TimerRow) -> None:
-        # The row becomes a marker that only this transaction can have written. A missing key would prove nothing:
-        # after a deadlock has rolled this transaction back, the payment that won deletes the key too.
+        # Rename the row to a marker: if the marker is missing after the handler, the transaction was rolled back. Just
+        # deleting the row would not show that, because after a deadlock the winning `cancel` deletes it too.
         marker = MARKER_PREFIX + timer.token
         rename = "UPDATE {table} SET id = ?, token = '', check_ms = ? WHERE id = ?"
         rows.run(rename, marker, now_ms() + MARKER_MS, timer.id)
@@ -261,7 +270,7 @@ class Timers:
             resolve(adapter.complete(result) if inspect.isawaitable(result) else result)
         ended = f"the transaction of the timer {timer.id!r} ended inside its handler, which may have swallowed an error"
         try:
-            # A session has another connection after a commit or a rollback.
+            # Look the connection up again, because a session gets a new one after a commit or a rollback.
             rows = self._database.rows(tx)
             is_alive = bool(rows.read([marker]))
         except Exception as error:
@@ -309,12 +318,13 @@ class Timers:
 
     def _put_reconciler(self, upkeep: _Upkeep) -> None:
         try:
-            # On the test clock, the reconciler would add thousands of callbacks to each day.
+            # Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
             if not self._tasks.client.request("GET", "/v1/clock")["frozen"]:
                 self._limit_flow(upkeep)
                 self._tasks.put_reconciler(self._every)
         except RejectedError as error:
-            # No timer would ever run, so `schedule` must meet this error too.
+            # After a permanent rejection, no timer would ever run. Stop treating xcron as down, so that scheduling a
+            # timer contacts xcron and the application sees the error.
             upkeep.is_down &= error.problem["retry"] != "never"
             raise
         upkeep.is_down = False
@@ -329,7 +339,10 @@ class Timers:
             upkeep.has_warned_of_limit = True
 
     def _delete_obsolete(self, upkeep: _Upkeep) -> None:
-        """DB-API has no hook for a commit, so this looks which rows are gone."""
+        """Deletes the tasks of cancelled and replaced timers.
+
+        DB-API has no commit hook, so this polls the rows to see which changes have committed.
+        """
         queue = [upkeep.obsolete.popleft() for _ in range(len(upkeep.obsolete))]
         for start in range(0, len(queue), PAGE_ROWS):
             page = queue[start : start + PAGE_ROWS]

@@ -33,7 +33,7 @@ ACTIVE_TRANSACTION = "25001"
 
 @dataclass(frozen=True)
 class Adapter:
-    """A `Database` that knows a framework's transactions."""
+    """A `Database` with hooks for a framework's own transaction handling."""
 
     begin: Database
     connection: Callable[[Any], Any] = lambda tx: tx
@@ -41,7 +41,7 @@ class Adapter:
     complete: Callable[[Any], object] = resolve
     """Runs the coroutine of an `async` handler inside the transaction."""
     guard: Callable[[Any], AbstractContextManager[object]] = nullcontext
-    """Encloses a timer's handler, to keep it from committing the connection."""
+    """A context manager around a timer's handler, which keeps the handler from committing."""
 
     def __call__(self) -> Any:
         return self.begin()
@@ -49,11 +49,14 @@ class Adapter:
 
 @contextmanager
 def forbid_commit(tx: Any) -> Iterator[None]:
-    """The `guard` for SQLAlchemy. A handler that committed and then failed would have used up its timer."""
+    """Makes any SQLAlchemy commit inside the block fail.
+
+    A handler that committed and then failed would have consumed its timer, and could not be retried.
+    """
     from sqlalchemy import event
 
     def refuse(connection: Any) -> None:
-        # SQLAlchemy assumes that a failed commit has ended the transaction.
+        # Roll back explicitly, because SQLAlchemy assumes that a failed commit has ended the transaction.
         connection.connection.rollback()
         raise XcronError("a timer's handler must not commit, because the SDK commits when it returns. Use flush()")
 
@@ -67,7 +70,7 @@ def forbid_commit(tx: Any) -> Iterator[None]:
 
 
 class Transactions:
-    """The transactions on one table."""
+    """Begins or joins the transactions that access one of the SDK's tables."""
 
     def __init__(self, database: Database, table: Table) -> None:
         self.adapter = database if isinstance(database, Adapter) else Adapter(database)
@@ -81,7 +84,7 @@ class Transactions:
         return Rows(self.adapter.connection(tx), self._table)
 
     def join(self, tx: Any) -> Rows:
-        """Takes part in the caller's transaction."""
+        """Returns access to the table within the caller's transaction. Raises if `tx` has no transaction."""
         rows = self.rows(tx)
         if not rows.connection.is_transactional():
             raise DatabaseSetupError(
@@ -108,7 +111,7 @@ class Transactions:
         return cast(T, resolve(drive(run), loop))
 
     def keep_books(self, work: Callable[[Rows], T]) -> T:
-        """Like `run`, for work that touches only this table. A serialization failure repeats the work."""
+        """Like `run`, for the SDK's own work on this table, which is retried after a serialization failure."""
 
         def run(_: object, rows: Rows) -> T:
             if rows.dialect == "postgresql" and self._can_set_isolation:
@@ -135,12 +138,13 @@ class Transactions:
                 tx = wait(opened.__aenter__())
                 stack.push(lambda *error: wait(opened.__aexit__(*error)))
             else:
-                # The `with` of a connection differs from driver to driver.
+                # Use `closing` for a plain connection, because `with connection` behaves differently in each driver.
                 tx = stack.enter_context(closing(opened) if is_connection else opened)
             rows = self.rows(tx)
             if is_autocommit := not rows.connection.is_transactional():
                 if rows.dialect == "mysql":
-                    # A deadlock ends a BEGIN, and the handler's later writes would then commit one by one.
+                    # Turn autocommit off: a deadlock ends the transaction, and later writes would then commit one by
+                    # one.
                     rows.run("SET autocommit = 0")
                     stack.callback(rows.run, "SET autocommit = 1")
                 rows.run("BEGIN")

@@ -19,18 +19,24 @@ Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 
 
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], Endpoint]:
-    """The handler gets a `Run`, and the response waits for it. A test call reaches it only with `test_calls`."""
+    """Turns a handler that takes a `Run` into an endpoint, which responds when the handler has finished.
+
+    Test calls reach the handler only with `test_calls`.
+    """
     return lambda handler: _endpoint(partial(receiver.handle_async, test_calls=test_calls), handler)
 
 
 def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHandler], Endpoint]:
-    """The handler gets a `Job`, and goes on after the response."""
+    """Turns a handler that takes a `Job` into an endpoint. The handler keeps running after the response."""
     receiver._require_origins()
     return lambda handler: _endpoint(partial(receiver.start_job_async, test_calls=test_calls), handler)
 
 
 def lifespan(receiver: Receiver, grace: float = GRACE_SECS) -> Callable[[object], AbstractAsyncContextManager[None]]:
-    """For `FastAPI(lifespan=...)`: closes the receiver at shutdown. uvicorn ends without Python's exit handlers."""
+    """Returns a value for `FastAPI(lifespan=...)` that closes the receiver at shutdown.
+
+    This is needed because uvicorn exits without running Python's exit handlers.
+    """
 
     @asynccontextmanager
     async def run(_: object) -> AsyncIterator[None]:
@@ -47,7 +53,7 @@ def _endpoint(handle: Callable[[H, Mapping[str, str], bytes], Awaitable[_handler
         body = bytearray()
         async for chunk in request.stream():
             body += chunk
-            # The sender is not authenticated yet. The receiver refuses what was cut off.
+            # Limit the read, because the sender is not authenticated yet. The receiver rejects an oversized body.
             if len(body) > BODY_BYTES_MAX:
                 break
         response = await handle(handler, request.headers, bytes(body))

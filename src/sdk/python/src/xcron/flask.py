@@ -23,12 +23,16 @@ View: TypeAlias = Callable[..., Response]
 
 
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], View]:
-    """The handler gets a `Run`, and the response waits for it. A test call reaches it only with `test_calls`."""
+    """Turns a handler that takes a `Run` into a view, which responds when the handler has finished.
+
+    Test calls reach the handler only with `test_calls`.
+    """
 
     def decorate(handler: Handler) -> View:
         @wraps(handler)
         def work(run: Run) -> object:
-            # `database` gives a timer's handler a session of its own, so nothing should begin that of the request.
+            # `database` gives a timer's handler its own session. If the handler begins a transaction on the request's
+            # session instead, the setup is wrong.
             is_watched = hasattr(handler, "xcron_deduplicates") and not _has_open_session()
             result = _as_response(_handlers.resolve(handler(run)))
             if is_watched and _has_open_session():
@@ -44,12 +48,15 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
 
 
 def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHandler], View]:
-    """The handler gets a `Job`, and goes on after the response, in an application context of its own."""
+    """Turns a handler that takes a `Job` into a view.
+
+    The handler keeps running after the response, in its own application context.
+    """
     receiver._require_origins()
 
     def decorate(handler: JobHandler) -> View:
         def start(headers: Mapping[str, str], body: bytes) -> _handlers.Response:
-            # The request's context ends with the response, and takes such things as a database session with it.
+            # The job needs its own context, because the request's context and database session end with the response.
             context = current_app.app_context()
 
             def work(job: Job) -> object:
@@ -64,9 +71,10 @@ def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHa
 
 
 def database(app: Flask, db: Any, *, bind_key: str | None = None) -> Database:
-    """For `Timers` and `SqlStore` with Flask-SQLAlchemy. Their `tx` is `db.session`, which handlers may use too.
+    """Returns the `Database` through which `Timers` and `SqlStore` use Flask-SQLAlchemy.
 
-    `bind_key` selects the database that has the orders and xcron's tables.
+    Pass `db.session` as their `tx`; handlers may use it too. `bind_key` selects the database that has both your data
+    and xcron's tables.
     """
 
     @contextmanager
@@ -90,7 +98,7 @@ def _has_open_session() -> bool:
 
 
 def _as_response(result: object) -> object:
-    """A view may also return its status in a tuple."""
+    """Converts Flask's tuple results, such as `(body, 500)`, so that an error status counts as a failure."""
     match result:
         case tuple((str() | bytes() | dict() | list() | Response(), int() | str() as status, *_)):
             code = re.match(r"[45][0-9][0-9]\b", str(status))
@@ -102,12 +110,12 @@ def _as_response(result: object) -> object:
 
 def _view(handler: object, handle: Callable[[Mapping[str, str], bytes], _handlers.Response]) -> View:
     def view(**_: object) -> Response:
-        # The sender is not authenticated yet. The receiver refuses what was cut off.
+        # Limit the read, because the sender is not authenticated yet. The receiver rejects an oversized body.
         request.max_content_length = BODY_BYTES_MAX + 1
         response = handle(dict(request.headers), request.get_data())
         return Response(response.body, response.status, mimetype="application/json")
 
-    # Flask names the endpoint after it.
+    # Flask derives the endpoint's name from the view's name.
     view.__name__ = getattr(handler, "__name__", view.__name__)
     view.__doc__ = handler.__doc__
     return view

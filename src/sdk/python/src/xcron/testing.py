@@ -44,7 +44,7 @@ class ClockAttempt(TypedDict):
     due_at: str
     attempt: int
     status: NotRequired[int]
-    """Absent without a response."""
+    """The response's HTTP status. Absent if there was no response."""
 
 
 class DevNode:
@@ -88,15 +88,15 @@ class DevNode:
         to: str | datetime | None = None,
         wait: str | timedelta | None = None,
     ) -> list[ClockAttempt]:
-        """Moves the clock, makes every callback on the way, and returns the attempts in order.
+        """Advances the clock, sends every callback that falls due, and returns the attempts in order.
 
-        A long job holds the clock until it reports, for at most `wait` of real time.
-        This blocks: if the handlers need your event loop, call it through `asyncio.to_thread`.
+        The clock waits for each long job to report, for at most `wait` of real time. This call blocks: if the handlers
+        need your event loop, use `asyncio.to_thread`.
         """
         if (by is None) == (to is None):
             raise TypeError("pass either `by` or `to`")
         fields = {name: value for name, value in {"by": by, "to": to, "wait": wait}.items() if value is not None}
-        # Sent once, because a repeat would move the clock twice. It takes as long as the callbacks do.
+        # No retry, which would advance the clock twice, and no timeout, since the request waits for the callbacks.
         request = httpx.Request("POST", f"{self.url}/v1/clock/advance", content=encode(fields))
         try:
             response = self._transport.handle_request(request)
@@ -111,7 +111,10 @@ class DevNode:
         return [event for event in events if event.get("event") == "attempt"]
 
     def apply(self, file: str | os.PathLike[str], **variables: str) -> None:
-        """Applies a file of tasks. Its `${NAME}` comes from `variables`, or else from the environment."""
+        """Runs `xcron apply` on a file of tasks.
+
+        Each `${NAME}` in the file comes from `variables`, or else from the environment.
+        """
         command = [self._program, "apply", "--file", os.fspath(file), "--yes", "--api", self.url]
         result = subprocess.run(command, env=_environment() | variables, capture_output=True, timeout=_START_SECS)
         if result.returncode:
@@ -148,12 +151,12 @@ def offline(timers: Timers | AsyncTimers) -> Iterator[Callable[[str], Any]]:
 
 
 def _environment() -> dict[str, str]:
-    """The developer's settings for a real cluster must not reach the test's node."""
+    """Returns the environment without the `XCRON_` variables, which may belong to a real cluster."""
     return {key: value for key, value in os.environ.items() if not key.startswith("XCRON_")}
 
 
 def _first_line(process: subprocess.Popen[bytes]) -> str:
-    """Empty if the process ends or hangs first."""
+    """Returns the process's first line of output, or an empty string if it exits or hangs first."""
     lines: list[bytes] = []
     has_line = threading.Event()
 
@@ -162,7 +165,7 @@ def _first_line(process: subprocess.Popen[bytes]) -> str:
         with process.stdout as output:
             lines.append(output.readline())
             has_line.set()
-            # A full pipe would block the node.
+            # Discard the remaining output, so that the node never blocks on a full pipe.
             while output.read(1 << 16):
                 pass
 
@@ -190,7 +193,7 @@ def serve(app: Callable[..., Any]) -> Iterator[str]:
 
 class _WsgiServer(ThreadingMixIn, WSGIServer):
     daemon_threads = True
-    # Runs that are due together connect together.
+    # A large backlog, because runs that are due together all connect at once.
     request_queue_size = 1024
 
 

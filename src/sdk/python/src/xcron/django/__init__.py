@@ -28,10 +28,13 @@ View: TypeAlias = Callable[..., HttpResponse]
 
 
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], View]:
-    """The handler gets a `Run`. With `ATOMIC_REQUESTS`, each run has a transaction, which commits before it counts."""
+    """Turns a handler that takes a `Run` into a Django view.
+
+    With `ATOMIC_REQUESTS`, each run gets its own transaction, which must commit before the run counts as done.
+    """
 
     def decorate(handler: Handler) -> View:
-        # Through this, the ORM calls of an `async` handler come back to the thread that has the transaction.
+        # `async_to_sync` runs an `async` handler's ORM calls on this thread, which has the transaction.
         call: Handler = async_to_sync(handler) if inspect.iscoroutinefunction(handler) else handler
 
         @wraps(handler)
@@ -49,7 +52,10 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
 
 
 def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHandler], View]:
-    """The handler gets a `Job`, and goes on after the response. It begins its own transactions."""
+    """Turns a handler that takes a `Job` into a Django view.
+
+    The handler keeps running after the response, and must begin its own transactions.
+    """
     receiver._require_origins()
 
     def decorate(handler: JobHandler) -> View:
@@ -63,9 +69,10 @@ def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHa
 
 
 def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) -> Database:
-    """For `Timers` and `SqlStore`. Their `tx` is `django.db.connections[using]`, inside `transaction.atomic(using)`.
+    """Returns the `Database` through which `Timers` and `SqlStore` use Django's connections.
 
-    The connection of a database with another name is refused, unless its alias is in `same_as`.
+    Pass `django.db.connections[using]` as their `tx`, inside `transaction.atomic(using)`. A connection to a database
+    with another name is refused, unless its alias is in `same_as`.
     """
 
     def checked(tx: Any) -> Any:
@@ -79,7 +86,7 @@ def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) ->
         )
         if str(theirs["NAME"]) != str(ours["NAME"]):
             raise DatabaseSetupError(message)
-        # Two hosts can lead to one database, as with a connection pooler.
+        # Only warn, because two hosts can lead to one database, as with a connection pooler.
         if any(theirs[setting] != ours[setting] for setting in ("HOST", "PORT", "OPTIONS")):
             log.warning(message)
         return tx
@@ -93,7 +100,7 @@ def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) ->
 
 
 def _complete(handler: Awaitable[object]) -> object:
-    """Through `async_to_sync`, the handler's ORM calls come back to this thread, which has the transaction."""
+    """Awaits an `async` handler so that its ORM calls run on this thread, which has the transaction."""
 
     async def run() -> object:
         return await handler
@@ -105,14 +112,14 @@ def _complete(handler: Awaitable[object]) -> object:
 def _atomic(using: str) -> Iterator[None]:
     with transaction.atomic(using):
         yield
-        # After an error that the handler has swallowed, the block would roll back without a word.
+        # This query fails if the handler swallowed a database error. Otherwise the block would roll back silently.
         with connections[using].cursor() as cursor:
             cursor.execute("SELECT 1")
 
 
 @contextmanager
 def _own_connections() -> Iterator[None]:
-    """Django closes only the connections of requests."""
+    """Closes an SDK thread's database connections after the block, because Django does so only for requests."""
     try:
         yield
     finally:
@@ -122,12 +129,12 @@ def _own_connections() -> Iterator[None]:
 
 def _view(handler: object, handle: Callable[[Mapping[str, str], bytes], Response]) -> View:
     def view(request: HttpRequest, /, **_: object) -> HttpResponse:
-        # `request.body` would refuse a large batch.
+        # Read the stream directly, because the size limit of `request.body` would reject a large batch.
         response = handle(dict(request.headers), request.read(BODY_BYTES_MAX + 1))
         return HttpResponse(response.body, status=response.status, content_type="application/json")
 
     view.__name__ = getattr(handler, "__name__", view.__name__)
-    # The signature is the login.
+    # Exempt the view from Django's login middleware: the signature authenticates the request.
     vars(view)["login_required"] = False
     for alias in connections:
         view = transaction.non_atomic_requests(alias)(view)
