@@ -1,14 +1,17 @@
-// Handles as much of a batch as fits into its request's timeout.
+// Calls the handler for as many runs of a batch as can finish before xcron's request times out.
 import type { Run } from "./run.js";
 import { sleep } from "./util.js";
 
-/** Shares of the timeout: by the first, a run that starts should have ended; by the second, the response leaves. */
+/**
+ * Fractions of the request's timeout. A run starts only if it is expected to finish within WORK_SHARE. At
+ * RESPONSE_SHARE, the response is sent even if handlers are still running.
+ */
 const WORK_SHARE = 0.8;
 const RESPONSE_SHARE = 0.9;
-/** The longest timeout of a callback. Older nodes name none. */
+/** The longest timeout that a callback can have. Assumed when an older node sends no xcron-timeout header. */
 const TIMEOUT_MAX_MS = 600_000;
 
-/** Returns the ids of the runs that are not done. */
+/** Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. */
 export async function runBatch(
   headers: Headers,
   runs: Run[],

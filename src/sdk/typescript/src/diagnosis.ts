@@ -2,12 +2,15 @@
 import { describe } from "./errors.js";
 import { clip, encode, env, isRecord } from "./util.js";
 
-/** Also ends a chain of causes that is circular. */
+/** The maximum number of causes to follow, because a chain of causes can be circular. */
 const CAUSES_MAX = 10;
 /** A long trace keeps this much of its start and of its end, where the root cause is. */
 const TRACE_PART_BYTES = 4_000;
 
-/** Names this process. Importing `node:os` would break edge runtimes, which lack it and may lack `process`. */
+/**
+ * Describes this process by host and pid. Avoids importing `node:os`, because edge runtimes lack it and may lack
+ * `process`.
+ */
 export function instance(): string {
   const node: Partial<NodeJS.Process> = typeof process === "undefined" ? {} : process;
   const host = node.getBuiltinModule?.("node:os").hostname() ?? env("HOSTNAME") ?? "unknown";
@@ -29,7 +32,10 @@ export function stackTrace(error: unknown): string {
   return `${clip(trace, TRACE_PART_BYTES)}\n...\n${clip(trace, TRACE_PART_BYTES, "end")}`;
 }
 
-/** Node.js reports a failed connection as an `AggregateError` without a message, so its first error counts too. */
+/**
+ * Returns the error's chain of causes. Also follows the first error of an `AggregateError`, which is how Node.js
+ * reports a failed connection, without a message.
+ */
 function causes(error: unknown, limit = CAUSES_MAX): unknown[] {
   if (!isRecord(error) || limit === 0) return [];
   const cause: unknown = error.cause ?? (Array.isArray(error.errors) ? error.errors[0] : undefined);

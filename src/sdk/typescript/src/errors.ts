@@ -9,13 +9,13 @@ export class XcronError extends Error {
 /** A node refused the request, which had no effect. */
 export class RejectedError extends XcronError {
   override name = "RejectedError";
-  /** Stable, unlike the message. */
+  /** The problem code, such as `task_not_found`. Unlike the message, it is stable across releases. */
   readonly code: string;
   readonly status: number;
 
   constructor(
     readonly problem: Problem,
-    /** From `Retry-After`. */
+    /** How long to wait before retrying, from the `Retry-After` header. */
     readonly retryAfterMs?: number,
   ) {
     super(`${problem.code}: ${problem.detail}`);
@@ -34,7 +34,7 @@ export class UnknownOutcomeError extends XcronError {
   override name = "UnknownOutcomeError";
 
   constructor(
-    /** Repeat a write to a task with this key, and it is applied once. */
+    /** The key that the write was sent with. Repeat a write to a task with this key to apply it exactly once. */
     readonly idempotencyKey: string,
     cause: unknown,
   ) {
@@ -74,22 +74,24 @@ export class DatabaseSetupError extends XcronError {
   override name = "DatabaseSetupError";
 }
 
-/** A callback has met a lock or a limit. The receiver responds 409 and logs nothing, because xcron's retry is the remedy. */
+/**
+ * A lock or a limit blocks a callback for now. The receiver responds 409 and logs nothing, because xcron will retry.
+ */
 export class BusyError extends XcronError {
   /** The receiver checks this name rather than the class, because a bundler may load the SDK twice. */
   override name = "XcronBusyError";
 }
 
-/** A handler may return its failure, as those of most frameworks do. */
+/** Throws if a handler returned an `Error` or an HTTP error response, which is how handlers fail in most frameworks. */
 export function throwIfErrorResponse(result: unknown): void {
   if (result instanceof Error) throw result;
   if (!isRecord(result)) return;
-  // A row may have a column `status` too.
+  // Trust `status` only on an object that looks like a response, because a database row may have such a column.
   const status = "headers" in result || "body" in result ? (result.statusCode ?? result.status) : result.statusCode;
   if (typeof status === "number" && status >= 400) throw new XcronError(`the handler returned the status ${status}`);
 }
 
-/** Not by `instanceof`: under Jest, Node's own errors come from another realm. */
+/** Returns an error's message. Avoids `instanceof`, because under Jest, Node's own errors come from another realm. */
 export function describe(error: unknown): string {
   return isRecord(error) && typeof error.message === "string" ? error.message : String(error);
 }

@@ -24,7 +24,7 @@ async function serve(endpoint: Endpoint, request: Incoming, response: ServerResp
   }
   const body = await bytesOf(request);
   const reply = body ? await endpoint(headers, body) : TOO_LARGE;
-  // Destroying the request would lose the response too.
+  // Discard the rest of an oversized body. Destroying the request would also lose the 413 response.
   if (!body) request.resume();
   response.writeHead(reply.status, { "content-type": "application/json" }).end(reply.body);
 }

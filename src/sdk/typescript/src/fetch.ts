@@ -6,7 +6,7 @@ export interface FetchHandlerOptions {
   waitUntil?: ((job: Promise<void>) => void) | undefined;
 }
 
-/** Serves an endpoint wherever a `Request` gets a `Response`, as in Next.js and Hono. */
+/** Adapts an endpoint to frameworks that use the Fetch API's `Request` and `Response`, such as Next.js and Hono. */
 export function fetchHandler(
   endpoint: Endpoint,
   { waitUntil }: FetchHandlerOptions = {},

@@ -1,4 +1,7 @@
-// Long jobs: the claim, heartbeats, progress, cancellation and the final report.
+// Runs long jobs. A job first claims its run from xcron. If the claim wins, the handler runs while heartbeats send
+// progress and fetch any cancellation. Then the final report is retried until a node accepts it.
+//
+// For example, if two processes get the same callback, both send a claim, and only the winner calls its handler.
 import { instance, stackTrace, summary } from "./diagnosis.js";
 import { describe, RejectedError, throwIfErrorResponse, UnexpectedResponseError, XcronError } from "./errors.js";
 import type { Run } from "./run.js";
@@ -10,18 +13,24 @@ type Report = Schemas["ReportRequest"];
 type Answer = Schemas["ReportResponse"];
 
 export interface Job<Body = unknown> extends Run<Body> {
-  /** Aborts when the run is cancelled or has timed out, or the receiver closes. A job that has used it then fails. */
+  /**
+   * Aborts when the run is cancelled or has timed out, or the receiver closes. If the handler has accessed this signal,
+   * an abort fails the job even if the handler returns normally.
+   */
   readonly signal: AbortSignal;
-  /** A fencing token that rises with each claim of the task. `undefined` if the cluster cannot take claims yet. */
+  /**
+   * A fencing token that increases with each claim of the task. `undefined` if the cluster has not been upgraded to
+   * support claims.
+   */
   readonly fence?: number | undefined;
   /** Sets the progress, from 0 to 1. Call it as often as you like: the latest value is sent once a second. */
   readonly progress: (fraction: number, message?: string) => void;
 }
 
-/** A string that it returns becomes the run's `output`. */
+/** Does the work of a long job. A returned string becomes the run's `output`. */
 export type JobHandler<Body> = (job: Job<Body>) => unknown;
 
-/** What the headers of a callback say about its reports. The signature covers none of it. */
+/** Where, how often and until when a job reports. Read from callback headers that the signature does not cover. */
 export interface Terms {
   path: string;
   heartbeatMs: number;
@@ -30,18 +39,21 @@ export interface Terms {
 
 const MESSAGE_BYTES_MAX = 1 << 10;
 const OUTPUT_BYTES_MAX = 16 << 10;
-/** A node stores one heartbeat a second. */
+/** The interval between progress reports. A node stores at most one heartbeat a second, so more would be wasted. */
 const PROGRESS_MS = 1_000;
-/** Heartbeats also fetch cancellations, so they are sent even if the task needs none. */
+/** The longest interval between heartbeats. They are sent even if the task needs none, to fetch cancellations. */
 const HEARTBEAT_MAX_MS = 10_000;
-/** From the start of one try to the next, so that a new leader hears of the job before it gives up on it. */
+/**
+ * The longest time between the starts of two report attempts, so that a new leader hears from the job before declaring
+ * it lost.
+ */
 const RETRY_INTERVAL_MAX_MS = 5_000;
 const REPORT_TIMEOUT_MS = RETRY_INTERVAL_MAX_MS - PROGRESS_MS;
 const WEEK_MS = 7 * 24 * 3_600_000;
 
-/** Returns `undefined` unless the callback has a report URL of its own run. */
+/** Reads a job's report headers. Returns `undefined` if the report URL is missing or belongs to another run. */
 export function parseTerms(headers: Headers, run: Run): Terms | undefined {
-  // Any other character could lead to another route.
+  // Restrict the characters, so that a forged URL cannot send reports to another API route.
   const [path, id] = /\/v1\/reports\/([\w-]+)\.[\w.-]+$/.exec(headers.get("xcron-report-url") ?? "") ?? [];
   if (path === undefined || id !== run.id) return undefined;
   const ms = (name: string, otherwise: number): number => {
@@ -57,7 +69,7 @@ export function parseTerms(headers: Headers, run: Run): Terms | undefined {
 
 /** Sends reports to a fixed list of origins, without a token. */
 export class Reporter {
-  /** The one that accepted the last report comes first. */
+  /** One sender for each origin. The one whose origin accepted the last report comes first. */
   #senders: Sender[];
 
   constructor(origins: string | readonly string[], fetch: ClientOptions["fetch"]) {
@@ -65,20 +77,24 @@ export class Reporter {
     this.#senders = baseUrls(origins).map((origin) => new Sender({ ...settings, endpoints: [origin] }));
   }
 
-  /** Tries each origin once. The error is permanent only if that of every origin is. */
+  /**
+   * Tries each origin once, until one accepts the report. The error is permanent only if every origin failed
+   * permanently.
+   */
   async send(path: string, body: Report, timeoutMs: number, signal?: AbortSignal): Promise<Answer> {
     let failure: unknown;
     for (const sender of this.#senders) {
       try {
-        // As a read, it fails with its own cause rather than with an unknown outcome.
+        // Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
         const options = { body, timeoutMs, signal, safety: "read" } as const;
         const response = await sender.send<Answer | null>("POST", path, options).catch((error: unknown) => {
           if (!refusesClaims(error)) throw error;
-          // That is not remembered, because an upgrade may end at any time.
+          // This node does not support claims yet, so resend without their fields. The next report tries them again,
+          // because the cluster's upgrade may finish at any time.
           const plain = { ...body, claimant: undefined, in_doubt: undefined };
           return sender.send<Answer | null>("POST", path, { ...options, body: plain });
         });
-        // Another server's 200 must not start a job.
+        // Check the body, so that a 200 from a server other than xcron is not mistaken for a won claim.
         if (typeof response?.cancel !== "boolean") throw new UnexpectedResponseError(200, "not a report's response");
         this.#senders = [sender, ...this.#senders.filter((other) => other !== sender)];
         return response;
@@ -125,7 +141,10 @@ export class RunningJob {
     this.#onError = onError;
   }
 
-  /** The handler may start only after `won`. A claim that is `unanswered` was refused for good, or given up. */
+  /**
+   * Asks xcron for the sole right to run the job. The handler may start only after `won`. `unanswered` means that the
+   * request was permanently refused, or given up.
+   */
   async claim(giveUp: AbortSignal): Promise<"won" | "lost" | "unanswered"> {
     const answer = await this.report({ status: "running" }, giveUp);
     if (!answer) return "unanswered";
@@ -134,11 +153,13 @@ export class RunningJob {
     return this.#hasWon ? "won" : "lost";
   }
 
-  /** Reports to the URL of a repeated callback from now on, unless the job is stopping or may never start. */
+  /**
+   * Switches to the report URL of a repeated callback. Returns false if the job is stopping or has not won its claim.
+   */
   adopt(terms: Terms): boolean {
     if (!this.#hasWon || this.#cancelled.signal.aborted) return false;
     this.#terms = terms;
-    // A rerun reopens the claim, and a new status is sent with the next tick.
+    // A rerun must be claimed again. Copying the status makes the next tick send a heartbeat, which does that.
     this.#status = { ...this.#status };
     return true;
   }
@@ -153,13 +174,13 @@ export class RunningJob {
     const ended = this.#ended;
     const heartbeats = this.#beat(ended.signal);
     try {
-      // The 202 must leave before a handler that blocks the event loop starts.
+      // Yield first, so that the 202 is sent even if the handler blocks the event loop.
       await sleep(0);
       signal.throwIfAborted();
       const output = await handler(this.#job());
       throwIfErrorResponse(output);
       if (this.#sawCancel) throw signal.reason;
-      // It may have stopped early because of the signal, or done everything.
+      // The outcome is unknown: the handler may have stopped early because of the signal, or done all its work.
       if (this.#usesSignal && signal.aborted) return inDoubt(describe(signal.reason));
       const report: Report = { ...this.#status, status: "succeeded", progress: 1 };
       return typeof output === "string" ? { ...report, output: clip(output, OUTPUT_BYTES_MAX, "end") } : report;
@@ -173,13 +194,19 @@ export class RunningJob {
     }
   }
 
-  /** Reports a job that does not stop. If it ends before its process does, its own report follows. */
+  /**
+   * Reports a job as failed and in doubt, because it did not stop at shutdown. If the handler still finishes before the
+   * process exits, its result is reported too.
+   */
   async abandon(giveUp: AbortSignal): Promise<void> {
     this.#ended.abort();
     await this.report(inDoubt("the receiver shut down while the job was running"), giveUp);
   }
 
-  /** Repeats a claim or a final report until it is accepted or cannot be. After `giveUp`, it makes one last round. */
+  /**
+   * Sends a claim or a final report, with retries. Once `giveUp` aborts, each origin gets one last try. Returns
+   * `undefined` if no node accepted the report.
+   */
   async report(report: Report, giveUp: AbortSignal): Promise<Answer | undefined> {
     const what = report.status === "running" ? "the claim" : "the final report";
     for (let retries = 0; ; retries++) {
@@ -197,7 +224,7 @@ export class RunningJob {
     }
   }
 
-  /** It notes what the handler has learned of a cancellation. */
+  /** Builds the handler's `Job`, with getters that record whether the handler used the signal or saw it aborted. */
   #job(): Job {
     const [own, given] = [this.#cancelled.signal, new AbortController()];
     own.addEventListener("abort", () => given.abort(own.reason));
@@ -220,7 +247,7 @@ export class RunningJob {
   }
 
   #setProgress(fraction: number, message?: string): void {
-    // A node would refuse the whole heartbeat for a value out of range, such as that of 0 / 0.
+    // Sanitize the fraction: a node rejects the whole heartbeat if it is out of range, or NaN as from 0 / 0.
     this.#status = {
       ...this.#status,
       ...(!Number.isNaN(fraction) && { progress: Math.min(Math.max(fraction, 0), 1) }),
@@ -234,16 +261,17 @@ export class RunningJob {
     for (;;) {
       const { heartbeatMs } = this.#terms;
       await sleep(Math.min(heartbeatMs, PROGRESS_MS), ended);
-      // Not before: xcron takes the silence of a cancelled job for its end, and lets the next run start.
+      // Keep sending after a cancellation, until the handler ends. xcron treats a silent cancelled job as stopped, and
+      // would let the next run start.
       if (ended.aborted) return;
       const next = { status: this.#status, atMs: performance.now() };
-      // The nearest tick is the one to use.
+      // With an unchanged status, send only at the tick that is nearest to the heartbeat interval.
       if (next.status === last.status && next.atMs - last.atMs + PROGRESS_MS / 2 < heartbeatMs) continue;
       try {
         await this.#sendHeartbeat(ended);
         [last, isFailing] = [next, false];
       } catch (cause) {
-        // The work goes on: its final report may still get through.
+        // A failed heartbeat does not stop the job, because the final report may still get through.
         if (!isFailing && cause !== ended.reason) {
           this.#onError(new XcronError(`a heartbeat failed: ${describe(cause)}`, { cause }));
         }
@@ -255,10 +283,10 @@ export class RunningJob {
 
   async #sendHeartbeat(ended: AbortSignal): Promise<void> {
     const { path, heartbeatMs } = this.#terms;
-    // A node that hangs must leave time to try the next one.
+    // Use a short timeout, so that there is time to try the next node if this one hangs.
     const timeoutMs = Math.min(Math.max(heartbeatMs, PROGRESS_MS), REPORT_TIMEOUT_MS);
     const { cancel, fence } = await this.#send({ ...this.#status, status: "running" }, timeoutMs, ended);
-    // The answer for a replaced URL is about an earlier attempt.
+    // Ignore the response if the report URL has changed meanwhile, because it concerns an earlier attempt.
     if (path !== this.#terms.path) return;
     if (cancel) this.cancel("the run was cancelled or has timed out");
     else this.#fence = fence ?? this.#fence;

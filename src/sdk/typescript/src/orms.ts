@@ -6,7 +6,7 @@ import type { Database, Value } from "./sql.js";
 type ServerDialect = "postgresql" | "mysql";
 type Work<Tx> = (tx: Tx) => Promise<unknown>;
 
-/** For a `PrismaClient`. `options` apply to the transactions that the SDK begins; the default `timeout` is a minute. */
+/** Adapts a `PrismaClient`. `options` apply to transactions that the SDK begins; the default `timeout` is a minute. */
 export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...values: Value[]): unknown }>(
   prisma: { $transaction(work: Work<Tx>, options?: object): Promise<unknown> },
   dialect: ServerDialect,
@@ -17,11 +17,12 @@ export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...va
     (tx, statement, values) => tx.$queryRawUnsafe(statement, ...values),
     (work) => prisma.$transaction(work, { timeout: 60_000, ...options }),
   );
-  // Prisma prepares every statement, and MySQL cannot prepare the SAVEPOINT that would otherwise answer this.
+  // Recognize a transaction by its missing `$connect`. The usual SAVEPOINT probe fails here, because Prisma prepares
+  // every statement and MySQL cannot prepare that one.
   return { ...database, isTransaction: (tx) => (tx as { $connect?: unknown }).$connect === undefined };
 }
 
-/** For Drizzle on `pg`, `postgres` or `mysql2`. `sql` is the template tag that `drizzle-orm` exports. */
+/** Adapts Drizzle on `pg`, `postgres` or `mysql2`. `sql` is the template tag that `drizzle-orm` exports. */
 export function fromDrizzle<Query, Tx extends { execute(query: Query): PromiseLike<unknown> }>(
   db: { transaction(work: Work<Tx>): Promise<unknown> },
   dialect: ServerDialect,
@@ -37,7 +38,7 @@ export function fromDrizzle<Query, Tx extends { execute(query: Query): PromiseLi
   );
 }
 
-/** For Knex on `pg` or `mysql2`. */
+/** Adapts Knex on `pg` or `mysql2`, for timers and the SQL store. */
 export function fromKnex<Tx extends { raw(statement: string, values: Value[]): PromiseLike<unknown> }>(
   knex: { transaction(work: Work<Tx>): Promise<unknown> },
   dialect: ServerDialect,
@@ -49,7 +50,7 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
   );
 }
 
-/** For a `DataSource` of TypeORM. Handlers get the transaction's `EntityManager`. */
+/** Adapts a TypeORM `DataSource`. Handlers get the transaction's `EntityManager`. */
 export function fromTypeOrm<Tx extends { query(statement: string, values: Value[]): unknown }>(
   source: { manager: Tx; transaction(work: Work<Tx>): Promise<unknown> },
   dialect: ServerDialect,
@@ -61,7 +62,7 @@ export function fromTypeOrm<Tx extends { query(statement: string, values: Value[
   );
 }
 
-/** For postgres.js, the package `postgres`. */
+/** Adapts postgres.js (the package `postgres`), for timers and the SQL store. */
 export function fromPostgresJs<Tx extends { unsafe(statement: string, values: Value[]): unknown }>(sql: {
   begin(options: string, work: Work<Tx>): Promise<unknown>;
 }): Database<Tx> {

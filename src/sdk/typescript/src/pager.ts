@@ -16,7 +16,7 @@ export class Pager<Item, Page extends AnyPage> implements AsyncIterable<Item> {
     this.#items = items;
   }
 
-  /** The pages as the API returns them. One may be empty before the end, or `incomplete`. */
+  /** Yields the pages as the API returns them. A page may be `incomplete`, or empty although more follow. */
   async *pages(): AsyncGenerator<Page, void> {
     let token: string | undefined;
     do {
@@ -26,7 +26,7 @@ export class Pager<Item, Page extends AnyPage> implements AsyncIterable<Item> {
     } while (token !== undefined);
   }
 
-  /** If a group did not respond, this throws `IncompleteListError` after the items of the others. */
+  /** Yields the items of all pages. If a group did not respond, throws `IncompleteListError` after the last item. */
   async *[Symbol.asyncIterator](): AsyncGenerator<Item, void> {
     const missing = new Map<number, Schemas["MissingGroup"]>();
     for await (const page of this.pages()) {

@@ -1,4 +1,4 @@
-// The receiver's side, independent of any framework.
+// Verifies and deduplicates callbacks, and passes their runs to handlers. Independent of any web framework.
 import { runBatch } from "./batch.js";
 import { summary } from "./diagnosis.js";
 import { describe, throwIfErrorResponse } from "./errors.js";
@@ -12,9 +12,12 @@ import { atLeast, env, isRecord, sleep } from "./util.js";
 interface Settings {
   /** How far a callback's timestamp may be from this clock. Default: 5 minutes. */
   toleranceMs?: number | undefined;
-  /** Default: a `MemoryStore`. */
+  /** Records handled runs, so that duplicates are dropped. Default: a `MemoryStore`. */
   store?: RunStore | undefined;
-  /** The nodes to which long jobs report. Those in a callback are not signed, and never used. Default: `XCRON_API`. */
+  /**
+   * The URLs of the nodes to which long jobs report. The origins in a callback's headers are never used, because they
+   * are not signed. Default: `XCRON_API`.
+   */
   reportOrigins?: string | readonly string[] | undefined;
   /** How many runs of one batch are handled at once. Default: 16. */
   batchConcurrency?: number | undefined;
@@ -38,28 +41,35 @@ export type ReceiverOptions = Settings &
       }
   );
 
-/** The run has succeeded when it returns, and is retried if it throws or returns an error response. */
+/**
+ * Does the work of a run. Returning means success. If the handler throws or returns an error response, xcron retries.
+ */
 export type Handler<Body> = (run: Run<Body>) => unknown;
 
 export interface HandlerOptions {
-  /** Passes test calls to the handler, which knows them by `isTest`. The response waits for it, even for a job. */
+  /**
+   * Passes test calls to the handler, with `isTest` set. The response then waits for the handler, even for a long job.
+   */
   testCalls?: boolean | undefined;
 }
 
 export interface Reply {
   status: number;
-  /** JSON. */
+  /** The response's body, as JSON text. */
   body: string;
-  /** The long job that goes on after the response. It never rejects. */
+  /** Resolves when the long job, which continues after the response, has ended. Never rejects. */
   background?: Promise<void>;
 }
 
-/** What an adapter calls, with the body's bytes as received. */
+/** A callback route that a framework adapter serves. `body` must be the bytes as received. */
 export type Endpoint = (headers: Headers, body: Uint8Array) => Promise<Reply>;
 
-/** The largest callback: a full batch. */
+/** The size of the largest request body that xcron sends: a full batch. */
 export const BODY_BYTES_MAX = 4 << 20;
-/** How long a job's response waits for its claim, so that a refusal shows in the run's history. */
+/**
+ * How long the HTTP response to a job's callback waits for the claim, so that a refused claim shows in the run's
+ * history.
+ */
 const CLAIM_WAIT_MAX_MS = 1_000;
 /** At shutdown: how long an aborted handler may take to stop. */
 const STOP_MAX_MS = 5_000;
@@ -101,7 +111,7 @@ export class Receiver {
     this.#batchConcurrency = atLeast(1, "batchConcurrency", options.batchConcurrency ?? 16);
   }
 
-  /** An endpoint that responds when `handler` has finished. It calls it for each run of a batch. */
+  /** Creates an endpoint that calls `handler` for the callback, or for each run of a batch, and then responds. */
   handler<Body = unknown>(handler: Handler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
     const handle = async (run: Run): Promise<Reply> => {
       const start = (): Promise<Reply> => this.#handle(run, handler as Handler<unknown>);
@@ -129,7 +139,10 @@ export class Receiver {
     });
   }
 
-  /** An endpoint for long jobs. It responds 202, and if its claim wins, runs `handler` with heartbeats and reports. */
+  /**
+   * Creates an endpoint for long jobs, which responds 202. If the claim wins, `handler` runs in the background with
+   * heartbeats, and its result is reported.
+   */
   job<Body = unknown>(handler: JobHandler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");
     if (origins === undefined) throw new TypeError("long jobs need `reportOrigins` or XCRON_API");
@@ -145,7 +158,7 @@ export class Receiver {
         return testCalls ? this.#handle(run, () => handler(job)) : TEST_SKIPPED;
       }
       const result = await this.#claim(run, () => this.#start(run, terms, reporter, handler as JobHandler<unknown>));
-      // A 202 promises reports, which only the process that has the job can send.
+      // Accept a repeated callback only if this process runs the job, because a 202 promises that reports will follow.
       return result === NOT_CLAIMED.running && this.#jobs.get(run.id)?.adopt(terms) ? ACCEPTED : result;
     });
   }
@@ -208,7 +221,7 @@ export class Receiver {
     } catch (error) {
       if (isRecord(error) && error.name === "XcronBusyError") return reply(409, describe(error));
       this.#log(error, run);
-      // The message goes into the run's history, but not to a sender who could be anyone.
+      // Reveal the error, for the run's history, only if the sender's signature was verified.
       return reply(500, this.#verifier ? summary(error, 512) : "the handler failed");
     }
     return reply(200, "done");
@@ -225,11 +238,12 @@ export class Receiver {
       const claim = await job.claim(giveUp);
       if (claim === "unanswered") response = CLAIM_REFUSED;
       decided.abort();
-      // A claim that was given up may have won. The job is cancelled by then, so it fails without starting.
+      // A claim abandoned at shutdown may still have won, so xcron needs a result. The job is already cancelled, so it
+      // reports a failure without calling the handler.
       const mayHaveWon = claim === "won" || (claim === "unanswered" && giveUp.aborted);
       const report = mayHaveWon ? await job.work(handler) : undefined;
       this.#jobs.delete(run.id);
-      // Before the report, which may bring a rerun at once.
+      // Release the run before reporting, because the report may trigger a rerun at once.
       await this.#settle(run, report?.status === "succeeded");
       if (report) await job.report(report, giveUp);
     };
@@ -238,7 +252,10 @@ export class Receiver {
     return { ...response, background };
   }
 
-  /** A failure of the store must not hide the outcome: work that is done would be retried. */
+  /**
+   * Records the run's outcome in the store. Errors are only logged, because failing would make xcron retry finished
+   * work.
+   */
   async #settle(run: Run, hasSucceeded: boolean): Promise<void> {
     try {
       await (hasSucceeded ? this.#store.complete(run) : this.#store.release(run));
@@ -254,7 +271,7 @@ export class Receiver {
       if (this.#settings.onError) this.#settings.onError(error, run);
       else console.error("xcron: run %s of task %s:", run.id, task, error);
     } catch (own) {
-      // Otherwise the run would stay claimed.
+      // Do not let `onError` throw, because the run would then stay claimed.
       console.error("xcron: onError failed:", own);
     }
   }

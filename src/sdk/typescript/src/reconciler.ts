@@ -1,16 +1,22 @@
-// Repairs the tasks of overdue timers. xcron does the retrying, so a task that is on its way is never replaced:
-// a replacement would hide how long the timer has been stuck.
+// Repairs the tasks of overdue timers. Retrying is left to xcron, and a task that is still retrying is never replaced,
+// because a replacement would hide how long the timer has been stuck.
 import { describe, XcronError } from "./errors.js";
 import type { Table } from "./table.js";
 import { PAGE_ROWS, taskId, type TimerRow, type TimerTasks } from "./timer-tasks.js";
 import type { Schemas } from "./types.js";
 
 const WORK_MAX_MS = 15_000;
-/** These two add up to less than an hour, so a failing timer is attempted at least hourly. */
+/**
+ * The longest wait between two checks of a row, and the longest retry delay that is left alone. Together they are below
+ * an hour, so a failing timer is attempted at least hourly.
+ */
 const BACKOFF_MAX_MS = 45 * 60_000;
 const RETRY_WAIT_MAX_MS = 10 * 60_000;
 
-/** A list names the runs to redrive, and is empty if the task needs no help. `failed` is tried again by the next call. */
+/**
+ * The repair for one timer. `rearm` creates a new task. A list holds the runs to redrive, and is empty if nothing is
+ * needed. `failed` means that the repair failed, and the next reconciliation tries again.
+ */
 type Repair = "rearm" | "failed" | Schemas["FireRef"][];
 
 export class Reconciler<Tx> {
@@ -26,7 +32,10 @@ export class Reconciler<Tx> {
     return { ...timer, check_ms: Math.max(timer.due_ms, Date.now()) + waitMs };
   }
 
-  /** Returns the number of tasks created. An error with one timer is thrown only after the others are repaired. */
+  /**
+   * Repairs overdue timers, and returns the number of tasks created. An error with one timer is thrown only after the
+   * others are repaired.
+   */
   async run(): Promise<number> {
     const beganMs = Date.now();
     const hasTime = (): boolean => Date.now() < beganMs + WORK_MAX_MS;

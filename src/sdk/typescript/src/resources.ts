@@ -1,4 +1,4 @@
-// The operations on what tasks refer to by name: calendars, flows, channels and alert rules.
+// The operations on named resources: calendars, flows, channels and alert rules.
 import { type CallOptions, segment, type Sender } from "./sender.js";
 import type { QueryOf, Schemas } from "./types.js";
 
@@ -12,7 +12,7 @@ class Named<Item, Definition> {
     return this.sender.send("GET", this.path(name), options);
   }
 
-  /** Creates it, or replaces its whole definition. */
+  /** Creates the resource, or replaces its whole definition. */
   async put(name: string, body: Definition, options?: CallOptions): Promise<Item> {
     return this.sender.send("PUT", this.path(name), { ...options, body, safety: "idempotent" });
   }
@@ -27,7 +27,7 @@ export class Collection<Item, Definition> extends Named<Item, Definition> {
     return (await this.sender.send<Record<typeof this.kind, Item[]>>("GET", `/v1/${this.kind}`, options))[this.kind];
   }
 
-  /** Not repeated after a lost response: the second try would report that nothing has this name. */
+  /** Deletes the resource. Not retried after a lost response, because the retry could fail with "not found". */
   async delete(name: string, options?: CallOptions): Promise<Schemas["Removed"]> {
     return this.sender.send("DELETE", this.path(name), options);
   }
@@ -58,7 +58,7 @@ export class Flows extends Named<Schemas["Flow"], Schemas["FlowLimits"]> {
     return (await this.sender.send<Schemas["FlowList"]>("GET", "/v1/flows", { ...options, query })).flows;
   }
 
-  /** Holds back the callbacks of the flow's tasks. */
+  /** Pauses a flow. Its tasks send no callbacks until the flow is resumed. */
   async pause(name: string, body: Schemas["PauseFlow"] = {}, options?: CallOptions): Promise<Schemas["Flow"]> {
     return this.sender.send("POST", `${this.path(name)}/pause`, { ...options, body, safety: "idempotent" });
   }

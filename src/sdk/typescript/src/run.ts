@@ -4,7 +4,9 @@ import { encode, isRecord, parseJson } from "./util.js";
 
 const TEST_ID_PREFIX = "7e577e577e577e57";
 
-/** One attempt of one run. The signature covers `id` and the body; in a batch, all but `namespace`. */
+/**
+ * One attempt of one run. The signature covers `id` and the body. In a batch, it covers every field but `namespace`.
+ */
 export interface Run<Body = unknown> {
   /** The `webhook-id`, which the API calls `fire_id`. It is the same in every attempt. */
   readonly id: string;
@@ -13,13 +15,13 @@ export interface Run<Body = unknown> {
   readonly due: Date;
   /** When the node began this attempt, by its own clock: the `webhook-timestamp`, which is signed. */
   readonly sentAt?: Date;
-  /** From 1. */
+  /** The attempt's number, starting at 1. */
   readonly attempt: number;
   /** The fencing token. It increases when another node takes over. */
   readonly generation: number;
-  /** `undefined` in a batch. */
+  /** How the run was started, such as `schedule` or `manual`. `undefined` in a batch. */
   readonly trigger: Schemas["Trigger"] | undefined;
-  /** The label of its period, such as `2027-03-02`, if the task has `period`. */
+  /** The label of the run's period, such as `2027-03-02`, if the task has `period`. */
   readonly period?: string;
   /** The JSON body, not checked against its type. `undefined` if the body is empty or not JSON. */
   readonly body: Body;
@@ -29,7 +31,7 @@ export interface Run<Body = unknown> {
   readonly isTest?: boolean;
 }
 
-/** Returns `undefined` if the request is not a callback. */
+/** Parses the run of a single callback. Returns `undefined` if the request is not a callback. */
 export function parseRun(headers: Headers, rawBody: Uint8Array): Run | undefined {
   const number = (name: string): number => Number(headers.get(name) || NaN);
   const fields = {
@@ -43,7 +45,7 @@ export function parseRun(headers: Headers, rawBody: Uint8Array): Run | undefined
   return toRun(fields, headers, rawBody);
 }
 
-/** Returns `undefined` unless every item is a run. */
+/** Parses the runs of a batch. Returns `undefined` if any item is not a valid run. */
 export function parseBatch(headers: Headers, rawBody: Uint8Array): Run[] | undefined {
   const items = parseJson(rawBody);
   if (!Array.isArray(items) || !items.every(isRecord)) return undefined;
@@ -51,7 +53,10 @@ export function parseBatch(headers: Headers, rawBody: Uint8Array): Run[] | undef
   return runs.every((run) => run !== undefined) ? runs : undefined;
 }
 
-/** The header is not signed. If someone has added it to a real run, a success would lose that run. */
+/**
+ * Whether the request is marked as a test call, but a run lacks a signed test id. The `xcron-test` header is not
+ * signed, so it may have been added to a real run, which a success response would lose.
+ */
 export function isUnprovenTest(headers: Headers, runs: Run[]): boolean {
   const isMarked = headers.get("xcron-test") === "true" || (headers.get("webhook-id") ?? "").startsWith(TEST_ID_PREFIX);
   return isMarked && !runs.every((run) => run.isTest);
@@ -71,7 +76,7 @@ function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8
   return { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest, ...optional };
 }
 
-/** Names are kept in the store, whose size a long one would defeat. */
+/** Whether the value is a valid id or name. The length is limited, because the store keeps these values. */
 function isName(value: unknown): value is string {
   return typeof value === "string" && value.length > 0 && value.length <= 256;
 }

@@ -15,19 +15,20 @@ import { atLeast, backoff, baseUrls, decode, endsWithin, isRecord, parseJson, re
 export interface ClientOptions {
   /** The URL of one node or several. Default: `XCRON_API`, or `http://127.0.0.1:8000`. */
   endpoints?: string | readonly string[] | undefined;
-  /** Default: `XCRON_TOKEN`. */
+  /** The API token. Default: `XCRON_TOKEN`. */
   token?: string | undefined;
-  /** Default: `XCRON_NAMESPACE`, or the token's namespace, or `default`. */
+  /** The namespace of all calls. Default: `XCRON_NAMESPACE`, or the token's namespace, or `default`. */
   namespace?: string | undefined;
-  /** For each attempt, with its response. Default: 10,000. */
+  /** The timeout of each attempt, including reading its response. Default: 10,000. */
   timeoutMs?: number | undefined;
-  /** Retries with a pause, besides one attempt at each endpoint. Default: 4. */
+  /** The maximum number of retries with backoff, after each endpoint has been tried once. Default: 4. */
   retries?: number | undefined;
-  /** Default: 128 MiB. */
+  /** The size limit of a response. Default: 128 MiB. */
   maxResponseBytes?: number | undefined;
   /**
-   * By default, creates with an id travel in batches while many are in progress, unless the client has its own `fetch`,
-   * a shorter timeout or no retries. `true` always batches such creates, and deletes too. `false` never does.
+   * Whether concurrent calls are combined into batch requests. `true` batches deletes, and creates that have an id.
+   * `false` never batches. By default, only such creates are batched, and only while many are in progress, unless the
+   * client has its own `fetch`, a shorter timeout or no retries.
    */
   shareRequests?: boolean | undefined;
   /** Replaces the global `fetch`, for example to use a proxy. It must not retry. */
@@ -35,12 +36,12 @@ export interface ClientOptions {
 }
 
 export interface CallOptions {
-  /** Ends the call and its retries. A write that may have left fails with `UnknownOutcomeError`. */
+  /** Aborts the call and its retries. A write that may have been sent fails with `UnknownOutcomeError`. */
   signal?: AbortSignal | undefined;
   timeoutMs?: number | undefined;
   retries?: number | undefined;
   namespace?: string | undefined;
-  /** Default for writes: a random one. */
+  /** The key by which a node recognizes a repeated write. Default: a random key. */
   idempotencyKey?: string | undefined;
 }
 
@@ -50,18 +51,19 @@ type Scalar = string | number | boolean;
 export interface RequestOptions extends CallOptions {
   query?: Readonly<Record<string, Scalar | readonly Scalar[] | null | undefined>> | undefined;
   headers?: Readonly<Record<string, string>> | undefined;
-  /** Sent as JSON. */
+  /** The request's body, which is sent as JSON. */
   body?: unknown;
   /**
-   * What is safe after a node may have received the request. A `read` has no effect. An `idempotent` write is
-   * repeated with its key. An `unsafe` one is not. Default: `read` for GET, otherwise `unsafe`.
+   * Decides whether to retry after a node may have received the request. A `read` has no effect, and is retried. An
+   * `idempotent` write is retried with the same key. An `unsafe` write is not retried. Default: `read` for GET,
+   * otherwise `unsafe`.
    */
   safety?: "read" | "idempotent" | "unsafe" | undefined;
-  /** Default: `json`. */
+  /** How to decode the response's body. Default: `json`. */
   responseType?: "json" | "text" | "bytes" | undefined;
 }
 
-/** A body that is JSON already. */
+/** A request body that is already serialized as JSON, and is sent unchanged. */
 export class Serialized {
   constructor(readonly json: string) {}
 }
@@ -70,14 +72,14 @@ export interface Failure {
   error: XcronError;
   mayBeApplied: boolean;
   maySucceedLater: boolean;
-  /** Another node may do better. */
+  /** Whether the failure may be specific to this node, so that another node is worth trying. */
   isNodeFault: boolean;
   retryAfterMs?: number | undefined;
   /** The index of the endpoint that failed. Default: the current one. */
   endpoint?: number;
 }
 
-/** The state in which a call starts to send its own requests. */
+/** The state that request batching hands to a call that sends its own request. */
 export interface CallState {
   /** Earlier writes to the same task, which must end first. The wait counts towards the timeout of each attempt. */
   earlier?: Promise<unknown> | undefined;
@@ -86,14 +88,14 @@ export interface CallState {
 }
 
 export const DEFAULT_TIMEOUT_MS = 10_000;
-/** An election takes about a second. */
+/** The longest delay between retries. A leader election takes about a second. */
 const BACKOFF_MAX_MS = 2_000;
-/** A longer `Retry-After` is left to the caller. */
+/** The longest `Retry-After` that the client waits for. With a longer one, the caller gets the error. */
 const RETRY_AFTER_MAX_MS = 30_000;
-/** `setTimeout` fires at once for anything longer. */
+/** The longest delay that `setTimeout` supports. A longer one would fire at once. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
 const UNSCOPED_ROUTE = new RegExp(`^(${UNSCOPED.join("|").replace(/\{\w+\}/g, "[^/]+")})$`);
-/** The failures to connect that have no `syscall`. */
+/** The error codes of connection and TLS failures that have no `syscall` property to identify them. */
 const NO_CONNECTION =
   /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_ALTNAME_INVALID|CERT_\w+|\w*SELF_SIGNED_CERT\w*|UNABLE_TO_\w+)$/;
 
@@ -103,11 +105,11 @@ export class Sender {
   readonly #retries: number;
   readonly #timeoutMs: number;
   readonly #maxBytes: number;
-  /** The endpoint that requests go to first. It changes only when it fails. */
+  /** The index of the endpoint that requests try first. Changes only when that endpoint fails. */
   #current = 0;
 
   constructor(options: ClientOptions & { endpoints: string | readonly string[] }) {
-    // `Headers` would refuse it later, and quote the token in its error.
+    // Validate the token here, because `Headers` would reject it later with an error that quotes it.
     if (options.token && !/^[!-~]+$/.test(options.token)) throw new TypeError("the token has an invalid character");
     this.endpoints = baseUrls(options.endpoints);
     this.#options = options;
@@ -116,7 +118,10 @@ export class Sender {
     this.#maxBytes = atLeast(1, "maxResponseBytes", options.maxResponseBytes ?? 128 << 20);
   }
 
-  /** `afterDoubt` corrects the result if an earlier attempt may have been applied. */
+  /**
+   * Sends a request with retries and failover. `afterDoubt` corrects the result if an earlier attempt may have been
+   * applied.
+   */
   async send<T>(
     method: Method,
     path: string,
@@ -142,18 +147,18 @@ export class Sender {
         if (signal?.aborted) break;
         leftMs -= Math.floor(performance.now() - beganMs);
         if (earlier || leftMs < 1) failure = stillWaiting(limitMs);
-        // The earlier writes may have found that a node is down.
+        // Reload the endpoint, because the earlier writes may have failed over to another node.
         index = this.#current;
       }
       const result = failure ?? (await this.#attempt(this.endpoints[index] ?? "", target, init, leftMs, options));
       failure = undefined;
       if ("value" in result) return isUnknown && afterDoubt ? afterDoubt(result.value as T) : (result.value as T);
-      // A later rejection says nothing about an earlier attempt.
+      // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
       isUnknown ||= result.mayBeApplied && safety !== "read";
       if (signal?.aborted) break;
       if (result.isNodeFault) {
         const next = (index + 1) % this.endpoints.length;
-        // Concurrent requests that fail on the same node move on only once.
+        // Compare first, so that concurrent failures on one node advance the shared index only once.
         if (this.#current === index) this.#current = next;
         index = next;
       }
@@ -166,7 +171,7 @@ export class Sender {
     throw final(signal.reason);
   }
 
-  /** Makes one attempt for several calls. After a failure, each of them continues with `send`. */
+  /** Sends a batch once, without retries. After a failure, each call in the batch retries through `send`. */
   async postOnce(path: string, body: Serialized): Promise<{ value: unknown } | Failure> {
     const [endpoint, target] = [this.#current, this.#target("POST", path, {})];
     const { init } = this.#prepare("POST", { body });
@@ -174,7 +179,7 @@ export class Sender {
   }
 
   #target(method: Method, path: string, options: RequestOptions): string {
-    // Without its slash, a path would become part of the host, and take the token there.
+    // Without a leading slash, the path would extend the host name, and the token could go to another host.
     if (!/^\/[^?#]*$/.test(path)) throw new TypeError("a path starts with a slash; pass parameters in `query`");
     const namespace = UNSCOPED_ROUTE.test(`${method} ${path}`) ? undefined : this.#options.namespace;
     const query = { ...options.query, namespace: options.query?.namespace ?? options.namespace ?? namespace };
@@ -184,7 +189,7 @@ export class Sender {
     return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
   }
 
-  /** The body is serialized once, because a key covers only identical requests. */
+  /** Builds the request once for all attempts, because an idempotency key deduplicates only identical requests. */
   #prepare(method: Method, options: RequestOptions): { init: RequestInit; key: string } {
     const headers = new Headers(options.headers);
     const given = options.body;
@@ -240,7 +245,7 @@ function stillWaiting(limitMs: number): Failure {
   return { error, mayBeApplied: false, maySucceedLater: true, isNodeFault: false, retryAfterMs: 0 };
 }
 
-/** `fetch` does not say whether a request has left. Only these causes prove that it has not. */
+/** Whether the error proves that the request was never sent. `fetch` does not report that directly. */
 function neverConnected(reason: unknown): boolean {
   if (!isRecord(reason)) return false;
   if (Array.isArray(reason.errors)) return reason.errors.length > 0 && reason.errors.every(neverConnected);
@@ -248,7 +253,7 @@ function neverConnected(reason: unknown): boolean {
 }
 
 function refusal({ ok, status, headers }: Response, body: Uint8Array): Failure {
-  // Nodes send seconds, never a date.
+  // Nodes send Retry-After in seconds, never as a date.
   const seconds = /^\d+$/.exec(headers.get("retry-after") ?? "");
   const retryAfterMs = seconds ? Number(seconds[0]) * 1_000 : undefined;
   const problem = parseJson(body);
@@ -263,7 +268,7 @@ function refusal({ ok, status, headers }: Response, body: Uint8Array): Failure {
   }
   return {
     error: new UnexpectedResponseError(status, decode(body), retryAfterMs),
-    // A proxy may have lost the node's response.
+    // A proxy may return an error even though the node applied the request.
     mayBeApplied: ok || status >= 500 || status === 408,
     maySucceedLater: status >= 500 || status === 408 || status === 429,
     isNodeFault: status >= 500,

@@ -10,7 +10,7 @@ import { isRecord } from "./util.js";
 
 export type SharingMode = "automatic" | "explicit";
 type Result = Schemas["BatchResult"];
-/** The item's result, or the state in which its call continues alone. */
+/** The outcome of a batched call: its result, or the state with which it must send its own request. */
 type Outcome = { result: Result } | { alone: CallState };
 
 /** A write as an item of a batch. */
@@ -28,22 +28,29 @@ interface Waiting {
 }
 
 const ROUTE = "/v1/tasks:batch";
-/** In the automatic mode, this many concurrent creates get their own requests, which have the lowest latency. */
+/** Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency. */
 const ALONE_MAX = 8;
-/** While this many batches are in flight, further calls gather until their batch is full or `GATHER_MS` have passed. */
+/**
+ * Once this many batches are in flight, further calls are queued until their batch is full or the gather time has
+ * passed.
+ */
 const IN_FLIGHT = 2;
 const GATHER_MS = 10;
 const ITEMS_MAX = 100;
-/** In UTF-16 units. A longer item travels alone, so a batch stays below the node's 4 MiB. */
+/**
+ * The longest item to batch, in UTF-16 units. A longer one gets its own request, so that a batch stays below the node's
+ * 4 MiB.
+ */
 const ITEM_LENGTH_MAX = 8_192;
-/** How long the automatic mode sends no batch after a proxy has blocked one. */
+/** How long automatic batching stays off after a proxy has blocked a batch request. */
 const BLOCKED_MS = 60_000;
 
 export function sharingMode({ shareRequests, fetch, timeoutMs, retries }: ClientOptions): SharingMode | undefined {
   if (shareRequests !== undefined) return shareRequests ? "explicit" : undefined;
-  // A batch waits for its slowest item, so the other calls need the time for that, and a retry of their own.
+  // Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item, and
+  // after a failure each call needs a retry of its own.
   const isPatient = (timeoutMs ?? DEFAULT_TIMEOUT_MS) >= DEFAULT_TIMEOUT_MS && retries !== 0;
-  // Edge runtimes end a request's I/O with that request, so one request must not send the calls of another.
+  // Edge runtimes cancel an incoming request's I/O when it ends, so calls from different requests cannot share a batch.
   const { navigator } = globalThis as { navigator?: { userAgent?: string } };
   const isEdge = "EdgeRuntime" in globalThis || navigator?.userAgent === "Cloudflare-Workers";
   // A custom `fetch` may add credentials that depend on its caller, or expect certain routes.
@@ -52,7 +59,8 @@ export function sharingMode({ shareRequests, fetch, timeoutMs, retries }: Client
 
 export async function sendBatch(sender: Sender, body: unknown, options?: CallOptions): Promise<Result[]> {
   const afterDoubt = (response: Schemas["BatchResponse"]): Schemas["BatchResponse"] => {
-    // The node speaks only of this attempt. The lost one may have applied an item that has failed now.
+    // A result describes only the latest attempt. An earlier attempt, whose response was lost, may have applied an item
+    // that failed now.
     for (const { problem } of response.results) if (problem) problem.certainty = "unknown";
     return response;
   };
@@ -62,7 +70,7 @@ export async function sendBatch(sender: Sender, body: unknown, options?: CallOpt
 export class Sharing {
   readonly #sender: Sender;
   readonly #isExplicit: boolean;
-  /** For each task, the writes that a later one must wait for, because it could overtake their batch. */
+  /** By task id, the pending writes that a later write must wait for, so that it cannot overtake a batched write. */
   readonly #earlierWrites = new Map<string, Promise<unknown>>();
   #waiting: Waiting[] = [];
   #gatherTimer: ReturnType<typeof setTimeout> | undefined;
@@ -76,7 +84,7 @@ export class Sharing {
     this.#isExplicit = mode === "explicit";
   }
 
-  /** Sends a write to a task as `item` in a batch, or else through `alone`. */
+  /** Sends a write to a task as `item` in a batch, or as a separate request through `alone`. */
   async write<T>(id: string, alone: (state: CallState) => Promise<T>, item?: Item<T>): Promise<T> {
     const earlier = this.#earlierWrites.get(id);
     const isShareable = item && !earlier && item.json.length <= ITEM_LENGTH_MAX && (this.#isExplicit || !item.isDelete);
@@ -108,7 +116,8 @@ export class Sharing {
     const outcome = await new Promise<Outcome>((resolve, reject) => {
       const count = this.#waiting.push({ item, resolve, reject });
       if (count === ITEMS_MAX) void this.#flush();
-      // Callers that were resumed together call again together. Jest's fake timers would hold back `queueMicrotask`.
+      // Flush in a microtask, so that calls made in the same tick share a batch. A promise is used because Jest's fake
+      // timers would hold back `queueMicrotask`.
       else if (count === 1) void Promise.resolve().then(() => this.#flushOrGather());
     });
     return "result" in outcome ? item.response(outcome.result) : alone(outcome.alone);
@@ -144,7 +153,7 @@ export class Sharing {
     try {
       return await sendBatch(this.#sender, body, { idempotencyKey });
     } catch (error) {
-      // One item may be the cause of a refusal, or a proxy may allow only the routes of single calls.
+      // Fall back to separate requests: one item may have caused the rejection, or a proxy may block the batch route.
       if (error instanceof RejectedError && error.problem.retry === "never") return {};
       if (error instanceof UnexpectedResponseError && error.status !== 429) return {};
       throw error;
@@ -159,12 +168,13 @@ export class Sharing {
     }
     const failure = "value" in response ? inDoubt(noResult()) : response;
     const mayBeProxy = !(failure.error instanceof RejectedError || failure.error instanceof NotSentError);
-    // Some proxies block a route by closing the connection. Once a batch has passed, that is more likely an outage.
+    // Some proxies block a route by closing the connection. But if a batch has succeeded before, a closed connection
+    // more likely means an outage.
     if (mayBeProxy && !(failure.maySucceedLater && this.#hasBatchSucceeded)) {
       this.#blockedUntilMs = performance.now() + BLOCKED_MS;
     }
     if (failure.maySucceedLater) return { failure };
-    // A failure that is final for the batch need not be final for a single call.
+    // The batch cannot be retried, but its calls may still succeed as separate requests.
     return failure.mayBeApplied ? { failure: inDoubt(failure.error) } : {};
   }
 }
@@ -174,9 +184,9 @@ function settle({ item, resolve, reject }: Waiting, result: Result | undefined, 
   if (result && !problem) {
     resolve({ result });
   } else if (problem?.certainty === "not_done") {
-    // Sent again, a delete that found nothing could hit a task that a later call has created.
+    // Do not resend a delete that found nothing: it could remove a task that a later call has created.
     if (item.isDelete && problem.code === "task_not_found") reject(new RejectedError(problem));
-    // Only a single request gets the exact error, with its `Retry-After`.
+    // Resend the item as a separate request to get its exact error, because batch results lack Retry-After.
     else resolve({ alone: {} });
   } else {
     const error = problem ? new RejectedError(problem) : noResult();
@@ -193,7 +203,7 @@ function noResult(): XcronError {
   return new NoResponseError("the response to a batch has no result for this call");
 }
 
-/** Drops the results, which a long chain of writes would otherwise keep in memory. */
+/** Waits for all writes to settle. Drops their results, which a long chain of writes would otherwise keep in memory. */
 async function allEnded(...writes: Promise<unknown>[]): Promise<void> {
   await Promise.allSettled(writes);
 }

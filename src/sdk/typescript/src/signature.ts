@@ -6,7 +6,10 @@ export class SignatureError extends Error {
   override name = "SignatureError";
 }
 
-/** Two are sent while a secret is rotated. The bound limits the work that a stranger can cause. */
+/**
+ * The maximum number of signatures checked per request, to limit the work that an attacker can cause. xcron sends two
+ * while a secret is rotated.
+ */
 const SIGNATURES_MAX = 8;
 const HMAC = { name: "HMAC", hash: "SHA-256" };
 
@@ -20,7 +23,7 @@ export class Verifier {
     if (texts.length === 0) throw new TypeError("the signing secret is empty");
     this.#secrets = texts.map((text) => {
       const bytes = fromBase64(text.replace(/^whsec_/, ""));
-      // The least that the specification allows. It also catches the secret's name in place of its value.
+      // 24 bytes is the specification's minimum. The check also catches a secret's name passed instead of its value.
       if (!bytes || bytes.length < 24)
         throw new TypeError("a signing secret is `whsec_` and at least 24 bytes in base64");
       return bytes;
@@ -47,7 +50,7 @@ export class Verifier {
     for (const secret of this.#secrets) {
       const key = await crypto.subtle.importKey("raw", secret, HMAC, false, ["verify"]);
       for (const signature of signatures) {
-        // Unlike a comparison of our own, this takes constant time.
+        // `subtle.verify` compares in constant time, which prevents timing attacks.
         if (await crypto.subtle.verify(HMAC, key, signature, signed)) return;
       }
     }

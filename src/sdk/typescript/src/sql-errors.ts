@@ -8,7 +8,10 @@ export const WRITE_CONFLICT = ["40001", "40P01", "1020", "1213", "P2034"];
 export const MISSING_TABLE = ["42P01", "1146"];
 export const ISOLATION_ALREADY_SET = ["25001"];
 
-/** Drizzle wraps the driver's error in `cause`, TypeORM in `driverError`, and Prisma in `meta.driverAdapterError`. */
+/**
+ * Returns the error and those nested in it. Drizzle wraps the driver's error in `cause`, TypeORM in `driverError`, and
+ * Prisma in `meta.driverAdapterError`.
+ */
 function layers(error: unknown, depth = 5): Record<string, unknown>[] {
   if (!isRecord(error) || depth === 0) return [];
   return [error, ...layers(error.cause ?? error.driverError ?? error.meta ?? error.driverAdapterError, depth - 1)];
@@ -19,7 +22,7 @@ export function hasCode(error: unknown, codes: string[]): boolean {
   return found.some((code) => codes.includes(String(code)));
 }
 
-/** For errors that have no code of their own in some drivers. */
+/** Whether the code or message of any nested error matches. For errors that some drivers give no distinct code. */
 export function mentions(error: unknown, pattern: RegExp): boolean {
   return layers(error).some((layer) => pattern.test(`${String(layer.code)} ${describe(layer)}`));
 }

@@ -12,15 +12,15 @@ import { Table } from "./table.js";
 import { atLeast, idle, randomId } from "./util.js";
 
 export interface SqlStoreOptions {
-  /** A dead process loses its runs after this long. Default: 15 seconds. */
+  /** Once a process has been dead for this long, others can claim its runs. Default: 15 seconds. */
   leaseMs?: number | undefined;
   /** How long a run is remembered. Default: 30 days. */
   retentionMs?: number | undefined;
-  /** Default: `xcron_runs`. */
+  /** The table's name. Default: `xcron_runs`. */
   table?: string | undefined;
 }
 
-/** A row of any kind, which expires at `check_ms`. */
+/** A row for a run, a lease or a task's highest generation. The row expires at `check_ms`. */
 interface Entry {
   id: string;
   holder: string;
@@ -31,7 +31,7 @@ interface Entry {
 const DONE = "done";
 const PAGE_ROWS = 250;
 const HOUR_MS = 3_600_000;
-/** Release 0.3.0 knows no lease rows. The run's own row keeps such processes out for this long. */
+/** How long a claim keeps out processes of release 0.3.0, which do not read lease rows. */
 const OLD_RELEASE_LEASE_MS = 300_000;
 /** Allowance for clock skew between a node and the application. */
 const SKEW_MS = 10_000;
@@ -44,7 +44,7 @@ function entry(id: string, holder = "", forMs?: number, generation = 0): Entry {
   return { id, holder, generation, check_ms: forMs === undefined ? 0 : Math.ceil(Date.now() + forMs) };
 }
 
-/** Remembers runs in PostgreSQL, MySQL or SQLite. */
+/** Deduplicates runs across processes, in PostgreSQL, MySQL or SQLite. */
 export class SqlStore<Tx> implements RunStore {
   readonly #table: Table<Tx, Entry>;
   readonly #leaseMs: number;
@@ -144,10 +144,10 @@ export class SqlStore<Tx> implements RunStore {
   /** Deletes a page of expired rows, and returns whether there may be more. */
   async #prune(tx: Tx): Promise<boolean> {
     const table = this.#table;
-    // A lease that has just lapsed may yet be renewed.
+    // Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
     const beforeMs = Date.now() - HOUR_MS;
     const ids = (await table.due(tx, beforeMs, PAGE_ROWS)).map(({ id }) => id);
-    // The row of a long job expires while the job runs, because only its lease is renewed.
+    // Keep runs with a live lease. A long job's own row expires while the job runs, because only the lease is renewed.
     const leases = (await table.read(tx, ids.map(leaseOf))).filter(({ check_ms }) => check_ms >= beforeMs);
     const unleased = ids.filter((id) => !leases.some((lease) => lease.id === leaseOf(id)));
     const expired = await table.tryLock(tx, unleased);

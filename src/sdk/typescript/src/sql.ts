@@ -2,10 +2,10 @@
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 export type Value = string | number;
 
-/** How timers and the SQL store reach a database. Write one for any other driver or ORM. */
+/** The adapter through which timers and the SQL store use a database. Implement it to support another driver or ORM. */
 export interface Database<Tx> {
   dialect: Dialect;
-  /** Runs a statement, and returns its rows, if any. Its markers are `$1` for PostgreSQL, and otherwise `?`. */
+  /** Runs a statement, and returns its rows, if any. Parameters are written `$1` for PostgreSQL, and otherwise `?`. */
   query(tx: Tx, statement: string, values: Value[]): unknown;
   /** Commits if `work` resolves, and rolls back if it rejects. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
@@ -32,7 +32,7 @@ export interface SqliteConnection {
   prepare(statement: string): { all(...values: Value[]): unknown[]; run(...values: Value[]): unknown };
 }
 
-/** For a `Pool` of `pg`. Write `postgres<PoolClient>(pool)` to give handlers the driver's own type. */
+/** Adapts a `Pool` of `pg`. Write `postgres<PoolClient>(pool)` to give handlers the driver's own type. */
 export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
   connect(): Promise<Tx & PooledPostgres>;
 }): Database<Tx> {
@@ -58,7 +58,7 @@ export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
   };
 }
 
-/** For a pool of `mysql2/promise`. */
+/** Adapts a pool of `mysql2/promise`, for timers and the SQL store. */
 export function mysql<Tx extends MysqlConnection & { release(): void; destroy(): void }>(pool: {
   getConnection(): Promise<Tx>;
 }): Database<Tx> {
@@ -83,7 +83,10 @@ export function mysql<Tx extends MysqlConnection & { release(): void; destroy():
   };
 }
 
-/** For one connection with the API of `better-sqlite3`. Make every write in `transaction`, which takes turns. */
+/**
+ * Adapts one connection with the API of `better-sqlite3`. Make every write through the adapter's `transaction`, which
+ * runs transactions one at a time.
+ */
 export function sqlite<Tx extends SqliteConnection>(db: Tx): Database<Tx> {
   let last: Promise<unknown> = Promise.resolve();
   const ignore = (): void => undefined;

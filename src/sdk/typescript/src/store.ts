@@ -3,7 +3,10 @@ import { atLeast } from "./util.js";
 
 export type Claim = "claimed" | "running" | "done" | "stale";
 
-/** Remembers runs and generations. A store that outlives its process must let the claims of a dead one expire. */
+/**
+ * Records runs and generations, so that a receiver can drop duplicates. A persistent store must let the claims of a
+ * dead process expire.
+ */
 export interface RunStore {
   /**
    * In one atomic step, returns the first that applies:
@@ -13,9 +16,9 @@ export interface RunStore {
    * - `claimed`, after recording the run and its generation.
    */
   claim(run: Run): Claim | Promise<Claim>;
-  /** The run has succeeded, and must not run again. */
+  /** Records that the run succeeded, so that it is never handled again. */
   complete(run: Run): void | Promise<void>;
-  /** The run has failed, and can be claimed again. */
+  /** Releases the claim of a failed run, so that a retry can claim it. */
   release(run: Run): void | Promise<void>;
 }
 
@@ -35,7 +38,7 @@ export class MemoryStore implements RunStore {
     if (this.#done.has(id)) return "done";
     if (generation < (this.#generations.get(key) ?? 0)) return "stale";
     if (this.#running.has(id)) return "running";
-    // Not for repeats: the generation is not signed, so a replayed request could lock the task out.
+    // Record the generation only for new runs. It is not signed, so a replayed request could lock the task out.
     this.#remember(this.#generations, key, generation);
     this.#running.add(id);
     return "claimed";
@@ -54,7 +57,7 @@ export class MemoryStore implements RunStore {
     map.delete(key);
     map.set(key, value);
     if (map.size <= this.#capacity) return;
-    // A map keeps the order of its keys, but finding the first gets slower with each deleted one: so drop many at once.
+    // Evict a tenth at once, because finding a Map's oldest key gets slower with each deleted entry.
     for (const oldest of map.keys()) {
       if (map.size <= Math.ceil(this.#capacity * 0.9)) break;
       map.delete(oldest);

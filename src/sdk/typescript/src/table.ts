@@ -8,7 +8,7 @@ import { decode, sleep } from "./util.js";
 const CREATE_LOCK = 517097549678;
 const CONFLICT_RETRIES_MAX = 5;
 
-/** Every table has these two columns. `check_ms` is when a row needs attention. */
+/** The columns that every SDK table has. `check_ms` is when background work should next look at the row. */
 interface Keyed {
   id: string;
   check_ms: number;
@@ -58,7 +58,7 @@ export class Table<Tx, Row extends Keyed> {
         });
       } catch (error) {
         if (retries === CONFLICT_RETRIES_MAX) throw error;
-        // An adapter that begins with a query of its own has fixed the level already.
+        // The isolation level cannot be set if the adapter has already run a query, so stop trying.
         if (hasCode(error, ISOLATION_ALREADY_SET)) this.#setsIsolation = false;
         else if (hasCode(error, WRITE_CONFLICT)) await sleep(Math.random() * 10 * 2 ** retries);
         else throw error;
@@ -66,7 +66,10 @@ export class Table<Tx, Row extends Keyed> {
     }
   }
 
-  /** Asks the catalog first, because even `CREATE INDEX IF NOT EXISTS` waits for all writers and blocks new ones. */
+  /**
+   * Creates the table unless it exists. Checks the catalog first, because even `CREATE INDEX IF NOT EXISTS` waits for
+   * all writers and blocks new ones.
+   */
   async create(): Promise<void> {
     const { dialect } = this.database;
     const exists = {
@@ -81,7 +84,10 @@ export class Table<Tx, Row extends Keyed> {
     });
   }
 
-  /** A pool, or a connection without a `BEGIN`, would commit each statement by itself. */
+  /**
+   * Throws unless `tx` is in a transaction. A pool, or a connection without `BEGIN`, would commit each statement
+   * separately.
+   */
   async requireTransaction(tx: Tx): Promise<void> {
     const fails = (statement: string, expected: RegExp): Promise<boolean> =>
       this.#run(tx, statement).then(
@@ -94,7 +100,7 @@ export class Table<Tx, Row extends Keyed> {
     if (this.database.isTransaction) {
       if (this.database.isTransaction(tx)) return;
     } else if (this.database.dialect === "postgresql") {
-      // The write that follows takes this lock anyway.
+      // LOCK TABLE fails outside a transaction. The probe is harmless, because the next write takes this lock anyway.
       if (!(await fails(`LOCK TABLE ${this.name} IN ROW EXCLUSIVE MODE`, /25P01|transaction blocks/))) return;
     } else if (this.database.dialect === "mysql") {
       await this.#run(tx, "SAVEPOINT xcron");
@@ -108,14 +114,17 @@ export class Table<Tx, Row extends Keyed> {
     );
   }
 
-  /** Locks and returns the row with this id, or else inserts this one. It waits for any other writer of the id. */
+  /**
+   * Locks and returns the stored row with the same id, inserting the given row if there is none. Waits for any other
+   * transaction that is writing this id.
+   */
   async lock(tx: Tx, row: Row): Promise<Row> {
     const values = [row.id, ...this.#values(row)];
     const insert = `INSERT INTO ${this.name} (${this.#columns}) VALUES (${markers(values)})`;
     let rows: Row[];
     if (this.database.dialect === "mysql") {
       await this.#run(tx, `${insert} ON DUPLICATE KEY UPDATE check_ms = check_ms`, values);
-      // A plain SELECT would read the transaction's snapshot.
+      // FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
       rows = await this.read(tx, [row.id], " FOR UPDATE");
     } else {
       const upsert = `${insert} ON CONFLICT (id) DO UPDATE SET check_ms = ${this.name}.check_ms`;
@@ -154,10 +163,10 @@ export class Table<Tx, Row extends Keyed> {
     return ids.length === 0 ? [] : this.#select(tx, `id IN (${markers(ids)})${suffix}`, ids);
   }
 
-  /** Locks and returns those of the rows that no other transaction holds. */
+  /** Locks and returns the rows with these ids, skipping any that another transaction has locked. */
   async tryLock(tx: Tx, ids: string[]): Promise<Row[]> {
     if (this.database.dialect !== "sqlite") return this.read(tx, ids, " FOR UPDATE SKIP LOCKED");
-    // Any write takes the lock of the whole database.
+    // SQLite has no row locks. This delete matches nothing, but takes the write lock of the whole database.
     await this.delete(tx, "");
     return this.read(tx, ids);
   }

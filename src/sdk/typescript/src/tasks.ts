@@ -12,19 +12,22 @@ export interface ConditionalOptions extends CallOptions {
 }
 
 export interface DeleteOptions extends ConditionalOptions {
-  /** Fails with `already_sent` unless `fired` would be `no`. The task then goes on. */
+  /**
+   * Deletes the task only if its callback was not sent. Otherwise the call fails with `already_sent`, and the task
+   * stays.
+   */
   ifUnsent?: boolean | undefined;
 }
 
 export interface EditOptions extends ConditionalOptions {
-  /** Decides for all runs that have not ended. The response's `notes` name those that were cancelled. */
+  /** Keeps or cancels all of the task's unfinished runs. The response's `notes` list the cancelled ones. */
   openRuns?: "keep" | "cancel" | undefined;
 }
 
 export interface PutOptions extends EditOptions {
   /** Fails with `exists` instead of replacing a task. */
   ifAbsent?: boolean | undefined;
-  /** Takes the id of a deleted task. */
+  /** Allows reusing the id of a deleted task. */
   revive?: boolean | undefined;
   /** Counts `schedule.after` from now, even if the task is unchanged, running or finished. */
   restart?: boolean | undefined;
@@ -52,8 +55,8 @@ export class Tasks {
   create(task: NewTask, options: CallOptions & DryRun): Promise<Schemas["Explanation"]>;
   create(task: NewTask, options?: CallOptions): Promise<Written>;
   async create(task: NewTask, options?: WriteOptions): Promise<unknown> {
-    // Without an id, only its own idempotency key makes a create safe to repeat.
-    // The result of a batch lacks the notes on a new task's periods.
+    // Two kinds of create are never batched. One without an id needs its own idempotency key to be retried safely. One
+    // with a period needs the response's notes, which batch results lack.
     if (!this.#sharing || options || !task.id || task.period || "delete" in task) {
       return this.#write(task.id, "POST", "/v1/tasks", task, options);
     }
@@ -65,7 +68,10 @@ export class Tasks {
     });
   }
 
-  /** Creates a task, or replaces its definition. Omitting `period` keeps it and `needs`; `null` removes both. */
+  /**
+   * Creates a task, or replaces its definition. Without `period`, the task keeps its `period` and `needs`; `period:
+   * null` removes both.
+   */
   put(id: string, definition: Definition, options: PutOptions & DryRun): Promise<Schemas["Explanation"]>;
   put(id: string, definition: Definition, options?: PutOptions): Promise<Written>;
   async put(id: string, definition: Definition, options?: WriteOptions): Promise<unknown> {
@@ -185,7 +191,7 @@ export class Tasks {
     return this.#sharing && id ? this.#sharing.write(id, send) : send({});
   }
 
-  /** A task remembers the keys of its writes, so all of them can be repeated. */
+  /** Sends a write to a task. Every such write is safe to retry, because a task remembers idempotency keys. */
   #send<T>(method: Method, target: string, body: unknown, options: WriteOptions, state: CallState): Promise<T> {
     const { ifMatch, ifAbsent, ifUnsent, openRuns, revive, restart, maxWait, dryRun, ...call } = options;
     const request: RequestOptions = {
@@ -196,7 +202,7 @@ export class Tasks {
         revive,
         restart,
         max_wait: maxWait,
-        // An older node refuses the parameter, even if it is false.
+        // Omit the parameter when it is false, because an older node rejects it whatever its value.
         if_unsent: ifUnsent || undefined,
         open_runs: openRuns,
       },
@@ -239,7 +245,7 @@ export class Runs {
   }
 
   #act<T>(action: string, body: Schemas["RedriveRequest"], options?: CallOptions): Promise<T> {
-    // A filter would select other runs the second time.
+    // A request with a filter is not retried, because a repeat would act on further runs.
     const safety = body.dry_run ? "read" : body.fires ? "idempotent" : "unsafe";
     return this.#sender.send("POST", `/v1/fires:${action}`, { ...options, body, safety });
   }

@@ -19,7 +19,7 @@ export interface TestNodeOptions {
 }
 
 export interface AdvanceOptions {
-  /** The real time for which a long job may hold the clock. Default: `10s`. */
+  /** How long, in real time, the clock waits for each long job to report. Default: `10s`. */
   wait?: string;
 }
 
@@ -31,14 +31,14 @@ export interface Attempt {
   fire_id: string;
   due_at: string;
   attempt: number;
-  /** Absent if there was no response. */
+  /** The response's HTTP status. Absent if there was no response. */
   status?: number;
 }
 
 const START_TIMEOUT_MS = 60_000;
 const STOP_TIMEOUT_MS = 10_000;
 
-/** A client of its own node, whose clock moves only when you say so. */
+/** A temporary xcron node, and a client for it. The node's clock moves only when you advance it. */
 export class TestNode extends Xcron {
   readonly #stopNode: () => Promise<void>;
   readonly #bin: string;
@@ -49,7 +49,7 @@ export class TestNode extends Xcron {
     bin: string,
     stopNode: () => Promise<void>,
   ) {
-    // The environment may describe a production cluster.
+    // Override the environment's token and namespace, which may belong to a production cluster.
     super({ endpoints: url, token: "", namespace: "default" });
     this.#bin = bin;
     this.#stopNode = stopNode;
@@ -57,7 +57,7 @@ export class TestNode extends Xcron {
 
   static async start(options: TestNodeOptions = {}): Promise<TestNode> {
     const { clock = "2027-01-01T00:00:00Z", bin = env("XCRON_BIN") ?? "xcron" } = options;
-    // With its stdin, the node ends even if this process is killed.
+    // `--until-stdin-ends` makes the node exit even if this process is killed.
     const flags = ["dev", "--clock", timestamp(clock), "--port", "0", "--until-stdin-ends"];
     const child = spawn(bin, flags, { env: environment() });
     let log = "";
@@ -85,12 +85,15 @@ export class TestNode extends Xcron {
     return this.#advance({ ...options, by });
   }
 
-  /** The same, up to a time. */
+  /** Like `advance`, but moves the clock to the given time. */
   advanceTo(to: string | Date, options?: AdvanceOptions): Promise<Attempt[]> {
     return this.#advance({ ...options, to: timestamp(to) });
   }
 
-  /** Applies a file of tasks. Its `${NAME}` comes from `variables`, or else from the environment. */
+  /**
+   * Runs `xcron apply` on a file of tasks. Each `${NAME}` in the file comes from `variables`, or else from the
+   * environment.
+   */
   async apply(file: string, variables: Record<string, string> = {}): Promise<void> {
     const options = { env: { ...environment(), ...variables }, timeout: START_TIMEOUT_MS, maxBuffer: 64 << 20 };
     await promisify(execFile)(this.#bin, ["apply", "--file", file, "--yes", "--api", this.url], options);
@@ -110,7 +113,7 @@ export class TestNode extends Xcron {
     return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   }
 
-  /** Stops the node, which removes its data, and the apps. */
+  /** Stops the node and the apps started by `serve`. The node removes its data. */
   async stop(): Promise<void> {
     await this.#stopNode();
     for (const server of this.#servers.splice(0)) server.close().closeAllConnections();
@@ -133,7 +136,7 @@ export class TestNode extends Xcron {
   }
 }
 
-/** The XCRON_ variables may describe a production cluster. */
+/** Returns the environment without the XCRON_ variables, which may belong to a production cluster. */
 function environment(): NodeJS.ProcessEnv {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("XCRON_")));
 }
@@ -142,7 +145,7 @@ function timestamp(time: string | Date): string {
   return time instanceof Date ? time.toISOString() : time;
 }
 
-/** Resolves with `undefined` if the node ends or hangs instead. */
+/** Resolves with the URL that the node prints at startup, or `undefined` if the node exits or hangs first. */
 function announcedUrl(child: ChildProcessWithoutNullStreams): Promise<string | undefined> {
   let timer: NodeJS.Timeout;
   return new Promise<string | undefined>((resolve) => {

@@ -1,4 +1,4 @@
-// The rows of timers, and the tasks that stand for them in xcron.
+// The database rows of timers, and the xcron tasks that call the application when each timer is due.
 import type { Xcron } from "./client.js";
 import { describe, RejectedError, XcronError } from "./errors.js";
 import type { CallOptions } from "./sender.js";
@@ -7,12 +7,15 @@ import { clip, encode } from "./util.js";
 
 export interface TimerRow {
   id: string;
-  /** Empty in a row that only holds the lock of its id, and in the marker of a running handler. */
+  /**
+   * A random id that changes each time the key is scheduled, so that outdated callbacks are ignored. Empty in a
+   * placeholder row that only locks its key, and in the marker row of a running handler.
+   */
   token: string;
   definition: string;
   due_ms: number;
   arms: number;
-  /** 0 if xcron does not have the task. */
+  /** When the reconciler next checks this row, in Unix milliseconds. 0 if xcron does not have the task yet. */
   check_ms: number;
 }
 
@@ -24,9 +27,9 @@ export interface TimerDefinition extends TaskOptions {
   after_ms?: number;
 }
 
-/** A page of the largest definitions fits into one batch. */
+/** The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request. */
 export const PAGE_ROWS = 250;
-/** Leaves two connections to the application even in a pool of five. */
+/** The default number of concurrent handlers. Leaves the application two connections in a pool of five. */
 const DEFAULT_CONCURRENCY = 3;
 const IN_BACKGROUND: CallOptions = { timeoutMs: 5_000, retries: 1 };
 
@@ -49,12 +52,12 @@ export class TimerTasks {
     readonly onError: (error: unknown) => void,
   ) {}
 
-  /** Returns for each timer why xcron does not have its task. */
+  /** Creates the timers' tasks. Returns each timer's problem, or `undefined` if xcron now has its task. */
   async create(timers: TimerRow[], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
     const flow = `timers-${await this.#urlHash()}`;
     const tasks = timers.map((timer) => this.#task(timer, flow));
     const problems = await this.#batch(tasks, options);
-    // Only xcron's clock says whether an instant has passed.
+    // xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
     const late = tasks.filter((_, index) => problems[index]?.code === "past");
     const now = late.map((task) => ({ ...task, schedule: { after: "0s" } }));
     const again = await this.#batch(now, options);
@@ -95,11 +98,11 @@ export class TimerTasks {
 
   /** Sets the concurrency limit of the timers, and puts the task that calls `reconcile`. */
   async register(everyMs: number, concurrency: number | undefined): Promise<void> {
-    // On the test clock, the reconciler would add thousands of callbacks to each day.
+    // Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
     if ((await this.client.request<Schemas["ClockReading"]>("GET", "/v1/clock", IN_BACKGROUND)).frozen) return;
     const [hash, every] = [await this.#urlHash(), `${everyMs}ms`];
     await this.#limit(`timers-${hash}`, concurrency);
-    // With this placeholder, a run that succeeds closes the failures before it.
+    // Using the last_success placeholder makes a successful run close the task's earlier failures.
     const callback = { ...this.target(), template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
     // While the application is down, one run keeps retrying. That raises one alert instead of one for each run.
     const retry = { max_attempts: 1_000, initial_delay: every, factor: 1, max_delay: "7d" };
@@ -110,7 +113,10 @@ export class TimerTasks {
     );
   }
 
-  /** Keeps a limit that an operator has set, unless the application names its own. `xcron apply` always wins. */
+  /**
+   * Sets the concurrency limit of the timers' flow. An existing limit is replaced only if `configured` is given. A flow
+   * that `xcron apply` manages is never changed.
+   */
   async #limit(name: string, configured: number | undefined): Promise<void> {
     try {
       const flow = await this.client.flows.get(name, IN_BACKGROUND).catch(undefinedIfMissing);
@@ -127,7 +133,7 @@ export class TimerTasks {
     }
   }
 
-  /** Identifies the application in the names of its flow and its reconciler. */
+  /** Hashes the callback URL, to identify the application in the names of its flow and its reconciler task. */
   async #urlHash(): Promise<string> {
     const digest = new DataView(await crypto.subtle.digest("SHA-256", encode(this.target().url)));
     return digest.getBigUint64(0).toString(16).padStart(16, "0");

@@ -9,7 +9,7 @@ import { PAGE_ROWS, type TaskOptions, type TimerDefinition, type TimerRow, Timer
 import { atLeast, encode, idle, isRecord, randomId } from "./util.js";
 
 export interface TimersOptions {
-  /** Where xcron reaches `receive`. */
+  /** The URL at which the application serves `receive`, as xcron reaches it. */
   url: string | (() => string);
   signWith: string;
   /** How long `schedule` waits for each node. Default: 500. */
@@ -19,11 +19,11 @@ export interface TimersOptions {
    * Default: the limit that the timers' flow already has in xcron, or else 3.
    */
   concurrency?: number | undefined;
-  /** Default: 30 seconds. */
+  /** How often xcron calls `reconcile`, which repairs the tasks of overdue timers. Default: 30 seconds. */
   reconcileEveryMs?: number | undefined;
-  /** Default: `xcron_timers`. */
+  /** The table's name. Default: `xcron_timers`. */
   table?: string | undefined;
-  /** Gets the errors that no call throws. Default: `console.warn`. */
+  /** Receives errors that are not thrown to a caller, such as those of background work. Default: `console.warn`. */
   onError?: ((error: unknown) => void) | undefined;
 }
 
@@ -36,16 +36,22 @@ export type ScheduleOptions = TaskOptions & { body?: unknown } & (
 export type TimerHandler<Tx, Body = unknown> = (tx: Tx, timer: { key: string; body: Body }) => unknown;
 
 const DEFINITION_BYTES_MAX = 16_000;
-/** If a handler commits its marker by itself and then fails, `reconcile` removes the marker after this time. */
+/**
+ * A marker row replaces a timer's row while its handler runs. If the handler commits the marker and then fails,
+ * `reconcile` removes it after this time.
+ */
 const MARKER_LIFETIME_MS = 24 * 3_600_000;
 /** A handler counts as hung after half of a callback's default timeout. */
 const HUNG_AFTER_MS = 5_000;
-/** Beyond these, a task is not deleted, which costs one callback. */
+/**
+ * Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond either,
+ * the obsolete task stays in xcron, which costs one ignored callback.
+ */
 const OBSOLETE_MAX = 10_000;
 const COMMIT_WAIT_MAX_MS = 30_000;
 
 function blank(key: unknown): TimerRow {
-  // MySQL ignores trailing spaces.
+  // Reject trailing spaces: MySQL ignores them in comparisons, so two different keys would collide.
   if (typeof key !== "string" || !/^[^\p{Cc}\p{Cs}]{1,255}(?<! )$/u.test(key)) {
     throw new TypeError("a timer's key has 1 to 255 characters, without control characters or a trailing space");
   }
@@ -58,7 +64,9 @@ function isFinal(error: unknown): boolean {
 
 /** Schedules and cancels timers in your transactions. Serve `receiver.handler(timers.receive)` at `url`. */
 export class Timers<Tx> {
-  /** The row decides, so a receiver need not ask its store. */
+  /**
+   * The handler for the timers' callbacks. A timer's row already prevents duplicates, so the receiver skips its store.
+   */
   readonly receive = Object.assign((run: Run) => this.#receive(run.body), { xcronDeduplicates: true });
   readonly #table: Table<Tx, TimerRow>;
   readonly #tasks: TimerTasks;
@@ -102,13 +110,13 @@ export class Timers<Tx> {
     return this;
   }
 
-  /** Sets or replaces the timer of `key`, if `tx` commits. It works while xcron is down. */
+  /** Sets or replaces the timer for `key`. Takes effect only if `tx` commits, and works even while xcron is down. */
   async schedule(tx: Tx, key: string, handler: string, { afterMs, at, ...rest }: ScheduleOptions): Promise<void> {
     const due_ms = Math.ceil(at ? Number(at) : Date.now() + afterMs);
     if ((at === undefined) === (afterMs === undefined) || Number.isNaN(new Date(due_ms).getTime())) {
       throw new TypeError("pass either `afterMs`, a number, or `at`, a date");
     }
-    // A process without any handler only schedules.
+    // Validate the handler's name, unless this process has no handlers and only schedules timers for others.
     if (this.#handlers.size > 0) this.#handler(handler);
     const after_ms = at ? undefined : Math.max(Math.ceil(afterMs), 0);
     const definition = JSON.stringify({ ...rest, handler, after_ms });
@@ -118,13 +126,13 @@ export class Timers<Tx> {
     const unsent = { ...blank(key), token: randomId(), definition, due_ms };
     await this.#table.requireTransaction(tx);
     let timer = this.#isDown ? unsent : this.#reconciler.postponed(unsent);
-    // The row comes first, so that an early callback waits for this transaction.
+    // Lock the row before creating the task, so that an early callback waits for this transaction to end.
     const stored = await this.#table.lock(tx, timer);
     const isNew = stored.token === timer.token;
     try {
       if (timer !== unsent && !(await this.#create(timer))) timer = unsent;
     } catch (error) {
-      // The caller may commit all the same.
+      // Remove the new row, because the caller may catch this error and still commit.
       if (isNew) await this.#table.delete(tx, key);
       throw error;
     }
@@ -149,7 +157,7 @@ export class Timers<Tx> {
     return this.#reconciler.run();
   }
 
-  /** Stops the work in the background. Nothing is lost without this call. */
+  /** Stops the background work. Calling this is optional: no timer is lost if the process just exits. */
   close(): void {
     this.#isClosed = true;
   }
@@ -164,11 +172,12 @@ export class Timers<Tx> {
       const marker = { ...blank(`xcron-running-${String(call.token)}`), check_ms: Date.now() + MARKER_LIFETIME_MS };
       if (token === "" || token !== call.token) {
         if ((await table.read(tx, [marker.id])).length === 0) return;
-        // Running the handler again could repeat its writes, and a success would hide that some may be missing.
+        // A leftover marker means that the handler committed on its own. Fail the run: calling the handler again could
+        // repeat its writes, and a success would hide that some may be missing.
         throw new XcronError(`the handler of "${id}" has committed by itself, so check whether its work is complete`);
       }
-      // The row becomes a marker that exists only in this transaction. If the marker is still there after the handler,
-      // nothing has rolled back. A missing key would not prove that, because a payment could have deleted it since.
+      // Rename the row to a marker: if the marker is missing after the handler, the transaction was rolled back. Just
+      // deleting the row would not show that, because a concurrent `cancel` could have deleted it too.
       await table.replace(tx, id, marker);
       await this.#runHandler(tx, id, JSON.parse(definition) as TimerDefinition);
       const fail = (cause?: unknown): never => {
@@ -180,8 +189,9 @@ export class Timers<Tx> {
   }
 
   /**
-   * Keeps the concurrency limit while handlers hang. xcron cannot, because it sends the next timer after a timeout.
-   * A refusal spends an attempt, so there is none while all handlers are quick.
+   * Runs a timer's handler, enforcing the concurrency limit while handlers hang. xcron cannot, because it sends the
+   * next timer once a request times out. Refusing a timer uses up one of its attempts, so none is refused while all
+   * handlers are quick.
    */
   async #runHandler(tx: Tx, key: string, { handler, body, flow }: TimerDefinition): Promise<void> {
     const own = { key, beganMs: performance.now() };
@@ -237,7 +247,8 @@ export class Timers<Tx> {
         await this.#deleteObsolete();
         isFailing = false;
       } catch (error) {
-        // No timer would ever run, so `schedule` must meet this error too.
+        // After a permanent rejection, no timer would ever run. Stop treating xcron as down, so that scheduling a timer
+        // contacts xcron and the application sees the error.
         if (isFinal(error)) this.#isDown = false;
         if (!isFailing) this.#onError(error);
         isFailing = true;
@@ -245,7 +256,10 @@ export class Timers<Tx> {
     }
   }
 
-  /** Drivers have no hook for a commit, so this looks which rows are gone. */
+  /**
+   * Deletes the tasks of cancelled and replaced timers. Drivers have no commit hook, so this polls the rows to see
+   * which changes have committed.
+   */
   async #deleteObsolete(): Promise<void> {
     for (const queue = this.#obsolete.splice(0); queue.length > 0; ) {
       const page = queue.splice(0, PAGE_ROWS);

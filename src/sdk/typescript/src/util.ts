@@ -1,4 +1,4 @@
-/** `process` is missing in some edge runtimes. An empty value counts as unset. */
+/** Reads an environment variable. Returns `undefined` if it is empty, or in an edge runtime without `process`. */
 export function env(name: string): string | undefined {
   return (typeof process === "undefined" ? undefined : process.env[name]) || undefined;
 }
@@ -32,9 +32,9 @@ export function endsWithin(work: Promise<unknown>, ms: number, signal?: AbortSig
   });
 }
 
-/** Like `sleep`, but lets the process end. */
+/** Like `sleep`, but does not keep the process alive. */
 export function idle(ms: number): Promise<void> {
-  // In some edge runtimes, a timer is a number.
+  // In some edge runtimes, `setTimeout` returns a number, which has no `unref`.
   return new Promise((resolve) => void (setTimeout(resolve, ms) as Partial<NodeJS.Timeout>).unref?.());
 }
 
@@ -42,7 +42,9 @@ export function randomId(): string {
   return crypto.randomUUID().replaceAll("-", "");
 }
 
-/** Doubles from 200 ms up to `maxMs`. The jitter keeps clients that failed together from returning together. */
+/**
+ * Returns the retry delay, which doubles from 200 ms up to `maxMs`. Jitter keeps clients from all retrying together.
+ */
 export function backoff(retries: number, maxMs: number): number {
   return Math.min(200 * 2 ** retries, maxMs) * (0.5 + Math.random() / 2);
 }
@@ -104,14 +106,14 @@ export function baseUrls(urls: string | readonly string[]): string[] {
   return list.map((text) => {
     const url = URL.canParse(text) ? new URL(text) : undefined;
     if (!url || !/^https?:$/.test(url.protocol) || url.username || url.password || url.search || url.hash) {
-      // The text may hold a password.
+      // Leave the URL out of the message, because it may contain a password.
       throw new TypeError("a node's URL must look like http://10.0.0.1:8000, without credentials or a query");
     }
     return url.origin + url.pathname.replace(/\/+$/, "");
   });
 }
 
-/** NaN would switch a limit off without a word, because every comparison with it is false. */
+/** Returns `value`, or throws if it is below `least` or NaN. NaN would silently disable a limit. */
 export function atLeast(least: number, name: string, value: number): number {
   if (!(value >= least)) throw new TypeError(`${name} must be at least ${least}`);
   return value;

@@ -18,5 +18,5 @@ export function createTest(options?: TestNodeOptions): TestAPI<{ xcron: TestNode
   });
 }
 
-/** The same with the default options. */
+/** Vitest's `test` with the fixture `xcron`, which starts a node with the default options. */
 export const test: TestAPI<{ xcron: TestNode }> = createTest();
