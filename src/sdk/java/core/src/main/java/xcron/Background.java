@@ -12,7 +12,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/** Threads that never keep a JVM alive, and the log that gets their errors. */
+/** Helpers for background work on daemon threads, which never keep the JVM alive. */
 final class Background {
     static final System.Logger LOG = System.getLogger("xcron");
 
@@ -24,7 +24,9 @@ final class Background {
         return thread;
     }
 
-    /** Repeats the work until the result is shut down. Of a series of failures, it logs the first. */
+    /**
+     * Repeats the work until the returned executor is shut down. Of consecutive failures, only the first is a warning.
+     */
     static ExecutorService repeat(String what, Duration pause, Callable<?> work) {
         ScheduledExecutorService executor = Executors.newSingleThreadScheduledExecutor(Background::daemon);
         AtomicBoolean isFailing = new AtomicBoolean();
@@ -39,14 +41,14 @@ final class Background {
         return executor;
     }
 
-    /** Returns whether the future has completed in time. */
+    /** Waits up to {@code limit} for the future, and returns whether it has completed, normally or not. */
     static boolean await(Future<?> future, Duration limit) {
         try {
             future.get(limit.toNanos(), TimeUnit.NANOSECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         } catch (ExecutionException | TimeoutException e) {
-            // The future itself says how it has ended.
+            // Ignored, because the caller can read the outcome from the future.
         }
         return future.isDone();
     }

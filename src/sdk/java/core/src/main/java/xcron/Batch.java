@@ -10,17 +10,20 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Predicate;
 
-/** Handles as much of a batch as fits into its request's timeout. */
+/** Calls the handler for as many runs of a batch as can finish before xcron's request times out. */
 final class Batch {
-    /** Shares of the timeout: by the first, a run that starts should have ended; by the second, the response leaves. */
+    /**
+     * Fractions of the request's timeout. A run starts only if it is expected to finish within WORK_SHARE. At
+     * RESPONSE_SHARE, the response is sent even if handlers are still running.
+     */
     private static final double WORK_SHARE = 0.8;
     private static final double RESPONSE_SHARE = 0.9;
-    /** The longest timeout of a callback. Older nodes name none. */
+    /** The longest timeout that a callback can have. Assumed when an older node sends no xcron-timeout header. */
     private static final double TIMEOUT_SECS_MAX = 600;
 
     private Batch() { }
 
-    /** Returns the ids of the runs that are not done. */
+    /** Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. */
     static List<String> run(List<Run> runs, String timeout, int concurrency, Predicate<Run> handle) {
         double nanos = 1e9 * (timeout.matches("\\d{1,6}(\\.\\d+)?") ? Double.parseDouble(timeout) : TIMEOUT_SECS_MAX);
         long start = System.nanoTime();

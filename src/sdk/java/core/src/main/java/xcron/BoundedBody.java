@@ -8,7 +8,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
 import java.util.concurrent.TimeUnit;
 
-/** Collects a response, and fails as soon as it is too large or late. A request's timeout covers only the headers. */
+/** Reads a response body with a size limit and a deadline. The JDK's request timeout covers only the headers. */
 final class BoundedBody implements HttpResponse.BodySubscriber<byte[]> {
     private static final int BYTES_MAX = 128 << 20;
 

@@ -3,18 +3,18 @@ package xcron;
 import java.sql.Connection;
 import javax.sql.DataSource;
 
-/** How timers and the SQL store begin their own transactions. */
+/** The application's database, in which timers and the SQL store begin their own transactions. */
 public interface Database {
-    /** What is done in one transaction. */
+    /** Code that runs inside one transaction. */
     @FunctionalInterface
     interface Work<T> {
         T run(Connection tx) throws Exception;
     }
 
-    /** Commits if the work returns, and rolls back if it throws. */
+    /** Runs the work in a new transaction. Commits if the work returns, and rolls back if it throws. */
     <T> T transaction(Work<T> work) throws Exception;
 
-    /** With plain JDBC. */
+    /** Returns a database that uses plain JDBC transactions on connections from {@code source}. */
     static Database of(DataSource source) {
         return new Database() {
             @Override

@@ -26,7 +26,7 @@ public final class Definition {
         return schedule("every", interval);
     }
 
-    /** Five fields are read as in a crontab, and six as in Spring's {@code @Scheduled}. */
+    /** Runs on a cron schedule. Five fields are read as in a crontab, and six as in Spring's {@code @Scheduled}. */
     public static Definition cron(String expression, String zone) {
         Definition task = schedule("cron", expression).with("/schedule/timezone", zone);
         return expression.strip().split("\\s+").length == 6 ? task.with("/schedule/dialect", "spring") : task;
@@ -36,7 +36,7 @@ public final class Definition {
         return new Definition(Json.object()).with("/schedule/" + kind, value);
     }
 
-    /** The callback's URL, and the name of the secret that signs it. */
+    /** Sets the callback's URL, and the name of the secret that signs the callback. */
     public Definition to(String url, String signWith) {
         return with("/callback/url", url).with("/callback/sign_with", signWith);
     }
@@ -54,7 +54,7 @@ public final class Definition {
         return with("/period/unit", unit);
     }
 
-    /** "none", "quick" or "patient". */
+    /** Sets a built-in retry policy: "none", "quick" or "patient". */
     public Definition retry(String policy) {
         return with("/retry", policy);
     }
@@ -68,7 +68,7 @@ public final class Definition {
         if (!pointer.startsWith("/")) {
             throw new IllegalArgumentException("a field's pointer starts with a slash: " + pointer);
         }
-        // Rounded up, because a task must never be early.
+        // Round durations up to milliseconds, because a task must never be early.
         JsonNode node = Json.tree(value instanceof Duration time ? time.plusNanos(999_999).toMillis() + "ms" : value);
         ObjectNode copy = fields.deepCopy();
         int last = pointer.lastIndexOf('/');

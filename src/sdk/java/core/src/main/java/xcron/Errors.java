@@ -9,7 +9,7 @@ import java.util.stream.Stream;
 
 /** Describes exceptions within the size limits of a job's report. */
 final class Errors {
-    /** A chain of causes can be circular. */
+    /** The maximum number of causes to follow, because a chain of causes can be circular. */
     private static final int CAUSES_MAX = 32;
     private static final int SUMMARY_PART_BYTES = 500;
     private static final int TRACE_PART_BYTES = 4_000;
@@ -28,7 +28,10 @@ final class Errors {
                 + " (caused by " + Texts.clip(causes.get(causes.size() - 1).toString(), SUMMARY_PART_BYTES) + ")";
     }
 
-    /** A long trace loses its middle, because the error is at its start and the root cause at its end. */
+    /**
+     * Returns the stack trace. A long trace loses its middle, because the error is at the start and the root cause at
+     * the end.
+     */
     static String trace(Throwable error) {
         StringWriter text = new StringWriter();
         error.printStackTrace(new PrintWriter(text));

@@ -1,11 +1,13 @@
 package xcron;
 
-/** The run has succeeded when this returns, and has failed if it throws. */
+/** Does the work of a run. Returning normally means success, and throwing means failure. */
 @FunctionalInterface
 public interface Handler {
     void handle(Run run) throws Exception;
 
-    /** Whether it drops repeats by itself, so that a receiver need not ask its store. */
+    /**
+     * Whether the handler ignores duplicate callbacks by itself, so that the receiver can skip its {@link RunStore}.
+     */
     default boolean deduplicates() {
         return false;
     }

@@ -15,14 +15,24 @@ import java.util.function.Consumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** One execution of a long job: its claim, its heartbeats, and its final report. */
+/**
+ * One execution of a long job. The job first claims its run from xcron. If the claim wins, the handler runs while
+ * heartbeats are sent, and then the final report is retried until a node accepts it.
+ *
+ * <p>For example, if two instances get the same callback, both send a claim, and only the winner calls its handler.
+ */
 final class Job {
-    /** A cancellation arrives only in the response to a heartbeat. */
+    /**
+     * The longest interval between heartbeats. Kept short, because only their responses tell a job of its cancellation.
+     */
     private static final long INTERVAL_MS_MAX = 10_000;
-    /** A node stores one heartbeat a second. With the timeout, reports are repeated at least every 5 seconds. */
+    /**
+     * The pause between reports; a node stores at most one heartbeat a second. Together with TIMEOUT, a failed report
+     * is retried at least every 5 seconds.
+     */
     private static final Duration TICK = Duration.ofSeconds(1);
     private static final Duration TIMEOUT = Duration.ofSeconds(4);
-    /** A report URL lasts for the job's timeout, at most a week, and a week more. */
+    /** How long a report is retried. A report URL expires a week after the job's timeout, which is at most a week. */
     private static final Duration REPEAT_MAX = Duration.ofDays(14);
     private static final String INSTANCE = "Instance: " + hostName() + " (pid " + ProcessHandle.current().pid() + ")";
     private static final String ROLLED_BACK = "the receiver shut down, and rolled the job's transaction back";
@@ -47,7 +57,10 @@ final class Job {
         path = reportPath(run);
     }
 
-    /** The origin is dropped, because the signature does not cover it. Any other character could change the route. */
+    /**
+     * Extracts the path of the run's report URL. The callback's signature does not cover the URL, so its origin is
+     * dropped, and characters that could select another route are rejected.
+     */
     private static String reportPath(Run run) {
         Matcher url = Pattern.compile("/v1/reports/(\\w+)\\.[\\w.-]{1,2048}$").matcher(run.header("xcron-report-url"));
         if (!url.find() || !url.group(1).equals(run.id())) {
@@ -56,13 +69,17 @@ final class Job {
         return url.group();
     }
 
-    /** {@code finish} gets the outcome before xcron does, which may ask for a rerun at once. */
+    /**
+     * Claims, runs and reports the job. {@code finish} learns whether the job succeeded before the report is sent,
+     * because the report may trigger a rerun at once.
+     */
     void execute(Handler handler, Consumer<Boolean> finish) {
         try {
             Optional<JsonNode> claim = deliver(run.pulse().heartbeat());
             claim.ifPresent(run.pulse()::hear);
             claimed.complete(claim.isPresent());
-            // A claim that was given up may have won. The job is cancelled by then, so it fails without starting.
+            // A claim abandoned at shutdown may still have won, so xcron needs a result. The job is already cancelled,
+            // so it reports a failure without calling the handler.
             boolean mayHaveWon = claim.map(response -> !response.path("cancel").asBoolean()).orElse(givenUp.isDone());
             ObjectNode outcome = mayHaveWon ? work(handler) : Json.object();
             ended.complete(null);
@@ -75,12 +92,15 @@ final class Job {
         }
     }
 
-    /** Moves to the report URL of a repeated request, if this is that run's job and wins its claim there too. */
+    /**
+     * Handles a repeated callback for this job's run, by claiming the new report URL and switching to it. Returns false
+     * if the callback is for another run, or this job is not running.
+     */
     boolean adopt(Job repeat) {
         if (!run.id().equals(repeat.run.id()) || !claimed.isDone() || ended.isDone() || run.pulse().isCancelled()) {
             return false;
         }
-        // The URL is not signed, so it is used only once a node has accepted it.
+        // The signature does not cover the URL, so switch only after a node has accepted a report there.
         run.pulse().hear(send(repeat.path, run.pulse().heartbeat(), TIMEOUT));
         path = repeat.path;
         return !ended.isDone();
@@ -103,7 +123,10 @@ final class Job {
         transactionThread = thread;
     }
 
-    /** Reports a job that does not stop. If it ends before its process does, its own report follows. */
+    /**
+     * Reports a job as failed because it did not stop at shutdown. If the handler still finishes before the process
+     * exits, its result is reported too.
+     */
     void abandon() {
         if (ended.complete(null)) {
             Background.daemon(() -> {
@@ -127,7 +150,7 @@ final class Job {
             return failure(isRolledBack ? ROLLED_BACK : Errors.summary(e)).put("output", Errors.trace(e) + INSTANCE);
         } finally {
             setTransactionThread(null);
-            // An interrupt that the handler has left behind would abort the report.
+            // Clear the thread's interrupt flag, which would otherwise abort the final report.
             Thread.interrupted();
         }
     }
@@ -150,7 +173,7 @@ final class Job {
         long intervalMs = limit.matches("[1-9]\\d{0,8}")
                 ? Math.min(Long.parseLong(limit) * 1_000 / 3, INTERVAL_MS_MAX) : INTERVAL_MS_MAX;
         long tickMs = Math.min(intervalMs, TICK.toMillis());
-        // A node that hangs must leave time for the next one.
+        // Use a short timeout, so that there is time to try the next node if this one hangs.
         Duration timeout = Duration.ofMillis(Math.min(Math.max(intervalMs, TICK.toMillis()), TIMEOUT.toMillis()));
         ObjectNode last = null;
         for (long silentMs = tickMs; !Background.await(ended, Duration.ofMillis(tickMs)); silentMs += tickMs) {
@@ -161,7 +184,7 @@ final class Job {
             }
             try {
                 JsonNode response = send(used, heartbeat, timeout);
-                // The response for a replaced URL is about an earlier attempt.
+                // Ignore the response if the report URL has changed meanwhile, because it concerns an earlier attempt.
                 if (used.equals(path)) {
                     run.pulse().hear(response);
                 }
@@ -173,7 +196,10 @@ final class Job {
         }
     }
 
-    /** Repeats a claim or a final report until it is accepted, refused or given up. */
+    /**
+     * Sends a claim or a final report, with retries. Returns the response, or empty if the report was refused or given
+     * up.
+     */
     private Optional<JsonNode> deliver(ObjectNode report) {
         for (Instant deadline = Instant.now().plus(REPEAT_MAX);; Background.await(givenUp, TICK)) {
             try {
@@ -193,9 +219,9 @@ final class Job {
         if (body.path("status").asText().equals("running") && !body.hasNonNull("message")) {
             body.put("message", INSTANCE);
         }
-        // As a read, it fails with its own cause rather than with an unknown outcome.
+        // Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
         JsonNode response = sender.with(timeout, 0).send("POST", to, body, Sender.Effect.READ, Map.of()).json();
-        // Another server's 200 must not start a job.
+        // Check the body, so that a 200 from a server other than xcron is not mistaken for a won claim.
         if (!response.path("cancel").isBoolean()) {
             throw new XcronException("not the response to a report", null);
         }

@@ -11,17 +11,17 @@ import java.io.IOException;
 import java.lang.reflect.Type;
 import java.nio.charset.StandardCharsets;
 
-/** The SDK's own mapper: an application's naming rules must not reach the API's fields. */
+/** JSON conversion with the SDK's own mapper, so that an application's naming strategy cannot rename API fields. */
 final class Json {
     static final ObjectMapper MAPPER = new ObjectMapper()
             .registerModule(new JavaTimeModule())
             .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS)
             .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
-            // An amount of money keeps its digits.
+            // Keep decimals exact, including trailing zeros, because they may be amounts of money.
             .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
             .configure(JsonNodeFeature.STRIP_TRAILING_BIGDECIMAL_ZEROES, false);
 
-    /** A body that is JSON already. */
+    /** A request body that is already serialized as JSON, and is sent unchanged. */
     record Encoded(String text) { }
 
     private Json() { }

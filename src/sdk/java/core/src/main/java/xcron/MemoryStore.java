@@ -25,7 +25,8 @@ public final class MemoryStore implements RunStore {
         if (!running.add(run.id())) {
             return Claim.RUNNING;
         }
-        // Only now: the generation is not signed, so a replay of a known run must not raise it.
+        // Record the generation only for new runs. It is not signed, so a replay of a known run could otherwise raise
+        // it and lock the task out.
         remember(generations, task, run.generation());
         return Claim.NEW;
     }

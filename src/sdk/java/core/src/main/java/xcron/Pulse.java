@@ -3,7 +3,7 @@ package xcron;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 
-/** What a long job's handler shares with its heartbeats. */
+/** The progress, cancellation state and fencing token that a job's handler shares with its heartbeat thread. */
 final class Pulse {
     static final int MESSAGE_BYTES_MAX = 1 << 10;
 
@@ -18,12 +18,12 @@ final class Pulse {
     }
 
     void setProgress(double fraction, String message) {
-        // A node would refuse the whole heartbeat for a value out of range, such as that of 0 / 0.
+        // Sanitize the fraction: a node rejects the whole heartbeat if it is out of range, or NaN as from 0 / 0.
         heartbeat = heartbeat.deepCopy().put("progress", fraction > 0 ? Math.min(fraction, 1) : 0)
                 .put("message", message == null ? null : Texts.clip(message, MESSAGE_BYTES_MAX));
     }
 
-    /** Takes a node's response to a claim or a heartbeat. */
+    /** Applies the cancellation or the fencing token in a node's response to a claim or a heartbeat. */
     void hear(JsonNode response) {
         if (response.path("cancel").asBoolean()) {
             cancel();
@@ -44,7 +44,10 @@ final class Pulse {
         return isCancelled;
     }
 
-    /** The handler asks whether it is cancelled. */
+    /**
+     * Returns whether the job is cancelled. If so, records that the handler knows, so that an early return cannot count
+     * as success.
+     */
     boolean look() {
         if (isCancelled) {
             sawCancel = true;

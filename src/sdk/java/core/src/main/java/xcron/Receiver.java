@@ -16,18 +16,23 @@ import java.util.stream.Stream;
 
 /** Calls handlers for authentic callbacks, once for each run, behind any HTTP server. */
 public final class Receiver {
-    /** The largest batch that xcron sends. Read at most one byte more. */
+    /**
+     * The size of the largest body that xcron sends. A server need read only one byte more to detect an oversized body.
+     */
     public static final int BODY_BYTES_MAX = 4 << 20;
 
     private static final int JOBS_MAX = 100;
-    /** How long a job's response waits for its claim, so that a refusal shows in the run's history. */
+    /**
+     * How long the HTTP response to a job's callback waits for the claim, so that a refused claim shows in the run's
+     * history.
+     */
     private static final Duration CLAIM_WAIT = Duration.ofSeconds(1);
-    /** At shutdown: how long a cancelled handler may take to stop, and then its report. */
+    /** Time limit for each of two shutdown steps: waiting for cancelled handlers to stop, and sending their reports. */
     private static final Duration STOP_MAX = Duration.ofSeconds(5);
     /** At shutdown: how long an interrupted handler may take to end. Its run is then free for a rerun at once. */
     private static final Duration ROLLBACK_MAX = Duration.ofSeconds(1);
 
-    /** What to respond. The body is JSON. */
+    /** The HTTP response to send to xcron. The body is JSON. */
     public record Reply(int status, String body) { }
 
     private final AtomicBoolean hasWarned = new AtomicBoolean();
@@ -49,7 +54,10 @@ public final class Receiver {
         this.batchConcurrency = batchConcurrency;
     }
 
-    /** Takes a request, with its body as received. The handler of a long job goes on after the reply. */
+    /**
+     * Verifies and handles a callback. {@code body} must be the bytes as received. The handler of a long job keeps
+     * running after this method returns.
+     */
     public Reply handle(Handler handler, Map<String, String> requestHeaders, byte[] body) {
         Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
         headers.putAll(requestHeaders);
@@ -57,7 +65,7 @@ public final class Receiver {
             return reply(413, "the body is larger than any that xcron sends");
         }
         if (!verifier.accepts(headers, body, Instant.now())) {
-            // Once, because anyone can send such requests.
+            // Warn only once, because anyone could flood the log with such requests.
             if (headers.containsKey("webhook-signature") && !hasWarned.getAndSet(true)) {
                 Background.LOG.log(System.Logger.Level.WARNING, "a signature was refused: check the secret and clock");
             }
@@ -67,7 +75,8 @@ public final class Receiver {
             return reply(200, "test call: the handler was skipped");
         }
         if (headers.containsKey("xcron-test")) {
-            // The header is not signed. If someone has added it to a real run, a success would lose that run.
+            // The xcron-test header is not signed, so it may have been added to a real run. A success response would
+            // lose that run.
             return reply(409, "nothing was run: a test call must have a test id");
         }
         try {
@@ -84,7 +93,7 @@ public final class Receiver {
         }
     }
 
-    /** Refuses new jobs, and waits for the others. Those that outlast the grace period are cancelled and reported. */
+    /** Refuses new jobs, and waits for running ones. Jobs that outlast the grace period are cancelled and reported. */
     public void close(Duration grace) {
         synchronized (this) {
             isClosing = true;
@@ -120,11 +129,12 @@ public final class Receiver {
         } catch (XcronException.Busy e) {
             return reply(409, e.getMessage());
         } catch (Throwable e) {
-            // Timers attach their key in this way, so that the handler's exception keeps its type.
+            // Timers attach their key as a suppressed exception, so that the handler's exception keeps its type.
             String where = Stream.of(e.getSuppressed()).filter(XcronException.class::isInstance)
                     .map(note -> " " + note.getMessage()).findFirst().orElse("");
             Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed" + where, e);
-            // The text of any other exception may hold secrets, and is in the log.
+            // Respond with the message only for the SDK's own exceptions. Other messages may hold secrets, and are in
+            // the log.
             return reply(500, e instanceof XcronException ? e.getMessage() : e.getClass().getSimpleName());
         }
     }
@@ -148,7 +158,7 @@ public final class Receiver {
         job.reported.thenRun(() -> jobs.remove(job));
         Background.daemon(() -> job.execute(handler, succeeded -> finish(handler, run, succeeded))).start();
         Background.await(job.claimed, CLAIM_WAIT);
-        // A claim without a response may have won, so it goes on.
+        // An unanswered claim may already have won, so accept the job and keep retrying the claim.
         return job.claimed.getNow(true) ? reply(202, "accepted") : reply(500, "no node accepted the claim");
     }
 
@@ -162,7 +172,7 @@ public final class Receiver {
                 store.finish(run, succeeded);
             }
         } catch (Exception e) {
-            // The outcome stands. Calling work that is done a failure would have it done twice.
+            // Only log the store's error. Reporting finished work as failed would make xcron run it again.
             Background.LOG.log(Level.ERROR, "the store did not record the end of run " + run.id(), e);
         }
     }

@@ -51,7 +51,10 @@ final class Reconciliation {
         return System.currentTimeMillis() < beganMs + WORK_MS_MAX;
     }
 
-    /** Returns false if other transactions hold all the rows, so that the next page would be the same. */
+    /**
+     * Repairs the tasks of a page of timers. Returns false if other transactions have locked all the rows, because
+     * reading again would return the same page.
+     */
     private boolean repair(List<TimerRow> page) throws Exception {
         List<TimerRow> checked = new ArrayList<>();
         List<TimerRow> lost = new ArrayList<>();
@@ -66,7 +69,7 @@ final class Reconciliation {
                 fail(timer.id(), "the task of the timer \"" + timer.id() + "\" was not checked: " + e.getMessage());
             }
         }
-        // In a burst, most rows whose tasks were delivered have been deleted since the page was read.
+        // Read the rows again: in a burst, most have been handled and deleted meanwhile, and need no new task.
         lost.retainAll(database.transaction(tx -> table.read(tx, Table.ids(lost), "")));
         tasks.create(lost.stream().map(timer -> timer.with(timer.arms() + 1, 0)).toList()).forEach((key, problem) ->
                 fail(key, "xcron has refused the timer \"" + key + "\": " + problem.detail()));
@@ -106,7 +109,7 @@ final class Reconciliation {
         return action != Action.REARM;
     }
 
-    /** {@code task} is empty if xcron does not have it. */
+    /** Chooses how to repair an overdue timer's task. {@code task} is an empty object if xcron does not have it. */
     private Action decide(TimerRow timer, JsonNode task, long nowMs) {
         if (task.hasNonNull("paused")) {
             return Action.WAIT;
@@ -138,7 +141,9 @@ final class Reconciliation {
         return Json.object();
     }
 
-    /** The run may have ended since its task was read, so neither a missing run nor a refusal is a failure. */
+    /**
+     * Asks xcron to retry the run now. A missing run or a refusal is not an error, because the run may just have ended.
+     */
     private void redrive(TimerRow timer, JsonNode run) {
         if (run.has("fire_id")) {
             var body = Map.of("fires", List.of(Map.of("task", timer.taskId(), "fire_id", run.get("fire_id"))));

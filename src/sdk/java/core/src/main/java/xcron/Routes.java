@@ -2,7 +2,7 @@ package xcron;
 
 import java.util.regex.Pattern;
 
-/** What the client knows of all routes. A test compares it with the OpenAPI document. */
+/** Knows which API routes take a namespace parameter. A test compares this with the OpenAPI document. */
 final class Routes {
     private static final Pattern UNSCOPED = Pattern.compile("\\w+ /(?!v1/|xcron/)|PUT /v1/namespaces/"
             + "|\\w+ /v1/(activity|audit|backup|clock/|cluster|default-quota|limits|reports|whoami)");

@@ -9,7 +9,7 @@ import java.util.concurrent.CancellationException;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 
-/** One due time of a task. Outside a batch, the signature covers only the id and the body. */
+/** One run of a task, as a handler receives it. Outside a batch, the signature covers only the id and the body. */
 public final class Run {
     static final String TEST_ID_PREFIX = "7e577e577e577e57";
 
@@ -32,7 +32,7 @@ public final class Run {
         this.headers = headers;
     }
 
-    /** The run of a callback, or those of a batch. */
+    /** Parses a callback into its runs: one for a plain callback, and several for a batch. */
     static List<Run> read(Function<String, String> headers, byte[] bytes) {
         JsonNode json = Json.parse(bytes);
         if (headers.apply("xcron-batch") == null) {
@@ -47,7 +47,7 @@ public final class Run {
         return IntStream.range(0, json.size()).mapToObj(index -> new Run(json.get(index), headers)).toList();
     }
 
-    /** Bounded, because a store keeps it. */
+    /** Validates an id or a name. The length is limited, because the run store keeps these values. */
     private static String name(String text) {
         if (text == null || !text.matches("[!-~]{1,120}")) {
             throw new IllegalArgumentException("an id is missing or invalid");
@@ -77,7 +77,7 @@ public final class Run {
         return generation;
     }
 
-    /** The label of its period, such as "2027-03-02", or null if the task has none. */
+    /** The label of the run's period, such as "2027-03-02", or null if the task has no periods. */
     public String period() {
         return header("xcron-period");
     }
@@ -100,7 +100,9 @@ public final class Run {
         return pulse.fence();
     }
 
-    /** Whether a long job should stop. A handler that has seen this has failed, even if it returns. */
+    /**
+     * Whether a long job should stop. Once this has returned true, the job fails even if its handler returns normally.
+     */
     public boolean isCancelled() {
         return pulse.look();
     }

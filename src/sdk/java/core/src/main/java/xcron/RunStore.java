@@ -1,12 +1,18 @@
 package xcron;
 
-/** What a receiver remembers. A store that outlives its process must let the claims of a dead one expire. */
+/**
+ * Records which runs are in progress or done, so that a receiver can drop duplicates. A persistent store must let the
+ * claims of a dead process expire.
+ */
 public interface RunStore {
-    /** The run has succeeded; is claimed; has an older generation than its task; or is now the caller's. */
+    /**
+     * The result of claiming a run. DONE: the run has already succeeded. RUNNING: another caller holds it. STALE: its
+     * task has been seen with a higher generation. NEW: the caller now holds the run.
+     */
     enum Claim { DONE, RUNNING, STALE, NEW }
 
     Claim claim(Run run) throws Exception;
 
-    /** Ends the claim. A run that has not succeeded must be new again. */
+    /** Releases the claim. If the run did not succeed, a later claim must return NEW again. */
     void finish(Run run, boolean succeeded) throws Exception;
 }

@@ -4,11 +4,14 @@ import java.util.HashMap;
 import java.util.Map;
 
 /**
- * Keeps the limit of timers while their handlers hang. xcron cannot, because it sends the next timer after a timeout.
- * A refusal spends one of the timer's attempts, so there is none while all handlers are quick.
+ * Enforces the timers' concurrency limit while handlers hang. xcron cannot, because it sends the next timer once a
+ * request times out. Refusing a timer uses up one of its attempts, so none is refused while all handlers are quick.
  */
 final class RunningTimers {
-    /** Half of a callback's default timeout, which also covers the waits before its handler. */
+    /**
+     * A handler counts as hung after this time. This is only half of a callback's default timeout, because the timeout
+     * also covers the waits before the handler starts.
+     */
     static final long SLOW_NANOS = 5_000_000_000L;
 
     /** When each handler of this process began. */

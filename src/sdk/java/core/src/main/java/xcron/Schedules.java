@@ -36,12 +36,15 @@ public final class Schedules implements AutoCloseable {
     private static final int HISTORY_MAX = 6;
     private static final String CHALLENGE = ".?";
     private static final Duration ROUND = Duration.ofSeconds(10);
-    /** Rounds that other instances have to remove a challenge. */
+    /**
+     * How many rounds to wait for another instance to remove a challenge, before this instance restores its own
+     * definition.
+     */
     private static final int CHALLENGE_ROUNDS = 3;
     /** Rounds between a task's last change and the next challenge, so that a long deploy causes few writes. */
     private static final int QUIET_ROUNDS = 6;
 
-    /** A task's revision, and for how many rounds this instance has seen no other. */
+    /** A task's revision, and the number of rounds for which this instance has seen it unchanged. */
     private record Observation(long revision, int rounds) { }
 
     private final Xcron client;
@@ -51,7 +54,10 @@ public final class Schedules implements AutoCloseable {
     private final Set<String> ended = ConcurrentHashMap.newKeySet();
     private final ExecutorService upkeep;
 
-    /** Fails if xcron rejects a task. If it does not respond, or loses a task, the next round puts it. */
+    /**
+     * Declares the tasks, and checks them again every 10 seconds. Throws if xcron rejects a task. If xcron is
+     * unreachable or loses a task, a later check stores the task.
+     */
     public Schedules(Xcron client, String owner, Map<String, Definition> tasks) {
         this.client = client.withLimits(Duration.ofSeconds(5), 1);
         this.owner = owner;
@@ -64,19 +70,22 @@ public final class Schedules implements AutoCloseable {
         upkeep = Background.repeat("declaring schedules", ROUND, this::declareAll);
     }
 
-    /** Runs one round. */
+    /** Runs one round: compares each declared task with the stored one, and updates it if needed. */
     Void declareAll() {
         try {
             declareInAnyOrder();
             return null;
         } catch (XcronException e) {
-            // During an outage, the other instances cannot remove a challenge either.
+            // Restart the round counts, because during an outage the other instances cannot remove a challenge either.
             observations.clear();
             throw e;
         }
     }
 
-    /** A task may need another, so rejected tasks are tried again for as long as any task succeeds. */
+    /**
+     * Declares all tasks. One may depend on another, so rejected tasks are retried for as long as a pass makes
+     * progress.
+     */
     private void declareInAnyOrder() {
         List<String> left = new ArrayList<>(tasks.keySet());
         List<String> reasons = new ArrayList<>();
@@ -106,13 +115,13 @@ public final class Schedules implements AutoCloseable {
                 }
                 return Optional.empty();
             }
-            // With 412, another instance was quicker, and the next round looks again.
+            // 412 is not a refusal: another instance wrote the task first, and the next round checks again.
             return Optional.of(e.getMessage()).filter(reason -> e.problem().status() != 412);
         }
         return Optional.empty();
     }
 
-    /** A task whose last run has passed must not keep its application from starting. */
+    /** Whether xcron rejected a task because it has no future run. That must not keep the application from starting. */
     private static boolean hasEnded(Problem problem) {
         return List.of("past", "finished").contains(problem.code())
                 || problem.code().equals("bad_schedule") && problem.detail().contains("future run");
@@ -170,7 +179,7 @@ public final class Schedules implements AutoCloseable {
         written.path("notes").forEach(note -> Background.LOG.log(Level.WARNING, id + ": " + note.asText()));
     }
 
-    /** The order of a map's entries may differ from one JVM to the next. */
+    /** Serializes the task with sorted keys, so that every JVM computes the same digest. */
     private static String canonical(Definition task) {
         try {
             return Json.MAPPER.writer(SerializationFeature.ORDER_MAP_ENTRIES_BY_KEYS)

@@ -26,7 +26,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
     static final Duration DEFAULT_TIMEOUT = Duration.ofSeconds(10);
     private static final Pattern JSON_TYPE = Pattern.compile("[/+]json\\b");
     private static final long BACKOFF_MS_MAX = 2_000;
-    /** A longer Retry-After is left to the caller. */
+    /** The longest Retry-After that the client waits for. With a longer one, the caller gets the error. */
     private static final long RETRY_AFTER_MS_MAX = 30_000;
     /** The minute in which an untrusted certificate was last logged. */
     private static final AtomicLong UNTRUSTED_MINUTE = new AtomicLong();
@@ -34,7 +34,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
     /** Decides whether a request is sent again after a node may have received it. */
     enum Effect { READ, IDEMPOTENT, UNREPEATABLE }
 
-    /** {@code afterDoubt}: an earlier attempt may have been applied too. */
+    /** A successful response. {@code afterDoubt} is true if an earlier, failed attempt may have been applied too. */
     record Result(JsonNode json, boolean afterDoubt) { }
 
     record Failure(XcronException error, boolean mayBeApplied, boolean isFinal, boolean isNodeFault,
@@ -47,7 +47,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         return new Sender(http, nodes, current, token, otherTimeout, otherRetries);
     }
 
-    /** Makes one attempt for several calls. After a failure, each of them can continue with {@code send}. */
+    /** Sends a batch once, without retries. After a failure, each call in the batch can retry through {@code send}. */
     Attempt postOnce(String target, Object body, Map<String, String> headers) {
         return attempt(prepare("POST", body, Effect.IDEMPOTENT, headers), target, current.get());
     }
@@ -56,7 +56,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         return send(method, target, body, effect, headers, null);
     }
 
-    /** {@code first} is null, or an attempt that has been made already. */
+    /** Sends a request with retries and failover. If {@code first} is not null, it counts as the first attempt. */
     Result send(String method, String target, Object body, Effect effect, Map<String, String> headers, Attempt first) {
         HttpRequest.Builder request = prepare(method, body, effect, headers);
         Attempt last = first == null ? attempt(request, target, current.get()) : first;
@@ -66,10 +66,10 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         boolean inDoubt = false;
         for (; last.failure != null; last = attempt(request, target, index)) {
             Failure failure = last.failure;
-            // A later rejection says nothing about an earlier attempt.
+            // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
             inDoubt |= failure.mayBeApplied && effect != Effect.READ;
             if (failure.isNodeFault) {
-                // Concurrent calls that fail on the same node move on only once.
+                // Compare first, so that concurrent failures on one node advance the shared index only once.
                 current.compareAndSet(index, (index + 1) % nodes.size());
                 index = (index + 1) % nodes.size();
             }
@@ -112,7 +112,10 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
                 ? new Attempt(index, null, failure) : new Attempt(index, (JsonNode) result, null);
     }
 
-    /** Returns the JSON, or a failure. Errors name only the node: the path of a report is a credential. */
+    /**
+     * Makes one HTTP request, and returns a JsonNode or a Failure. Errors omit the path, because a report's path is a
+     * credential.
+     */
     private Object exchange(HttpRequest request, String node) {
         long deadlineNanos = System.nanoTime() + timeout.toNanos();
         try {
@@ -134,7 +137,10 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         }
     }
 
-    /** Callers treat this failure as an outage and carry on, but it lasts until a person acts, so the log repeats. */
+    /**
+     * Logs an untrusted certificate, at most once a minute. Callers treat the failure as a passing outage, but it lasts
+     * until a person fixes it.
+     */
     private static void logIfUntrusted(String node, Throwable error) {
         long minute = System.currentTimeMillis() / 60_000;
         if (Errors.causes(error).stream().anyMatch(CertificateException.class::isInstance)
@@ -160,7 +166,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
             return new Failure(new XcronException.Rejected(problem), problem.mayBeApplied(), problem.isFinal(),
                     status == 503 || status == 504, retryAfterMs);
         }
-        // A proxy may have lost the node's response.
+        // A proxy may return an error even though the node applied the request.
         boolean isLost = status >= 500 || status == 408 || status / 100 == 2;
         var error = new XcronException("a response with status " + status + " is not one of xcron's", null);
         return new Failure(error, isLost, !isLost && status != 429, isLost, retryAfterMs);

@@ -21,15 +21,20 @@ import java.util.stream.Collectors;
  * delete safe to repeat, so that mode retries the batch as a whole.
  */
 final class Sharing {
-    /** In the automatic mode, this many concurrent creates get their own requests, which have the lowest latency. */
+    /**
+     * Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency.
+     */
     private static final int ALONE_MAX = 8;
-    /** While this many batches are in flight, further calls gather until their batch is full or GATHER has passed. */
+    /**
+     * Once this many batches are in flight, further calls are queued until their batch is full or the gather time has
+     * passed.
+     */
     private static final int IN_FLIGHT = 2;
     private static final Duration GATHER = Duration.ofMillis(10);
     private static final int ITEMS_MAX = 100;
-    /** A longer item travels alone, so a batch stays below the node's 4 MiB. */
+    /** The longest item to batch. A longer one gets its own request, so that a batch stays below the node's 4 MiB. */
     private static final int ITEM_LENGTH_MAX = 8_192;
-    /** How long the automatic mode sends no batch after a proxy has blocked one. */
+    /** How long automatic batching stays off after a proxy has blocked a batch request. */
     private static final Duration BLOCKED = Duration.ofMinutes(1);
     /** Batches have their own threads, because the interruption of one caller must not fail the others. */
     private static final Executor SENDERS = Executors.newCachedThreadPool(work -> {
@@ -40,7 +45,10 @@ final class Sharing {
 
     enum Mode { OFF, AUTOMATIC, EXPLICIT }
 
-    /** Without a result, the call continues alone. {@code failed} then counts as its first attempt, unless null. */
+    /**
+     * The outcome of a batched call. If {@code result} is null, the call sends its own request, and a non-null {@code
+     * failed} counts as its first attempt.
+     */
     private record Outcome(JsonNode result, Sender.Attempt failed) { }
 
     private record Call(String json, boolean isDelete, CompletableFuture<Outcome> outcome) {
@@ -61,12 +69,16 @@ final class Sharing {
     Sharing(Sender sender, String target, Mode mode) {
         this.sender = sender;
         this.target = target;
-        // A batch waits for its slowest item, so the other calls need the time for that, and a retry of their own.
+        // Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item,
+        // and after a failure each call needs a retry of its own.
         boolean isPatient = sender.timeout().compareTo(Sender.DEFAULT_TIMEOUT) >= 0 && sender.retries() > 0;
         this.mode = mode == Mode.AUTOMATIC && !isPatient ? Mode.OFF : mode;
     }
 
-    /** Sends a write as {@code item} in a batch, or else through {@code alone}, which gets a failed attempt or null. */
+    /**
+     * Sends a write as {@code item} in a batch, or as a separate request through {@code alone}. That function gets the
+     * failed batch attempt, or null if there is none to count.
+     */
     JsonNode write(JsonNode item, Function<Sender.Attempt, JsonNode> alone) {
         boolean isDelete = item.has("delete");
         if (mode == Mode.OFF || mode == Mode.AUTOMATIC && isDelete) {
@@ -89,7 +101,7 @@ final class Sharing {
     }
 
     private Outcome share(Call call) {
-        // The first call that has to gather keeps the time for its whole batch.
+        // The first queued call acts as the batch's timer, and flushes the batch after GATHER.
         if (enqueue(call) == 1 && !Background.await(call.outcome, GATHER)) {
             flushIfWaiting(call);
         }
@@ -106,7 +118,7 @@ final class Sharing {
         }
     }
 
-    /** Returns the number of calls that are now waiting. */
+    /** Queues the call, and sends the batch if it need not wait. Returns the number of calls still queued. */
     private synchronized int enqueue(Call call) {
         waiting.add(call);
         if (inFlight < IN_FLIGHT || waiting.size() >= ITEMS_MAX) {
@@ -152,7 +164,7 @@ final class Sharing {
     private void sendWithRetries(List<Call> calls, Json.Encoded body) {
         Map<String, String> headers = Map.of("idempotency-key", Texts.randomId());
         Sender.Attempt first = sender.postOnce(target, body, headers);
-        // One item may be the cause of a refusal, or a proxy may allow only the routes of single calls.
+        // Fall back to separate requests: one item may have caused the rejection, or a proxy may block the batch route.
         if (first.failure() != null && first.failure().isFinal() && !first.failure().mayBeApplied()) {
             calls.forEach(call -> call.continueAlone(null));
             return;
@@ -180,13 +192,16 @@ final class Sharing {
         if (failure != null && !failure.isFinal()) {
             calls.forEach(call -> call.continueAlone(attempt));
         } else if (failure != null) {
-            // A failure that is final for the batch need not be final for a single call.
+            // The batch cannot be retried, but its calls may still succeed as separate requests.
             calls.forEach(failure.mayBeApplied()
                     ? call -> doubt(call, failure.error()) : call -> call.continueAlone(null));
         }
     }
 
-    /** Some proxies block a route by closing the connection. Once a batch has passed, that is more likely an outage. */
+    /**
+     * Guesses whether a proxy blocks the batch route. Some proxies do so by closing the connection, but if a batch has
+     * succeeded before, that more likely means an outage.
+     */
     private boolean isBlockedByProxy(Sender.Failure failure) {
         return !(failure.error() instanceof XcronException.Rejected)
                 && (failure.isFinal() || failure.mayBeApplied() && !hasBatchSucceeded);
@@ -203,10 +218,10 @@ final class Sharing {
             if (afterDoubt || problem.mayBeApplied()) {
                 doubt(call, new XcronException.Rejected(problem));
             } else if (call.isDelete && problem.code().equals("task_not_found")) {
-                // Sent again, this delete could hit a task that a later call has created.
+                // Do not resend a delete that found nothing: it could remove a task that a later call has created.
                 call.outcome.completeExceptionally(new XcronException.Rejected(problem));
             } else {
-                // Only a single request gets the exact error, with its Retry-After.
+                // Resend the item as a separate request to get its exact error, because batch results lack Retry-After.
                 call.continueAlone(null);
             }
         }

@@ -26,7 +26,10 @@ public final class SqlStore implements RunStore, AutoCloseable {
     /** Allowance for clock skew between a node and this process. */
     private static final long SKEW_MS = 10_000;
 
-    /** A run or lease with its holder, or "namespace/task" with its generation. Expires at {@code checkMs}. */
+    /**
+     * A row that records the holder of a run or lease, or the highest generation of "namespace/task". The row expires
+     * at {@code checkMs}.
+     */
     private record Entry(String id, String holder, long generation, long checkMs) implements Table.Row {
         @Override
         public List<Object> values() {
@@ -42,7 +45,9 @@ public final class SqlStore implements RunStore, AutoCloseable {
     private final Duration lease;
     private final ExecutorService upkeep;
 
-    /** A dead process loses its runs after {@code lease}; 15 seconds suit most. */
+    /**
+     * Creates a store. Once a process has been dead for {@code lease}, others can claim its runs; 15 seconds suit most.
+     */
     public SqlStore(Database database, Duration lease) {
         if (lease.toSeconds() < 1) {
             throw new IllegalArgumentException("the lease must be at least a second");
@@ -103,7 +108,10 @@ public final class SqlStore implements RunStore, AutoCloseable {
         return Claim.NEW;
     }
 
-    /** A former leader signs no new requests, so a newer request with a lower generation is from a new cluster. */
+    /**
+     * Whether xcron sent the request after {@code ms}, allowing for clock skew. A former leader sends no new requests,
+     * so a later request with a lower generation must come from a new cluster.
+     */
     private static boolean wasSentAfter(Run run, long ms) {
         String seconds = Objects.toString(run.header("webhook-timestamp"), "");
         return seconds.matches("\\d{1,12}") && Long.parseLong(seconds) * 1_000 > ms + SKEW_MS;
@@ -115,7 +123,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
      */
     public void handleAndMarkDone(Connection tx, Run run, Handler handler) throws Exception {
         switch (Dialect.of(tx)) {
-            // PostgreSQL refuses every statement after an error, so markDone is the check.
+            // PostgreSQL rejects every statement after an error, so markDone fails if the handler swallowed one.
             case POSTGRESQL -> handler.handle(run);
             case MYSQL -> {
                 Entry marker = table.lock(tx, new Entry(Table.markerId(Texts.randomId()), "", 0, in(RETENTION)));
@@ -123,7 +131,8 @@ public final class SqlStore implements RunStore, AutoCloseable {
                 table.removeMarker(tx, marker.id);
             }
             case SQLITE -> {
-                // A marker row would lock the whole database from the start of the job.
+                // Detect a rollback with a savepoint, because writing a marker row would lock the database for the
+                // whole job.
                 Dialect.execute(tx, "SAVEPOINT xcron_running");
                 handler.handle(run);
                 Dialect.execute(tx, "RELEASE xcron_running");
@@ -183,7 +192,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
         return runs.stream().map(LEASE_PREFIX::concat).toList();
     }
 
-    /** Returns whether more has expired. */
+    /** Renews this process's leases, and deletes a page of expired rows. Returns whether more may be left to delete. */
     private boolean renewAndPrune() throws Exception {
         if (!held.isEmpty()) {
             database.transaction(this::renew);
@@ -201,7 +210,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
     }
 
     private boolean prune(Connection tx) throws SQLException {
-        // A lease that has just lapsed may yet be renewed.
+        // Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
         long beforeMs = in(Duration.ofHours(-1));
         List<String> due = Table.ids(table.due(tx, beforeMs));
         List<String> live = table.read(tx, leaseIds(due), "").stream()

@@ -9,7 +9,10 @@ import java.util.Collections;
 import java.util.List;
 import java.util.stream.Stream;
 
-/** The statements of doc/timers.md. The first column is the key, and the last says when a row needs attention. */
+/**
+ * The SQL statements of doc/timers.md for one table. The first column is the key, {@code id}. The last, {@code
+ * check_ms}, is when background work should next look at the row.
+ */
 final class Table<R extends Table.Row> {
     static final int PAGE_ROWS = 250;
     /** The advisory lock under which all SDKs create their tables on PostgreSQL. */
@@ -18,7 +21,7 @@ final class Table<R extends Table.Row> {
     interface Row {
         String id();
 
-        /** Those of the columns after the key. */
+        /** Returns the values of all columns except the id, in column order. */
         List<Object> values();
     }
 
@@ -43,7 +46,7 @@ final class Table<R extends Table.Row> {
         columns = "id, " + String.join(", ", names);
     }
 
-    /** Runs no DDL if the table exists, because even {@code CREATE INDEX IF NOT EXISTS} locks out writers. */
+    /** Creates the table. Runs no DDL if it exists, because even {@code CREATE INDEX IF NOT EXISTS} blocks writers. */
     Void create(Connection tx) throws SQLException {
         if (exists(tx)) {
             return null;
@@ -62,7 +65,8 @@ final class Table<R extends Table.Row> {
             case POSTGRESQL -> Dialect.execute(tx, "SELECT to_regclass('" + name + "')") != null;
             case MYSQL -> Dialect.execute(tx, "SELECT 1 FROM information_schema.tables "
                     + "WHERE table_schema = DATABASE() AND table_name = '" + name + "'") != null;
-            // SQLite's IF NOT EXISTS takes no write lock, and after a read SQLite would not wait for one.
+            // Skip the check: in SQLite, IF NOT EXISTS takes no write lock for an existing table, and a transaction
+            // that has already read would not wait for that lock.
             case SQLITE -> false;
         };
     }
@@ -87,7 +91,10 @@ final class Table<R extends Table.Row> {
         delete(tx, id);
     }
 
-    /** Locks and returns the row with this id, or else inserts this one. It waits for any other writer of the id. */
+    /**
+     * Locks and returns the stored row with the same id, inserting the given row if there is none. Waits for any other
+     * transaction that is writing this id.
+     */
     R lock(Connection tx, R row) throws SQLException {
         if (tx.getAutoCommit()) {
             throw new XcronException("the connection has no transaction, so this would not commit with your writes: "
@@ -100,7 +107,7 @@ final class Table<R extends Table.Row> {
             return run(tx, upsert + " RETURNING " + columns, values).get(0);
         }
         run(tx, insert + " ON DUPLICATE KEY UPDATE check_ms = check_ms", values);
-        // A plain SELECT would read the transaction's snapshot.
+        // FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
         return read(tx, List.of(row.id()), " FOR UPDATE").get(0);
     }
 
@@ -108,12 +115,12 @@ final class Table<R extends Table.Row> {
         return ids.isEmpty() ? List.of() : select(tx, "id IN (" + markers(ids) + ")" + suffix, ids);
     }
 
-    /** Locks and returns those of the rows that no other transaction holds. */
+    /** Locks and returns the rows with these ids, skipping any that another transaction has locked. */
     List<R> tryLock(Connection tx, List<String> ids) throws SQLException {
         if (Dialect.of(tx) != Dialect.SQLITE) {
             return read(tx, ids, " FOR UPDATE SKIP LOCKED");
         }
-        // Any write takes the lock of the whole database.
+        // SQLite has no row locks. This delete matches nothing, but takes the write lock of the whole database.
         delete(tx, "");
         return read(tx, ids, "");
     }

@@ -7,7 +7,7 @@ import java.security.NoSuchAlgorithmException;
 import java.util.HexFormat;
 import java.util.UUID;
 
-/** Ids, digests and limits of texts. */
+/** String helpers: random ids, digests, truncation and URL escaping. */
 final class Texts {
     private Texts() { }
 
@@ -24,7 +24,7 @@ final class Texts {
         }
     }
 
-    /** Cuts a text to its first bytes of UTF-8. */
+    /** Truncates the text to at most {@code size} bytes of UTF-8, dropping any partial character. */
     static String clip(String text, int size) {
         byte[] bytes = text.getBytes(StandardCharsets.UTF_8);
         return new String(bytes, 0, Math.min(size, bytes.length), StandardCharsets.UTF_8).replace("\uFFFD", "");

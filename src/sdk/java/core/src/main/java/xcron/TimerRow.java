@@ -8,15 +8,23 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 
-/** The token is empty in a row that only holds the lock of its id. {@code checkMs} is 0 if xcron lacks the task. */
+/**
+ * A timer's database row.
+ *
+ * @param token a random id for this scheduling of the key; empty in a row that only locks its key or is a marker
+ * @param arms how many times the timer's task has been replaced
+ * @param checkMs when the reconciler next checks the row; 0 if xcron does not have the task yet
+ */
 record TimerRow(String id, String token, String definition, long dueMs, int arms, long checkMs) implements Table.Row {
     private static final int DEFINITION_BYTES_MAX = 16_000;
-    /** Below an hour, so that a stuck timer gets an attempt at least hourly. */
+    /**
+     * The longest wait between two checks of a row. Below an hour, so that a stuck timer is attempted at least hourly.
+     */
     private static final long BACKOFF_MS_MAX = Duration.ofMinutes(45).toMillis();
     private static final List<String> OPTIONS = List.of("retry", "flow", "labels");
 
     static TimerRow blank(String key) {
-        // MySQL ignores trailing spaces.
+        // Reject trailing spaces: MySQL ignores them in comparisons, so two different keys would collide.
         if (!key.matches("[^\\p{Cc}\\p{Cs}]{1,255}(?<! )")) {
             throw new IllegalArgumentException(
                     "a timer's key has 1 to 255 characters, without control characters or a trailing space");
@@ -24,7 +32,10 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         return new TimerRow(key, "", "", 0, 0, 0);
     }
 
-    /** See {@link Table#markerId}. If a handler commits the marker and then fails, it is removed a day later. */
+    /**
+     * Returns the row that replaces this one while its handler runs; see {@link Table#markerId}. If a handler commits
+     * the marker and then fails, the marker is removed a day later.
+     */
     TimerRow marker() {
         long removalMs = System.currentTimeMillis() + Duration.ofDays(1).toMillis();
         return new TimerRow(Table.markerId(token), "", "", 0, 0, removalMs);
@@ -75,13 +86,13 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         return "timer-" + token + "-" + arms;
     }
 
-    /** Its task, without the callback's target. */
+    /** Builds the timer's xcron task, without the callback's URL and signing secret. */
     Definition task() {
         ObjectNode stored = parsed();
         long afterMs = arms == 0 ? stored.path("after_ms").asLong() : dueMs - System.currentTimeMillis();
         Definition when = stored.has("after_ms")
                 ? Definition.after(Duration.ofMillis(afterMs)) : Definition.at(Instant.ofEpochMilli(dueMs));
-        // A late task has a new due time, so its name keeps the original one for alerts.
+        // A late replacement is due now, so its name carries the original due time for alerts.
         String name = arms == 0 || afterMs >= 0 ? Texts.clip(id, 128)
                 : Texts.clip(id, 100) + " (due " + Instant.ofEpochSecond(dueMs / 1_000) + ")";
         return new Definition(stored.retain(OPTIONS).setAll(when.fields()))

@@ -11,14 +11,14 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
-/** The tasks that stand for timers in xcron. */
+/** Manages the xcron tasks that call the application when each timer is due. */
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     static final int DEFAULT_CONCURRENCY = 3;
 
-    /** Returns, by their keys, why xcron does not have the tasks of some timers. */
+    /** Creates the timers' tasks. Returns the problem of each timer whose task was not created, by the timer's key. */
     Map<String, Problem> create(List<TimerRow> timers) {
         Map<String, Problem> problems = create(timers, TimerRow::task);
-        // Only xcron's clock says whether an instant has passed.
+        // xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
         List<TimerRow> late = timers.stream()
                 .filter(timer -> problems.containsKey(timer.id()) && problems.get(timer.id()).code().equals("past"))
                 .toList();
@@ -86,7 +86,7 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     }
 
     void putReconciler(Duration every) {
-        // With this placeholder, a run that succeeds closes the failures before it.
+        // Using the last_success placeholder makes a successful run close the task's earlier failures.
         Definition task = Definition.every(every).to(url.get(), signWith).body(Map.of("reconcile", "{{last_success}}"))
                 .with("/callback/template", true).with("/callback/timeout", "1m")
                 // While the application is down, one run keeps retrying, so there is one alert.

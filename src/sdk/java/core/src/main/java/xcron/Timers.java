@@ -18,18 +18,24 @@ import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 
-/** Timers that commit with your own writes. It is also the handler of their route. doc/timers.md has the protocol. */
+/**
+ * Timers that commit or roll back with your own database writes. This object is also the {@link Handler} for their
+ * callbacks. doc/timers.md describes the protocol.
+ */
 public final class Timers implements Handler, AutoCloseable {
-    /** Beyond these, a task is not deleted, which costs one callback. */
+    /**
+     * Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond
+     * either, the obsolete task stays in xcron, which costs one ignored callback.
+     */
     private static final int OBSOLETE_MAX = 10_000;
     private static final long COMMIT_WAIT_MS_MAX = 30_000;
 
-    /** It must write through {@code tx}, and neither commit nor roll back. */
+    /** Does the work of a due timer. The handler must write through {@code tx}, and neither commit nor roll back. */
     @FunctionalInterface
     public interface TimerHandler {
         void handle(Connection tx, Timer timer) throws Exception;
 
-        /** Fails a {@code schedule} whose timer this handler could never take. */
+        /** Validates a timer when it is scheduled. Throw to reject a timer that this handler could never process. */
         default void check(Timer timer) { }
     }
 
@@ -48,13 +54,18 @@ public final class Timers implements Handler, AutoCloseable {
     }
 
     private final Map<String, TimerHandler> handlers = new ConcurrentHashMap<>();
-    /** In these, {@code checkMs} is when the wait for their commit ends. */
+    /**
+     * Cancelled or replaced timers, whose tasks are deleted once the change commits. Here {@code checkMs} is the
+     * deadline for that commit.
+     */
     private final BlockingQueue<TimerRow> obsolete = new LinkedBlockingQueue<>(OBSOLETE_MAX);
     private final RunningTimers running = new RunningTimers();
     private final Database database;
     private final Database bookkeeping;
     private final Table<TimerRow> table;
-    /** Null in {@link #offline} timers, as are {@link #quick} and {@link #upkeep}. */
+    /**
+     * Manages the timers' tasks in xcron. Null in {@link #offline} timers, as are {@link #quick} and {@link #upkeep}.
+     */
     private final TimerTasks tasks;
     private final TimerTasks quick;
     private final Duration every;
@@ -128,24 +139,27 @@ public final class Timers implements Handler, AutoCloseable {
         }
     }
 
-    /** Sets or replaces the timer of the key, if {@code tx} commits. It works while xcron is down. */
+    /**
+     * Sets or replaces the timer for the key. Takes effect only if {@code tx} commits, and works even while xcron is
+     * down.
+     */
     public void schedule(Connection tx, String key, String handler, Definition when) throws SQLException {
         TimerRow unsent = TimerRow.of(key, handler, when);
         if (storesNothing(tx)) {
             return;
         }
-        // A process without any handler only schedules.
+        // Validate the handler's name, unless this process has no handlers and only schedules timers for others.
         if (!handlers.isEmpty()) {
             find(handler).check(new Timer(key, unsent.parsed().path("body")));
         }
         TimerRow timer = isDown ? unsent : unsent.armed(0, every);
-        // The row comes first, so that an early callback waits for this transaction.
+        // Lock the row before creating the task, so that an early callback waits for this transaction to end.
         TimerRow stored = table.lock(tx, timer);
         boolean isNew = stored.token().equals(timer.token());
         try {
             timer = timer != unsent && create(timer) ? timer : unsent;
         } catch (RuntimeException e) {
-            // The caller may commit all the same.
+            // Remove the new row, because the caller may catch this error and still commit.
             if (isNew) {
                 table.delete(tx, key);
             }
@@ -184,13 +198,14 @@ public final class Timers implements Handler, AutoCloseable {
             TimerRow stored = lockQuickly(tx, call.path("key").asText());
             String token = call.path("token").asText();
             if (!stored.token().equals(token) && !table.read(tx, List.of(Table.markerId(token)), "").isEmpty()) {
-                // Running the handler again could repeat its writes, and a success would hide that some may be missing.
+                // A leftover marker means that the handler committed on its own. Fail the run: calling the handler
+                // again could repeat its writes, and a success would hide that some may be missing.
                 throw new XcronException("the handler has committed by itself: check that its work is complete", null);
             }
             if (stored.token().isEmpty()) {
                 table.delete(tx, stored.id());
             } else if (stored.token().equals(token)) {
-                // The key stays locked, and the handler may schedule it again.
+                // Rename the row to a marker. The key stays locked, but the handler can schedule it again.
                 TimerRow marker = stored.marker();
                 table.replace(tx, stored.id(), marker);
                 JsonNode definition = stored.parsed();
@@ -212,7 +227,10 @@ public final class Timers implements Handler, AutoCloseable {
         });
     }
 
-    /** A callback that waited for a long transaction would keep a connection from the application's own requests. */
+    /**
+     * Locks the timer's row, or throws Busy after a short wait. Waiting for a long transaction would tie up a
+     * connection that the application needs.
+     */
     private TimerRow lockQuickly(Connection tx, String key) throws Exception {
         Dialect dialect = Dialect.of(tx);
         try {
@@ -235,7 +253,7 @@ public final class Timers implements Handler, AutoCloseable {
         }
     }
 
-    /** Stops the background thread. Nothing is lost without this call. */
+    /** Stops the background thread. Calling this is optional: no timer is lost if the process just exits. */
     @Override
     public void close() {
         if (upkeep != null) {
@@ -288,20 +306,21 @@ public final class Timers implements Handler, AutoCloseable {
     private Void keepUp() throws Exception {
         if (isStarted.getAsBoolean() && (isDown || System.currentTimeMillis() > nextPutMs)) {
             try {
-                // On the test clock, the reconciler would add thousands of callbacks to each day.
+                // Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
                 if (!tasks.isOnTestClock()) {
                     limitFlow();
                     tasks.putReconciler(every);
                 }
             } catch (XcronException e) {
-                // No timer would ever run, so `schedule` must meet this error too.
+                // After a permanent rejection, no timer would ever run. Stop treating xcron as down, so that scheduling
+                // a timer contacts xcron and the application sees the error.
                 isDown = isDown && !e.isFinal();
                 throw e;
             }
             isDown = false;
             nextPutMs = System.currentTimeMillis() + 2 * every.toMillis();
         }
-        // JDBC has no hook for a commit, so this looks which rows are gone.
+        // JDBC has no commit hook, so poll the rows, and delete the tasks of timers that are gone.
         for (int left = obsolete.size(); left > 0; left -= Table.PAGE_ROWS) {
             List<TimerRow> page = new ArrayList<>();
             obsolete.drainTo(page, Math.min(left, Table.PAGE_ROWS));

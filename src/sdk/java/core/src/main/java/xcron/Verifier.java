@@ -30,7 +30,7 @@ final class Verifier {
     boolean accepts(Map<String, String> headers, byte[] body, Instant now) {
         String id = headers.getOrDefault("webhook-id", "");
         String timestamp = headers.getOrDefault("webhook-timestamp", "");
-        // With a dot in the id, the same signed text could be split into another id, timestamp and body.
+        // Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
         if (!id.matches("[\\w-]+") || !timestamp.matches("\\d{1,15}")
                 || Math.abs(now.getEpochSecond() - Long.parseLong(timestamp)) > TOLERANCE_SECS) {
             return false;

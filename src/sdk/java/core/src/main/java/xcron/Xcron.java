@@ -18,12 +18,12 @@ public final class Xcron {
     private final Sharing.Mode mode;
     private final Sharing sharing;
 
-    /** For the URL of one node, or several with commas between them. */
+    /** Creates a client. {@code api} is the URL of one node, or several URLs separated by commas. */
     public Xcron(String api) {
         this(api, HttpClient.newBuilder().connectTimeout(Duration.ofSeconds(3)).build());
     }
 
-    /** The same with your own TLS or proxy settings. */
+    /** Creates a client that uses your HttpClient, for example for custom TLS or proxy settings. */
     public Xcron(String api, HttpClient http) {
         this(new Sender(http, nodes(api), new AtomicInteger(), "", Sender.DEFAULT_TIMEOUT, 4), "",
                 Sharing.Mode.AUTOMATIC);
@@ -39,7 +39,7 @@ public final class Xcron {
     private static List<String> nodes(String api) {
         List<String> urls = Stream.of(api.split(",", -1)).map(url -> url.strip().replaceAll("/+$", "")).toList();
         if (!urls.stream().allMatch(url -> url.matches("https?://[^\\s@?#]+"))) {
-            // Without the URL, which may hold a password.
+            // Leave the URL out of the message, because it may contain a password.
             throw new IllegalArgumentException("a node's URL must look like http://HOST:PORT, without credentials");
         }
         return urls;
@@ -57,7 +57,10 @@ public final class Xcron {
         return new Xcron(sender, name, mode);
     }
 
-    /** The time for each attempt, and the retries beyond one try of each node. Default: 10 seconds, and 4. */
+    /**
+     * Returns a client with this timeout per attempt, and this many retries after each node has been tried once.
+     * Default: 10 seconds, and 4.
+     */
     public Xcron withLimits(Duration timeout, int retries) {
         if (timeout.toMillis() < 1 || retries < 0) {
             throw new IllegalArgumentException("the timeout must be positive, and retries at least 0");
@@ -66,14 +69,14 @@ public final class Xcron {
     }
 
     /**
-     * The creates with an id and the deletes of the threads that use the new client travel in batches. By default, only
-     * such creates do, and only while many are in progress.
+     * Returns a client that combines concurrent deletes, and creates that have an id, into batch requests. By default,
+     * only such creates are batched, and only while many are in progress.
      */
     public Xcron withSharedRequests() {
         return new Xcron(sender, namespace, Sharing.Mode.EXPLICIT);
     }
 
-    /** Every call of the new client has its own request. */
+    /** Returns a client that never batches calls, so each call sends its own request. */
     public Xcron withoutSharedRequests() {
         return new Xcron(sender, namespace, Sharing.Mode.OFF);
     }
@@ -85,8 +88,8 @@ public final class Xcron {
     /** Creates a task. It also succeeds if an identical task has this id. */
     public Written create(String id, Definition task) {
         JsonNode fields = task.with("/id", id).fields();
-        // Without an id, only its own idempotency key makes a create safe to repeat.
-        // The result of a batch lacks the notes on a new task's periods.
+        // Two kinds of create are never batched. One without an id needs its own idempotency key to be retried safely.
+        // One with a period needs the response's notes, which batch results lack.
         if (id == null || fields.hasNonNull("period") || fields.has("delete")) {
             return Json.as(call("POST", "/v1/tasks", fields), Written.class);
         }
@@ -127,7 +130,7 @@ public final class Xcron {
      * a text node. A write that a node may have received is not repeated.
      */
     public JsonNode request(String method, String target, Object body) {
-        // Without the slash, a path could extend the host's name, and take the token elsewhere.
+        // Without a leading slash, the path would extend the host name, and the token could go to another host.
         if (!target.startsWith("/")) {
             throw new IllegalArgumentException("a path starts with a slash");
         }
@@ -140,7 +143,7 @@ public final class Xcron {
         return call(method, target, body, Map.of()).json();
     }
 
-    /** For a route that is safe to repeat, and returns an object. */
+    /** Calls a route that is safe to retry, and checks that the response is a JSON object. */
     Sender.Result call(String method, String target, Object body, Map<String, String> headers) {
         return call(method, target, body, headers, null);
     }

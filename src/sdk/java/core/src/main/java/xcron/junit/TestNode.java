@@ -41,7 +41,7 @@ public final class TestNode implements BeforeAllCallback, AfterAllCallback, Afte
         process = start(command("dev", "--clock", clock, "--port", "0", "--until-stdin-ends"));
         CompletableFuture<String> listening = new CompletableFuture<>();
         StringBuffer log = new StringBuffer();
-        // It goes on reading, so that the node never blocks on a full pipe.
+        // Keep reading after startup, so that the node never blocks on a full pipe.
         Thread reader = new Thread(() -> {
             process.inputReader().lines().filter(line -> !listening.isDone()).forEach(line -> {
                 log.append(line).append('\n');
@@ -96,7 +96,10 @@ public final class TestNode implements BeforeAllCallback, AfterAllCallback, Afte
         return Instant.parse(client.request("GET", "/v1/clock", null).path("now").asText());
     }
 
-    /** Moves the clock, and makes every callback on the way. A long job holds it for up to a minute of real time. */
+    /**
+     * Advances the clock, sends every callback that falls due, and returns the attempts. The clock waits up to a minute
+     * of real time for each long job.
+     */
     public List<Attempt> advance(Duration by) {
         return advanceTo(now().plus(by));
     }

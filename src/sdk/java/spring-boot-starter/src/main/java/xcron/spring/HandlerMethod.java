@@ -58,7 +58,10 @@ record HandlerMethod(Object bean, Method method, Method invocable, TransactionAt
         return declarations;
     }
 
-    /** The methods of a library's bean may name classes that are not there. */
+    /**
+     * Whether reflection can list the type's methods. A library's bean may refer to classes that are not on the
+     * classpath.
+     */
     private static boolean isIntrospectable(Class<?> type) {
         try {
             return ReflectionUtils.getAllDeclaredMethods(type).length > 0;
@@ -82,13 +85,16 @@ record HandlerMethod(Object bean, Method method, Method invocable, TransactionAt
         return new HandlerMethod(bean, method, invocable, transaction);
     }
 
-    /** Whether its writes are part of a transaction that is begun around it. */
+    /** Whether the method's writes would join a transaction that the SDK begins around the call. */
     boolean joinsTransaction() {
         return transaction == null || transaction.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRED
                 && !transaction.isReadOnly() && Objects.toString(transaction.getQualifier(), "").isEmpty();
     }
 
-    /** A parameter of the context's class gets the context, and any other the body. */
+    /**
+     * Builds the method's arguments. A parameter of the context's class (Run or Timer) gets the context, and any other
+     * gets the converted body.
+     */
     Object[] arguments(Object context, Function<Type, Object> body) {
         return Stream.of(invocable.getGenericParameterTypes())
                 .map(type -> type == context.getClass() ? context : body.apply(type)).toArray();

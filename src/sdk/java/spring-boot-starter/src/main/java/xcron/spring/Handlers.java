@@ -48,7 +48,7 @@ final class Handlers {
         }
     }
 
-    /** {@code verify} throws for a run that must not reach the method. */
+    /** Wraps an annotated method as a handler. {@code verify} runs first, and throws to reject a run. */
     private Handler handler(String name, HandlerMethod method, Consumer<Run> verify) {
         StartupChecks.checkHandler(name, method.method(), properties.uncheckedHandlers());
         Handler plain = run -> {
@@ -103,7 +103,7 @@ final class Handlers {
         }
         String id = job.id().isEmpty() ? method.method().getName() : resolve(job.id());
         add(id, handler(id, method, run -> {
-            // The signature covers neither the path nor the header with the period.
+            // Compare with the signed body, because the signature covers neither the path nor the period header.
             if (!run.body(Map.class).equals(body(id, run.period()))) {
                 throw new IllegalArgumentException("the request was signed for another job or period");
             }

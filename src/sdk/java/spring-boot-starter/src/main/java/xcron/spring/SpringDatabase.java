@@ -16,7 +16,10 @@ record SpringDatabase(DataSource source, PlatformTransactionManager manager) imp
         return transaction(TransactionDefinition.withDefaults(), work);
     }
 
-    /** Unlike Spring's default, it also rolls back after a checked exception: the run is retried then. */
+    /**
+     * Runs the work in a transaction. Unlike Spring's default, a checked exception also rolls back, because the run
+     * will be retried.
+     */
     <T> T transaction(TransactionDefinition definition, Work<T> work) throws Exception {
         TransactionStatus status = manager.getTransaction(definition);
         T result;
@@ -31,7 +34,7 @@ record SpringDatabase(DataSource source, PlatformTransactionManager manager) imp
     }
 
     <T> T join(Work<T> work) throws Exception {
-        // A pool with auto-commit off would otherwise hand out a connection that nobody commits.
+        // Require a Spring transaction: a pool with auto-commit off would hand out a connection that nobody commits.
         if (!TransactionSynchronizationManager.isActualTransactionActive()
                 || !TransactionSynchronizationManager.hasResource(source)) {
             throw new IllegalStateException("there is no transaction, so this would not commit with your writes: "

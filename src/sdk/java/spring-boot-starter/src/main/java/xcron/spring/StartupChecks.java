@@ -19,7 +19,10 @@ final class StartupChecks {
 
     private StartupChecks() { }
 
-    /** {@code unchecked} names the handlers for which a refusal is only a warning. */
+    /**
+     * Checks a handler for another scheduler's annotations and return types. For handlers named in {@code unchecked},
+     * errors become warnings.
+     */
     static void checkHandler(String name, Method method, Set<String> unchecked) {
         List<String> annotations = MergedAnnotations.from(method, MergedAnnotations.SearchStrategy.TYPE_HIERARCHY)
                 .stream().map(annotation -> annotation.getType().getSimpleName()).toList();
@@ -39,7 +42,10 @@ final class StartupChecks {
                 + other + ", so two schedulers may run it. Remove that annotation"));
     }
 
-    /** The arguments are those of an {@link XcronJob}, with their placeholders resolved. */
+    /**
+     * Warns of weekdays and time zones that other schedulers read differently. The arguments come from an {@link
+     * XcronJob}, with placeholders resolved.
+     */
     static void checkSchedule(String id, String cron, String zone, String fields, ZoneId jvmZone) {
         String[] parts = cron.strip().split("\\s+");
         // Quartz takes weekdays only with "?" as the day of the month. The number in "FRI#3" is not a weekday.
@@ -54,7 +60,10 @@ final class StartupChecks {
         }
     }
 
-    /** Only a warning, because a command or a test may share its beans with the application that serves them. */
+    /**
+     * Warns of handlers that cannot run without a servlet server. This is not an error, because a command or a test may
+     * share its beans with the web application.
+     */
     static void warnOfUnservedHandlers(ConfigurableListableBeanFactory beans) {
         Stream.of(XcronJob.class, XcronTimer.class, XcronCallback.class)
                 .flatMap(annotation -> HandlerMethod.find(beans, annotation).stream())

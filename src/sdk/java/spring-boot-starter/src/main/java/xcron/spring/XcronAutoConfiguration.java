@@ -48,7 +48,10 @@ public class XcronAutoConfiguration {
         return client.withToken(properties.token()).withNamespace(properties.namespace());
     }
 
-    /** Adds to the JVM's CAs, because the command line's XCRON_CA_FILE also sets this property. */
+    /**
+     * Returns an HTTP client that trusts the file's CAs and the JVM's. The JVM's are kept, because XCRON_CA_FILE may
+     * have been set only for the command line, and also sets this property.
+     */
     private static HttpClient trusting(String caFile) {
         try {
             KeyStore trusted = new PemSslStoreBundle(null, PemSslStoreDetails.forCertificate(caFile)).getTrustStore();
@@ -93,7 +96,7 @@ public class XcronAutoConfiguration {
         if (properties.createTables()) {
             store.createTable();
         }
-        // Better now than at the first run, at night.
+        // Fail at startup if the table is missing, instead of at the first run.
         store.checkTable();
         return store;
     }
@@ -126,7 +129,10 @@ public class XcronAutoConfiguration {
             return new XcronEndpoint(beans, environment, properties);
         }
 
-        /** An early filter: no other has read the signed bytes, and the signature stands in for a login. */
+        /**
+         * Serves callbacks early in the filter chain, before another filter can consume the signed body or demand a
+         * login. The signature authenticates the request.
+         */
         @Bean
         FilterRegistrationBean<Filter> xcronFilter(XcronEndpoint endpoint) {
             FilterRegistrationBean<Filter> filter = new FilterRegistrationBean<>((request, response, chain) ->

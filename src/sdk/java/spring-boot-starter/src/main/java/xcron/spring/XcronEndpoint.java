@@ -74,7 +74,7 @@ final class XcronEndpoint
         }
     }
 
-    /** A test with a mock server must not change the tasks of a real cluster. */
+    /** Whether a real servlet server is running. A test with a mock server must not change a real cluster's tasks. */
     private boolean hasServer() {
         return !beans.getBean("servletContext").getClass().getSimpleName().contains("Mock");
     }
@@ -87,7 +87,7 @@ final class XcronEndpoint
         }
     }
 
-    /** This comes before the server and the connection pool stop. */
+    /** Ends running jobs gracefully. Spring calls this before it stops the web server and the connection pool. */
     @Override
     public void stop() {
         isRunning = false;

@@ -8,7 +8,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.core.env.Environment;
 import xcron.Timers;
 
-/** The settings, which the README lists. */
+/** The starter's {@code xcron.*} settings. The README describes each. */
 @ConfigurationProperties("xcron")
 record XcronProperties(
         @DefaultValue("true") boolean enabled,
@@ -30,14 +30,17 @@ record XcronProperties(
 
     enum Store { SQL, MEMORY }
 
-    /** A setting that is null has its default. */
+    /** The {@code xcron.timers.*} settings. Null means the default. */
     record TimerSettings(Duration timeout, Duration reconcileEvery, String table, Integer concurrency) {
         Timers.Options options() {
             return new Timers.Options(timeout, reconcileEvery, table);
         }
     }
 
-    /** Resolved late, because a test's port is known only once its server runs. */
+    /**
+     * Returns a supplier of the route's callback URL. The URL is resolved lazily, because a test's port is known only
+     * once its server runs.
+     */
     Supplier<String> urlOf(String route, Environment environment) {
         require(url.matches("https?://.+"), "xcron.url to the URL at which xcron reaches this application");
         require(!signWith.isEmpty(), "xcron.sign-with to a name for this application's signing secret");
@@ -50,7 +53,7 @@ record XcronProperties(
         }
     }
 
-    /** Without the token and the secret. */
+    /** Omits the token and the secret, to keep them out of logs. */
     @Override
     public String toString() {
         return "XcronProperties[" + api + "]";

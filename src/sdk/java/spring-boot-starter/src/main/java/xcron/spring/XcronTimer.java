@@ -5,7 +5,10 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/** Handles the timers with this handler's name, in a transaction. It may take a {@link xcron.Timer}, and the body. */
+/**
+ * Marks the method that handles timers scheduled with this handler name. The method runs in a transaction, and may take
+ * a {@link xcron.Timer} and the body.
+ */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
 public @interface XcronTimer {

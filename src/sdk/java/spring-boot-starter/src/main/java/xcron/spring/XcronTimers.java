@@ -17,7 +17,10 @@ public class XcronTimers implements AutoCloseable {
         this.database = database;
     }
 
-    /** Sets or replaces the timer of the key, for the {@link XcronTimer} of this name. It works while xcron is down. */
+    /**
+     * Sets or replaces the timer for the key. {@code handler} names an {@link XcronTimer}. Works even while xcron is
+     * down.
+     */
     public void schedule(String key, String handler, Definition when) {
         join(tx -> {
             timers.schedule(tx, key, handler, when);
@@ -33,7 +36,7 @@ public class XcronTimers implements AutoCloseable {
         return join(tx -> timers.cancel(tx, key));
     }
 
-    /** The same timers without Spring's transactions. */
+    /** Returns the underlying timers, whose methods take a JDBC connection instead of using Spring's transaction. */
     public Timers unwrap() {
         return timers;
     }
@@ -47,7 +50,7 @@ public class XcronTimers implements AutoCloseable {
         try {
             return database.join(work);
         } catch (SQLException e) {
-            // So a deadlock has the type that an application retries.
+            // Translate to Spring's exception types, so that the application's retry logic recognizes a deadlock.
             var translated = new JdbcTemplate(database.source()).getExceptionTranslator().translate("timer", null, e);
             throw translated == null ? new UncategorizedSQLException("timer", null, e) : translated;
         } catch (Exception e) {
