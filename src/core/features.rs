@@ -1,4 +1,5 @@
-//! Each feature has its rows, its decisions and the effect of its operations here. Its bytes in the log are in `op/`.
+//! One module per feature, with its stored rows, the leader's decisions and the code that applies its operations. The
+//! operations' log formats are in `op/`.
 
 pub mod alerts;
 pub mod calendars;

@@ -1,7 +1,16 @@
-//! Alerts without any I/O: from the outcome of a run to a message for a channel.
+//! Alerts: the steps from a run's outcome to a message for a channel, without any I/O.
 //!
-//! `rules.rs` is a group's copy of the rules, `conditions.rs` decides what they report, and `event.rs` describes it. `rows.rs` holds
-//! events on their way to a message, and `sending.rs` decides when to send it. See doc/decisions/054-alerts.md.
+//! ```text
+//! event --> outbox --seal--> batch --collect--> mailbox --compose--> message --send--> history
+//! ```
+//!
+//! The outbox is in the task's group. Mailboxes, one per rule and channel, are in the *home group* of the namespace.
+//! Each stage keeps its events until the next stage has stored them. For example, if a leader dies before a batch is
+//! acknowledged, the next leader sends the batch again, and the home group ignores the duplicate.
+//!
+//! `rules.rs` is a group's copy of the rules, `conditions.rs` decides what they report, and `event.rs` builds the
+//! events. `rows.rs` defines outboxes and mailboxes, and `sending.rs` decides when to send. See
+//! doc/decisions/054-alerts.md.
 
 pub(crate) mod apply;
 pub mod channel;

@@ -1,6 +1,8 @@
-//! A group's copies of calendars, and how the next due time of a task follows a change (doc/decisions/059-calendars.md).
+//! A group's copies of calendars, and how a calendar change moves a task's next due time
+//! (doc/decisions/059-calendars.md).
 //!
-//! Replicas never read the directory while they apply, so calendars reach them through the log. `schedule/` has their meaning.
+//! Replicas never read the directory while they apply operations, so calendars reach them through the log. The
+//! business-day calculations are in `schedule/`.
 
 pub(crate) mod apply;
 
@@ -30,29 +32,30 @@ impl CalendarId {
         CalendarCopy::key(self.0, home)
     }
 
-    /// The hash by which the tasks that name it are found, also finished ones. No label has a control character.
+    /// The internal label that indexes all tasks using this calendar, including finished ones. Its name is a control
+    /// character, so it cannot collide with a user's label.
     pub fn label(self) -> u64 {
         label("\u{2}", &u64::from_be_bytes(self.0).to_string())
     }
 
-    /// Counts the pending tasks that name it.
+    /// The index facet that counts the pending tasks using this calendar.
     pub fn users(self) -> Facet {
         Facet::Calendar(u64::from_be_bytes(self.0))
     }
 
-    /// Counts those of them with this [`TaskState::calendar_ms`].
+    /// The index facet that counts this calendar's pending tasks whose [`TaskState::calendar_ms`] equals `calendar_ms`.
     pub fn users_as_of(self, calendar_ms: u64) -> Facet {
         Facet::Calendar(xxh3_64([self.0, calendar_ms.to_be_bytes()].as_flattened()))
     }
 }
 
-/// Stored: frozen.
+/// A group's replicated copy of a calendar. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarCopy {
-    /// That of the directory.
+    /// The calendar's key in the directory: `namespace/name`.
     pub key: String,
     pub calendar: Calendar,
-    /// The group keeps it only for the tasks that name it already.
+    /// Whether the calendar was deleted. The group then keeps the copy only for tasks that already use it.
     pub is_deleted: bool,
     /// When alert rules were last told that this version expires, in milliseconds since the Unix epoch; 0 if never.
     pub warned_ms: u64,
@@ -80,7 +83,7 @@ impl CalendarCopy {
     }
 }
 
-/// Gives a task the group's copy of its calendar, which its timetable needs.
+/// Loads the group's copy of the task's calendar into `task`, which is needed to compute its due times.
 #[inline]
 pub fn attach<V: View>(view: &V, task: &mut Task) -> Result<(), V::Error> {
     if let Some(used) = &mut task.definition.bounds.calendar {
@@ -91,7 +94,7 @@ pub fn attach<V: View>(view: &V, task: &mut Task) -> Result<(), V::Error> {
 }
 
 impl Directory {
-    /// Like [`attach`], away from the task's group.
+    /// Like [`attach`], but takes the calendar from the directory, for callers outside the task's group.
     pub fn attach_calendar(&self, namespace: &str, bounds: &mut Bounds) {
         if let Some(used) = &mut bounds.calendar {
             used.attached = self
@@ -103,7 +106,8 @@ impl Directory {
     }
 }
 
-/// What brings a task up to date with its calendar. `None` if it is. `expire_ms` applies if that leaves it without a run.
+/// Recomputes a task's next due time after its calendar has changed. `None` if the task is up to date. `expire_ms` is
+/// when the task expires if no run is left.
 pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_ms: u64) -> Option<Move> {
     let business = timetable.business()?;
     if state.life != Life::Pending || state.calendar_ms == business.calendar.since_ms {
@@ -117,12 +121,13 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         moved_from_ms: state.moved_from_ms,
         expire_ms,
     };
-    // What was due until then is the same under every later version.
+    // A calendar change never affects the runs that were due before it.
     let Some(change_ms) = business.calendar.first_change_after(state.calendar_ms) else {
         return Some(moved);
     };
     if state.moved_from_ms != 0 {
-        // A client has chosen the time. The run that it has replaced must not come back on another day.
+        // A client has moved this run, so keep its time. Update the due time that it replaces, or that run would
+        // reappear on another day.
         moved.moved_from_ms = business.moved_ms(state.moved_from_ms);
     } else if state
         .next_due_ms
@@ -136,7 +141,7 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
     Some(moved)
 }
 
-/// A sentence from [`CALENDAR_WARNING_DAYS`] before `valid_until` on.
+/// A warning that the calendar will expire or has expired. `None` until [`CALENDAR_WARNING_DAYS`] before `valid_until`.
 pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: Language) -> Option<String> {
     let (last, today) = (days.valid_until?, Day::at(now_ms));
     let warning = if today > last {
@@ -149,8 +154,10 @@ pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: La
     (last.0 - today.0 <= CALENDAR_WARNING_DAYS.into()).then(|| warning.with(name).with(last).into())
 }
 
-/// The last date that the calendar covers, from [`CALENDAR_WARNING_DAYS`] before that date on. It is `valid_until`, or else the
-/// 31 December before a year without holidays. A calendar that has no earlier holidays either never runs out.
+/// The last date that the calendar covers, if that date is past or within [`CALENDAR_WARNING_DAYS`].
+///
+/// The date is `valid_until`, or else the 31 December before a year without holidays. A calendar that has no earlier
+/// holidays either never runs out.
 pub fn runs_out_after(days: &BusinessDays, now_ms: u64) -> Option<Day> {
     let today = Day::at(now_ms);
     let horizon = Day(today.0 + i64::from(CALENDAR_WARNING_DAYS));

@@ -1,7 +1,18 @@
-//! Decides what a report, a missed deadline or a cancellation does to a long job.
+//! Long jobs: runs that a receiver accepts with HTTP 202, and whose result it reports later.
 //!
-//! Pure: the leader passes the task and the time, and proposes the operation. `core/features/jobs/apply.rs` checks that it still applies, so of
-//! two that race, exactly one takes effect.
+//! | From | Event | To |
+//! |---|---|---|
+//! | unaccepted | the 202, or the first report | running |
+//! | running | a heartbeat | running |
+//! | running | a final report, a timeout, a lost heartbeat or a cancellation | ended |
+//! | ended | a late report, which is stored | ended |
+//!
+//! For example, a receiver accepts a job with a one-minute `heartbeat` and then crashes. About a minute later the
+//! leader ends the job. The run fails, or with `rerun` gets another attempt, which starts a new job.
+//!
+//! The functions here are pure: the leader passes the task and the time, and proposes the returned operation.
+//! `core/features/jobs/apply.rs` checks that the operation still applies, so exactly one of two racing operations takes
+//! effect.
 
 pub(crate) mod apply;
 mod report;
@@ -22,7 +33,7 @@ mod state;
 pub use standing::JobStanding;
 pub(crate) use standing::{is_current, job_of_attempt};
 
-/// The status with which a receiver accepts a job.
+/// The HTTP status with which a receiver accepts a long job.
 pub const ACCEPTED: u16 = 202;
 
 /// The leader's settings for tasks that have none of their own.
@@ -31,11 +42,12 @@ pub struct JobDefaults {
     pub retry: RetryPolicy,
     /// How long a finished task is kept, in milliseconds.
     pub retention_ms: u64,
-    /// The same for one with failed fires.
+    /// Minimum time for which a finished task with failed runs is kept, in milliseconds.
     pub failed_retention_ms: u64,
 }
 
-/// The response to a report that has no effect on a job, or whose effect is stored.
+/// Builds the response to a job's report: whether the job should stop, and whether the report came late. Call it once
+/// the report is stored, or if there is nothing to store.
 pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredReport) -> ReportResponse {
     let answer = |cancel, late| ReportResponse { cancel, late };
     let Some(state) = state else { return answer(true, false) };
@@ -44,7 +56,8 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
         JobStanding::Unknown => return answer(true, false),
         JobStanding::Ended { reason, .. } => reason,
     };
-    // A job may be lost first, and then be cancelled while it waits to be run again.
+    // Check the run's outcomes too: a job can lose its heartbeat, and the run can then be cancelled while it waits for
+    // a rerun.
     let mut outcomes = state
         .outcomes
         .iter()
@@ -58,7 +71,7 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
     } else if is_cancelled {
         answer(true, false)
     } else {
-        // A job that has only lost contact goes on, so that its late report can tell how it ended.
+        // A job that has only lost its heartbeat is not told to stop, so that it can still report its result.
         let is_over = matches!(reason, Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed);
         answer(is_over && report.has_succeeded.is_none(), true)
     }
@@ -71,7 +84,7 @@ fn is_cancellation(reason: Reason) -> bool {
     )
 }
 
-/// The reason with which a final report ends its job.
+/// The reason with which a final report ends its job. `None` for a heartbeat.
 pub fn reason_of(report: &StoredReport) -> Option<Reason> {
     let reason = |has_succeeded| {
         if has_succeeded {
@@ -83,7 +96,8 @@ pub fn reason_of(report: &StoredReport) -> Option<Reason> {
     report.has_succeeded.map(reason)
 }
 
-/// The operation for a report, if there is anything to store. `kept` reads the late report that an attempt already has.
+/// Returns the operation that stores a job's report, or `None` if there is nothing to store. `kept` reads the late
+/// report already stored for an attempt.
 pub fn decide_report<E>(
     view: &TaskView,
     ticket: JobTicket,
@@ -121,7 +135,7 @@ pub fn decide_report<E>(
     })
 }
 
-/// The number of attempts of the ticket's fire, including the ticket's own, which may not be recorded.
+/// The number of attempts of the ticket's run, including the ticket's own attempt, which may not be recorded yet.
 pub(crate) fn attempts_with(state: &TaskState, ticket: &JobTicket) -> u16 {
     let live = state.live.iter().find(|live| live.fire == ticket.fire);
     live.map_or(0, |live| live.attempts).max(ticket.attempt)
@@ -131,7 +145,7 @@ pub(crate) fn takes_heartbeat(job: &LongJob, at_ms: u64) -> bool {
     job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
 }
 
-/// Whether a late report replaces the one that is kept. The first final one stays.
+/// Whether a late report should replace the stored one, `kept`. A stored final report is never replaced.
 pub(crate) fn replaces(report: &StoredReport, kept: Option<&StoredReport>) -> bool {
     kept.is_none_or(|kept| {
         kept.has_succeeded.is_none() && (report.has_succeeded.is_some() || is_next_heartbeat(kept.at_ms, report.at_ms))
@@ -142,16 +156,17 @@ fn is_next_heartbeat(stored_ms: u64, at_ms: u64) -> bool {
     at_ms >= stored_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS)
 }
 
-/// A leadership that looks for overdue jobs.
+/// The leader's generation and clock when it checks jobs for timeouts and lost heartbeats.
 #[derive(Clone, Copy, Debug)]
 pub struct JobWatch {
     pub generation: u64,
-    /// Since when reports could reach it without interruption, in milliseconds since the Unix epoch.
+    /// Since when this leader has been continuously able to receive reports, in milliseconds since the Unix epoch.
     pub since_ms: u64,
     pub now_ms: u64,
 }
 
-/// One operation for each job of the task whose time has come.
+/// Returns one operation for each job that is past its timeout or heartbeat deadline. The operation ends the job, or
+/// extends the deadline if reports may have been unable to reach a leader.
 pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
     let decide = |(live, running): (&LiveFire, &LongJob)| {
         let job = OverdueJob {
@@ -182,14 +197,14 @@ pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -
         .collect()
 }
 
-/// When a job ends without a report, under a leader that could be reached from `since_ms` on.
+/// The time at which the job is ended unless it reports, given that the leader has been reachable since `since_ms`.
 fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
     let heartbeat_ms = job.terms.heartbeat_ms.unwrap_or(u64::MAX);
     let silent_ms = job.silent_ms().unwrap_or(u64::MAX);
     if job.accepted_ms >= since_ms {
         return job.deadline_ms().min(silent_ms);
     }
-    // It may have finished in time, and be retrying its report.
+    // Allow extra time after a leader change: the job may have finished in time and still be retrying its report.
     let own_ms = job
         .deadline_ms()
         .min(silent_ms.max(since_ms.saturating_add(heartbeat_ms)));
@@ -242,7 +257,8 @@ fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) ->
     own_ms.unwrap_or(defaults.retention_ms).max(least_ms)
 }
 
-/// The operation that cancels the fire with this id, or else all that have begun and the rest of a backfill. `None` if there is no such fire.
+/// Returns the operation that cancels the run `id`. Without an id, it cancels all running and retrying runs and the
+/// rest of a backfill. `None` if no run matches.
 pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
     let (key, state) = (view.task.id.key(), &view.state);
     let is_meant = |live: &&LiveFire| match id {
@@ -272,7 +288,8 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
     })
 }
 
-/// The only attempt of a claimed fire cannot be taken back, and a call to `on_result` is no run.
+/// Whether a client may cancel this fire. A claimed at-most-once attempt cannot be taken back, and a call to
+/// `on_result` is not a run.
 pub(crate) fn can_cancel(live: &LiveFire) -> bool {
     !live.is_claimed() && live.fire.trigger != Trigger::Result
 }

@@ -1,9 +1,31 @@
-//! Periods: a task with `period` runs once for each day, week or month, whatever happens to its schedule (doc/decisions/063-periods.md).
+//! Periods: a task with `period` runs once for each day, week or month, whatever happens to its schedule
+//! (doc/decisions/063-periods.md).
 //!
-//! `ledger.rs` has the state, and `advance.rs` moves it after each operation. A leader opens periods in `due.rs`, serves clients in
-//! `request.rs`, and asks parents in `needs.rs`.
-//! `define.rs` fits a ledger to a new definition, `review.rs` computes the dates that follow from that, and `retired.rs` keeps the
-//! ledger of a task that is deleted or has lost its `period`.
+//! The task's *ledger* records the state of each period. A due time sends no request itself: it *opens* every period up
+//! to its own, and each opened period then gets a run.
+//!
+//! | From | Event | To |
+//! |---|---|---|
+//! | unopened | a due time reaches the period, or a client starts it | waiting |
+//! | unopened | a due time reaches the period, but `catch_up` is exceeded | missed |
+//! | waiting | the parent tasks are done, and no other period blocks this one | running |
+//! | running | the run succeeds | succeeded |
+//! | running | the run fails for good, or is cancelled | failed |
+//! | failed, missed | a client retries the period | waiting |
+//! | waiting, failed, missed | a person resolves the period | resolved |
+//!
+//! Succeeded and resolved periods are *closed*. Failed and missed periods are *open failures*. A failed period is *in
+//! doubt* if its work may have been done anyway, for example after a restore. Running a closed period again begins a
+//! new *round*, which has a new `webhook-id`.
+//!
+//! For example, a daily task processes the previous day, and the cluster is down on 3 March. The due time on 4 March
+//! then opens the periods of 2 and 3 March, and the older one starts first.
+//!
+//! - `ledger.rs` defines the state, and `advance.rs` updates it after each operation.
+//! - The leader opens periods in `due.rs`, handles client requests in `request.rs`, and queries parent tasks in
+//!   `needs.rs`.
+//! - `define.rs` adapts a ledger to a new definition, and `review.rs` computes the periods that this affects.
+//! - `retired.rs` keeps the ledger of a task that was deleted or has lost its `period`.
 
 mod advance;
 pub(crate) mod apply;

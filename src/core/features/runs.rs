@@ -1,7 +1,7 @@
-//! The stored form of the list of runs and of their counts: auxiliary rows that do not depend on their task.
+//! The stored lists and counts of finished runs. These auxiliary rows are kept independently of their tasks.
 //!
-//! A group has one list for each namespace and verdict, so that frequent successes never push out a failure. `apply/runs.rs` writes
-//! the rows. All types in here are stored: frozen. See doc/decisions/055-runs.md.
+//! A group has one list for each namespace and verdict, so that frequent successes never push out a failure.
+//! `runs/apply.rs` writes the rows. These types are stored, so their encoding is frozen. See doc/decisions/055-runs.md.
 
 pub(crate) mod apply;
 mod details;
@@ -27,22 +27,22 @@ pub const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// A number for each verdict, in the order of [`Verdict::ALL`].
 pub type ByVerdict = [u64; Verdict::ALL.len()];
 
-/// The start of the order of a namespace's rows. No name has a zero byte.
+/// The sort-key prefix of all rows of a namespace. A zero byte ends it, because no name contains one.
 pub fn namespace_prefix(namespace: &str) -> Vec<u8> {
     [namespace.as_bytes(), &[0]].concat()
 }
 
-/// The namespace in the key of any of these rows.
+/// Extracts the namespace from a row key that begins with [`namespace_prefix`].
 pub fn namespace_of(key: &AuxKey) -> String {
     let name = key.order.split(|byte| *byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(name).into_owned()
 }
 
-/// What a list shows of a run besides its outcome or its phase.
+/// The details that the list of runs shows in addition to a run's outcome or phase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunSummary {
     pub task: TaskId,
-    /// When its first attempt started, in milliseconds since the Unix epoch.
+    /// When the run's first attempt started, in milliseconds since the Unix epoch.
     pub started_ms: Option<u64>,
     pub target: Target,
     /// Scheme, host and port of the callback. `None` if the task is deleted.
@@ -54,9 +54,10 @@ pub struct RunSummary {
 }
 
 impl RunSummary {
-    /// `None` for a state without an id.
+    /// Builds the summary of the run `fire`. Returns `None` if `state` does not contain the task's id.
     pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
-        // An earlier revision may have had a run with the same key, and a run with many attempts has lost its first ones.
+        // Take the latest attempt numbered 1, because an earlier revision may have had a run with the same key. If that
+        // record was dropped, take the oldest one left.
         let attempts = || state.attempts.iter().filter(|attempt| attempt.fire == fire);
         let first = attempts()
             .rfind(|attempt| attempt.number == 1)
@@ -73,12 +74,15 @@ impl RunSummary {
     }
 }
 
-/// The text that a run with this last attempt shows.
+/// The text to show for a run, given the details of its last attempt. Empty if there are none.
 pub fn excerpt(detail: Option<AttemptDetail>) -> String {
     detail.map(|detail| detail.summary()).unwrap_or_default()
 }
 
-/// A finished run. Its order is `namespace | 0 | verdict u8 | !end u64 | !due u64 | !number u32 | !revision u32`, and its home is its task.
+/// A finished run in the list of runs, stored in its task's group.
+///
+/// The sort key is `namespace | 0 | verdict u8 | !end u64 | !due u64 | !number u32 | !revision u32`. Inverted numbers
+/// put the newest run first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunRow {
     pub outcome: Outcome,
@@ -90,14 +94,17 @@ impl AuxRow for RunRow {
 }
 
 impl RunRow {
-    /// The start of the order of one list. The rest of a row's position sorts the runs of all lists and groups, newest first.
+    /// The sort-key prefix of the list for one namespace and verdict. The rest of the key orders runs newest first, and
+    /// is comparable across lists and groups.
     pub fn prefix(namespace: &str, verdict: Verdict) -> Vec<u8> {
         [namespace.as_bytes(), &[0, verdict as u8]].concat()
     }
 
-    /// The position, without a prefix, that divides the runs that ended at or after `at_ms` from the older ones behind it.
+    /// A sort key, without the list's prefix, that lies after all runs that ended at or after `at_ms` and before all
+    /// older runs.
     pub fn boundary(at_ms: u64) -> Vec<u8> {
-        // Longer than the rest of any position.
+        // The padding is longer than the rest of any real key, so it sorts after all runs that ended exactly at
+        // `at_ms`.
         [&(!at_ms).to_be_bytes()[..], &[0xff; 33]].concat()
     }
 
@@ -111,15 +118,15 @@ impl RunRow {
         Self::key(order, summary.task.key())
     }
 
-    /// What the row counts towards the size of its list.
+    /// The number of bytes that this row and its key add to the size of the list.
     pub fn bytes(&self, key: &AuxKey) -> u64 {
         (key.order.len() + key.home.0.len() + self.encode().len()) as u64
     }
 }
 
-/// The outcomes of a namespace in one hour, by minute. Its order is `namespace | 0 | hour u64`.
+/// The outcome counts of a namespace for each minute of one hour. The sort key is `namespace | 0 | hour u64`.
 ///
-/// A row for each minute would make a week 10,080 rows in each group.
+/// A row covers an hour, because one row per minute would need 10,080 rows per week in each group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HourCounts {
     /// Hours since the Unix epoch.
@@ -155,14 +162,15 @@ impl HourCounts {
     }
 }
 
-/// What a namespace has of these rows in a group. Its order is `namespace | 0`. The leader reads it to see what must be removed.
+/// The space that a namespace's run lists and counts take in one group. The leader reads it to decide what to remove.
+/// The sort key is `namespace | 0`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunUsage {
-    /// In the order of [`Verdict::ALL`].
+    /// The size of each verdict's list, in the order of [`Verdict::ALL`].
     pub lists: [ListUsage; Verdict::ALL.len()],
-    /// The number of [`HourCounts`].
+    /// The number of [`HourCounts`] rows.
     pub hours: u64,
-    /// None of them is older.
+    /// A lower bound on the hour of the oldest [`HourCounts`] row.
     pub first_hour: u64,
 }
 
@@ -179,7 +187,7 @@ impl RunUsage {
         self.hours == 0 && self.lists.iter().all(|list| list.runs == 0)
     }
 
-    /// Counts a new row of counts.
+    /// Accounts for a new [`HourCounts`] row.
     pub fn add_hour(&mut self, hour: u64) {
         self.first_hour = if self.hours == 0 {
             hour
@@ -189,7 +197,7 @@ impl RunUsage {
         self.hours += 1;
     }
 
-    /// Counts a new run.
+    /// Adds a new run to the size of its list.
     pub fn add_run(&mut self, key: &AuxKey, row: &RunRow) {
         let (list, at_ms) = (&mut self.lists[row.outcome.verdict as usize], row.outcome.at_ms);
         list.oldest_ms = if list.runs == 0 {
@@ -208,12 +216,13 @@ impl RunUsage {
 pub struct ListUsage {
     pub runs: u64,
     pub bytes: u64,
-    /// No run of the list has ended earlier. Scans stop here, before the tombstones of the removed runs.
+    /// A lower bound on the end times of the listed runs. Scans stop here to avoid the tombstones of removed runs.
     pub oldest_ms: u64,
-    /// The earliest end of the runs that were added since the last removal. The leader's scan for the next one may have missed them.
+    /// The earliest end time among runs added since the last removal. The leader's scan for the next removal may have
+    /// missed these runs, so `oldest_ms` must not advance past them.
     pub oldest_added_ms: Option<u64>,
-    /// The number of removals so far.
+    /// The number of removal operations applied so far, which lets an outdated one be rejected.
     pub removals: u64,
-    /// The list lacks runs that ended before this instant; 0 if none was removed.
+    /// Runs that ended before this time may have been removed from the list. 0 if none was removed.
     pub truncated_ms: u64,
 }

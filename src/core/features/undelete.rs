@@ -21,14 +21,15 @@ const BULK_TAG: u128 = 0x6275_6c6b_646c;
 const UNTAGGED_BITS: u32 = 80;
 
 impl CheckedDelete {
-    /// Whether the id has had no write since the check.
+    /// Whether `state` is still the tombstone that was checked, meaning that the task's id has had no write since.
     pub(crate) fn holds_for(self, state: Option<&TaskState>) -> bool {
         self.last_delete == state.map(last_delete)
             && state.is_none_or(|state| state.life == Life::Deleted && state.revision == self.revision)
     }
 }
 
-/// Marks the request key of a bulk delete, so that an undo can tell it from a payment in the same second.
+/// Tags the request key of a bulk delete. An undo can then tell it from an application's own delete in the same second,
+/// such as cancelling the timeout of a paid order.
 pub fn bulk_delete_key(key: u128) -> u128 {
     (BULK_TAG << UNTAGGED_BITS) | (key & ((1 << UNTAGGED_BITS) - 1))
 }
@@ -45,7 +46,8 @@ fn last_delete(state: &TaskState) -> u128 {
     state.lifecycle.deletes_of(state.revision).last().unwrap_or(0)
 }
 
-/// Checks the stored state of an id. The error is the reason for leaving the id alone.
+/// Checks whether the deleted task in `state` may be undeleted as `query` asks. The error says why it must be left
+/// alone.
 pub fn check(
     query: &UndeleteQuery,
     definition: &Definition,
@@ -67,7 +69,7 @@ pub fn check(
     let is_selected = deleted_ms.is_some_and(|at_ms| window.contains(&at_ms))
         && (query.only_bulk != Some(true) || was_deleted_in_bulk(state));
     let cleared = cleared_state(state);
-    // The children of a finished task with `period` may still ask for its periods.
+    // Even a finished task with `period` is worth restoring, because child tasks may still depend on its periods.
     let has_periods = definition.period.is_some() && state.lifecycle.was_deleted(state.revision);
     let has_work = !cleared.runs.is_empty() || !cleared.failed.is_empty() || state.extract.stays_pending || has_periods;
     let is_deleted_again = !state.lifecycle.deletes_of(state.revision).skip(1).all(is_bulk);
@@ -86,10 +88,12 @@ pub fn check(
     }
 }
 
-/// Revisions start again once an id has expired, so an equal revision does not prove that the tombstone is the exported task's.
+/// Whether the tombstone evidently belongs to a different task than `definition`. Equal revisions prove nothing,
+/// because revisions restart once an id has expired.
 fn is_other_task(definition: &Definition, state: &TaskState, runs: &[Outcome]) -> bool {
     let mut units = definition.period.iter().zip(state.any_ledger());
-    // Only a run that has not begun remembers whether it was moved.
+    // Compare the due time only for a run without attempts, because only then does the state show whether a client
+    // moved it.
     let unmoved = runs
         .last()
         .filter(|run| run.fire.trigger == Trigger::Schedule && run.attempts == 0 && !state.is_touched);
@@ -102,7 +106,8 @@ pub(crate) fn is_cancelled_by_delete(outcome: &Outcome) -> bool {
     outcome.reason == Reason::Deleted && outcome.fire.trigger.period().is_none()
 }
 
-/// The state that the delete has cleared. For a plain timer, or a delete by an older release, the last outcomes are all there is.
+/// The state that the delete cleared. The tombstone of a plain timer, or one written by an older release, has no copy
+/// of it, so it is rebuilt from the last outcomes.
 pub(crate) fn cleared_state(tombstone: &TaskState) -> ClearedState {
     let mut cleared = tombstone.lifecycle.cleared().cloned().unwrap_or_else(|| {
         let last = tombstone

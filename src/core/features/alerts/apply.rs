@@ -1,4 +1,4 @@
-//! The effect of the operations on alerts: raises events here, and moves them towards a channel in `alert/relay.rs`.
+//! Applies alert operations. This file raises events, and `apply/relay.rs` moves them towards a channel.
 
 use std::sync::Arc;
 
@@ -74,14 +74,14 @@ impl<V: View> Batch<'_, V> {
         let has_ended_task =
             self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone;
         let find = |rule: &GroupRule, state: &TaskState, created_ms| {
-            // A rule that no longer matches still owes its recovery.
+            // A rule that no longer matches the task must still report the recovery from an earlier alert.
             let mut when = if rule.matches(key, state) {
                 rule.when
             } else {
                 Conditions::default()
             };
             if (has_ended_task && state.is_recurring()) || matches!(outcome.reason, Reason::Missed | Reason::Restored) {
-                // No further failure will come.
+                // No further failures will follow to reach the rule's threshold, so alert on this one.
                 when.failed_after = when.failed_after.map(|_| 1);
             }
             if is_repeat && state.alerted.by(rule.id).is_some() {
@@ -96,7 +96,7 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Tells the rules that have reported a run as not done that its work was done after all.
+    /// Raises a recovery event when a failed run turns out to have succeeded, for each rule that reported the failure.
     pub(crate) fn raise_late_success(
         &mut self,
         key: TaskKey,
@@ -105,7 +105,8 @@ impl<V: View> Batch<'_, V> {
         reason: Reason,
     ) -> Result<(), V::Error> {
         let find = |rule: &GroupRule, state: &TaskState, _| {
-            // A later success has ended what the task remembers of them.
+            // A later success may have cleared the record of which rules alerted, so also notify rules that report
+            // every failure.
             let tells_each =
                 rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
             let was_told = tells_each || state.alerted.by(rule.id).is_some();
@@ -130,7 +131,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Reports that a claimant has taken over the job of `silent`, which may have done its work.
+    /// Raises a failure event when a worker takes over a job that lost its heartbeat, because the work may be done
+    /// twice. `silent` describes the lost job.
     pub(crate) fn raise_takeover(&mut self, key: TaskKey, silent: &Outcome) -> Result<(), V::Error> {
         let find = |rule: &GroupRule, state: &TaskState, _| {
             let is_wanted = rule.when.failed_after.is_some() && rule.matches(key, state);
@@ -141,7 +143,8 @@ impl<V: View> Batch<'_, V> {
         self.raise(key, silent, Some(text), find).map(drop)
     }
 
-    /// Tells the rules that report failures that so many periods have waited too long for a parent.
+    /// Raises a failure event saying that `count` periods have waited too long for a parent task, for each matching
+    /// rule that reports failures.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
         let find = |rule: &GroupRule, state: &TaskState, _| {
@@ -155,7 +158,7 @@ impl<V: View> Batch<'_, V> {
             excerpt: text.to_owned(),
             ..event::describe(Finding::at_once(EventKind::Failed), at_ms, &task, state, None)
         };
-        // So that they hear of the recovery.
+        // Remember which rules alerted, so that they report the recovery later.
         state.alerted.edit(|marks| {
             for (rule, _) in &found {
                 marks.rules.entry(*rule).or_default();
@@ -167,7 +170,8 @@ impl<V: View> Batch<'_, V> {
         )
     }
 
-    /// Writes an event about a run for each finding. Without `text` it quotes the receiver.
+    /// Writes an event about `outcome` for each finding that `find` returns, and returns the rule and kind of each
+    /// event. The excerpt is `text`, or else the receiver's response.
     fn raise(
         &mut self,
         key: TaskKey,
@@ -225,7 +229,7 @@ impl<V: View> Batch<'_, V> {
         Ok(found.into_iter().map(|(rule, finding)| (rule, finding.kind)).collect())
     }
 
-    /// Raises one event for each rule that matches any of these tasks.
+    /// Raises one calendar expiry event for each rule that matches any of `tasks`.
     pub(crate) fn warn_of_expiry(
         &mut self,
         copy: &CalendarCopy,
@@ -233,7 +237,8 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
     ) -> Result<(), V::Error> {
         let mut rules = RuleSet::clone(&*self.alert_rules()?);
-        // `CalendarOp::Warn` is logged only for a calendar with `valid_until`, whose text is the same in every release.
+        // Replicas of different releases store the same text here: `CalendarOp::Warn` is logged only for a calendar
+        // with `valid_until`, whose warning has never changed.
         let warning = running_out_warning(parts_of(&copy.key).1, &copy.calendar.days, at_ms, Language::English);
         for key in tasks {
             self.touch(*key)?;
@@ -297,7 +302,7 @@ impl<V: View> Batch<'_, V> {
             let Some(state) = self.state_mut(key) else { break };
             let run = overdue.fire().map(|fire| open_run(key, state, fire));
             let event = event::describe(Finding::lasting(overdue, elapsed_ms), look.at_ms, &task, state, run);
-            // A client may have moved a due time that was marked.
+            // Drop the marks of runs that are no longer pending, for example because a client moved the due time.
             let is_current = |mark: &Lasting| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
             let marks = state.alerted.by(rule).into_iter().flatten().copied();
             let marks = marks.filter(is_current).chain([overdue]).collect();
@@ -308,7 +313,8 @@ impl<V: View> Batch<'_, V> {
         Ok(is_any)
     }
 
-    /// What `find` reports for each rule, with the task's definition. That is read only if there is something to report.
+    /// Calls `find` for each rule, and returns the task's definition with all results. Returns `None`, without reading
+    /// the definition, if no rule finds anything.
     #[expect(clippy::type_complexity, reason = "it is taken apart at once")]
     fn findings<F>(
         &self,
@@ -360,7 +366,7 @@ fn open_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
     }
 }
 
-/// Updates what the task remembers, after an outcome that has `raised` these events.
+/// Updates the task's record of which rules have alerted, after `outcome` has raised the events in `raised`.
 fn remember(key: TaskKey, state: &mut TaskState, outcome: &Outcome, rules: &RuleSet, raised: &[(RuleId, EventKind)]) {
     let is_success = outcome.verdict == Verdict::Delivered;
     let counts_time = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);

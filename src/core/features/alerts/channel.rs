@@ -1,4 +1,4 @@
-//! A channel: where the messages of alert rules go, and how fast.
+//! Alert channels: the destinations of alert messages, and their rate limits.
 
 use std::fmt;
 
@@ -13,22 +13,22 @@ pub use reply::ServiceReply;
 pub use text::{Rendered, render, text_bytes_max};
 pub use xcron_types::alerts::ChannelKind;
 
-/// A channel as the directory stores it. Frozen.
+/// An alert channel as stored in the directory. The encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
     pub kind: ChannelKind,
     /// The scheme, host and port of `url`, which are not secret.
     pub target: String,
     pub url: Secret,
-    /// The signing secret of a robot, or the password for a mail server.
+    /// The signing secret of a chat bot, or the password for a mail server.
     pub secret: Option<Secret>,
     /// The name of the secret that signs the requests of a webhook.
     pub sign_with: Option<String>,
-    /// Only for email.
+    /// The mail settings. `None` unless this is an email channel.
     pub mail: Option<Mail>,
 }
 
-/// The fields of an email channel. Frozen.
+/// The settings of an email channel. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mail {
     pub from: String,
@@ -37,7 +37,7 @@ pub struct Mail {
     pub security: Security,
 }
 
-/// How the connection to a mail server is encrypted. The ordinals are stored.
+/// How the connection to a mail server is encrypted. Variants are stored by position, so do not reorder them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Security {
     Implicit,
@@ -45,7 +45,7 @@ pub enum Security {
     Plain,
 }
 
-/// A value that no log shows. If it is encrypted, it begins with [`SEALED`](crate::task::SEALED).
+/// A secret string that `Debug` output hides. An encrypted value begins with [`SEALED`](crate::task::SEALED).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
 
@@ -55,10 +55,10 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// How many messages a service takes.
+/// The rate limit for messages to a channel's service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessagePace {
-    /// At most so many messages in any span of `per_ms`.
+    /// Maximum number of messages in any window of `per_ms` milliseconds.
     pub messages: u32,
     pub per_ms: u64,
     /// The shortest time between two messages.
@@ -68,27 +68,28 @@ pub struct MessagePace {
 /// Why a message was not sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotSent {
-    /// One short line without secrets or control characters.
+    /// The error as one short line, without secrets or control characters.
     pub cause: String,
-    /// The same message will fail again, until somebody changes the channel or its service.
+    /// Whether retrying the message will keep failing until somebody changes the channel or its service.
     pub is_permanent: bool,
-    /// How long the service wants no message, in milliseconds.
+    /// How long the service asked us to wait before sending any further message, in milliseconds.
     pub retry_after_ms: Option<u64>,
 }
 
 /// The start of the service's reply, on one line and without secrets, or why the message was not sent.
 pub type Sent = Result<String, NotSent>;
 
-/// Begins the reply for a mail that some of its recipients have not got.
+/// Prefix of the reply text for an email that the server refused for some of its recipients.
 pub const PARTLY_SENT: &str = "refused for";
 
-/// The cause of a failure without what the service has said, which follows the first colon.
+/// Strips the service's reply, which follows the first colon, from the cause of a failure.
 pub fn without_reply(cause: &str) -> &str {
     cause.split(": ").next().unwrap_or_default()
 }
 
 impl Channel {
-    /// The rate limit that its service documents. Webhooks and mail servers have none, and get that of Slack.
+    /// The documented rate limit of the channel's service. Webhooks and mail servers document none, so they use
+    /// Slack's.
     pub fn pace(&self) -> MessagePace {
         let (messages, gap_ms) = match self.kind {
             ChannelKind::Slack | ChannelKind::Webhook | ChannelKind::Email => (60, 1_000),
@@ -107,23 +108,24 @@ impl Channel {
         std::iter::once(&mut self.url).chain(&mut self.secret)
     }
 
-    /// Whether a secret is encrypted.
+    /// Whether any of the channel's secrets is in encrypted form.
     pub fn has_sealed(&self) -> bool {
         let mut secrets = std::iter::once(&self.url).chain(&self.secret);
         secrets.any(|secret| secret.0.starts_with(crate::task::SEALED))
     }
 }
 
-/// Begins the cause of a failure after which the service may have the message. The stored form has no other place for that.
+/// Prefix of a failure's cause when the message may have arrived anyway. A prefix is used because the stored format has
+/// no field for this.
 pub(crate) const UNCONFIRMED: &str = "not confirmed";
 
 impl NotSent {
-    /// The message has left, and no reply has confirmed or refused it.
+    /// A retryable failure for a message that was transmitted, but that no reply has confirmed or refused.
     pub fn unconfirmed(cause: impl std::fmt::Display) -> Self {
         Self::transient(format!("{UNCONFIRMED}: {cause}"))
     }
 
-    /// A failure that may pass by itself.
+    /// A temporary failure, after which a retry may succeed.
     pub fn transient(cause: impl Into<String>) -> Self {
         Self {
             cause: cause.into(),

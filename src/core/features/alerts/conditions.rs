@@ -1,6 +1,7 @@
-//! Decides what a rule reports of a task: at the outcome of a run, and as time passes.
+//! Evaluates an alert rule's conditions for a task, both when a run ends and in periodic checks.
 //!
-//! `created_ms` is the creation of the task. A caller may pass 0 first: if nothing is found then, it need not read the definition.
+//! The parameter `created_ms` is the task's creation time, which is stored in its definition. A caller may pass 0
+//! first, and needs to read the definition only if that finds something.
 
 use crate::features::alerts::message::EventKind;
 use crate::features::alerts::rule::Conditions;
@@ -11,11 +12,11 @@ use crate::task::{
 };
 use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
-/// Something that a rule reports.
+/// A condition of an alert rule that a task has met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub kind: EventKind,
-    /// See [`crate::features::alerts::message::AlertEvent::elapsed_ms`].
+    /// How long a time-based condition has lasted. See [`crate::features::alerts::message::AlertEvent::elapsed_ms`].
     pub elapsed_ms: Option<u64>,
 }
 
@@ -37,12 +38,12 @@ impl Finding {
     }
 }
 
-/// Whether no rule can care about this outcome. Nearly all are such, and the rules are not read for them.
+/// Whether `outcome` cannot trigger any alert rule. This is true for nearly all outcomes, and saves reading the rules.
 pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     let is_prompt = || timings(state, outcome, 0).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
     match outcome.verdict {
         _ if outcome.fire.trigger == Trigger::Result => true,
-        // A later due time opens its periods.
+        // With `period`, a skipped due time loses nothing, because a later due time opens its periods.
         Verdict::Skipped if state.ledger.is_some() => true,
         _ if !state.alerted.is_empty() => false,
         Verdict::Delivered => is_prompt(),
@@ -51,7 +52,8 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     }
 }
 
-/// What a rule reports at an outcome, in order. `reported` is [`crate::task::Alerted::by`] the rule.
+/// The findings of a rule for a new outcome, in order. `reported` is the result of [`crate::task::Alerted::by`] for
+/// that rule.
 pub fn at_outcome(
     when: &Conditions,
     reported: Option<&[Lasting]>,
@@ -60,7 +62,8 @@ pub fn at_outcome(
     created_ms: u64,
 ) -> Vec<Finding> {
     let marks = reported.unwrap_or_default();
-    // No sweep has seen these: they ended between two sweeps, or while no node could make one.
+    // Report late or slow runs that no periodic check saw, because they ended between two checks or while no node could
+    // check.
     let overdue = timings(state, outcome, created_ms).filter(|timing| is_news(when, marks, *timing));
     let mut found: Vec<Finding> = overdue.map(|(overdue, ms)| Finding::lasting(overdue, ms)).collect();
     let is_other_overdue = || (marks.iter().filter_map(|mark| mark.fire())).any(|fire| is_open(state, fire));
@@ -90,16 +93,18 @@ fn has_reported_work(state: &TaskState) -> bool {
         .is_some_and(|marks| owed.any(|fire| marks.has_reported(fire)))
 }
 
-/// The moment at which a leader looks at a task.
+/// The circumstances of a leader's check of a task for time-based alert conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Look {
-    /// In milliseconds since the Unix epoch.
+    /// The time of the check, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// A request of the task is in flight. The state shows that only for at-most-once tasks.
+    /// Whether a request of the task is in flight. The leader supplies this, because the stored state shows it only for
+    /// at-most-once tasks.
     pub is_sending: bool,
 }
 
-/// The lasting conditions that a rule has not reported yet, each with its duration in milliseconds.
+/// The time-based conditions that the task meets and the rule has not reported yet, each with its duration in
+/// milliseconds.
 pub fn overdue(
     when: &Conditions,
     reported: &[Lasting],
@@ -126,7 +131,8 @@ pub fn overdue(
     all.filter(|timing| is_news(when, reported, *timing)).collect()
 }
 
-/// The last success, or else the earliest instant since which the task is known to have had none. 0 if it never had one.
+/// The time of the task's last success. If that is no longer in the state, the earliest time since which the task is
+/// known to have had none. 0 if the task has never succeeded.
 pub fn no_success_since_ms(state: &TaskState) -> u64 {
     let success = runs(state).find(|run| run.verdict == Verdict::Delivered);
     let oldest = state.outcomes.first().filter(|_| state.pages.end > 0);
@@ -171,13 +177,13 @@ pub(crate) fn is_by_policy(outcome: &Outcome, definition: &Definition) -> bool {
     }
 }
 
-/// The outcomes in the state, newest first, without notifications.
+/// The task's recent outcomes, newest first, excluding calls to `on_result`.
 fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
     let outcomes = state.outcomes.iter().rev();
     outcomes.filter(|outcome| outcome.fire.trigger != Trigger::Result)
 }
 
-/// How late the run of an outcome was, and how long its last attempt or its job took.
+/// How late the run of `outcome` started, and how long its last attempt or job took, in milliseconds.
 fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
     let fire = outcome.fire;
     let (first_ms, last_ms) = match (outcome.verdict, outcome.reason) {
@@ -196,8 +202,8 @@ fn began_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
     Some(attempt.at_ms.saturating_sub(attempt.took_ms))
 }
 
-/// How late a run is that starts at `at_ms`. It cannot be late before the write that created, changed or resumed its task. `None` for
-/// a replay, whose due time is old on purpose.
+/// How late a run is if it starts at `at_ms`. Time before the write that created, changed or resumed the task does not
+/// count. `None` for a backfill or redrive, whose due time is deliberately in the past.
 fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<(Lasting, u64)> {
     let writes = state.answered.iter().map(|write| write.at_ms);
     let written_ms = writes
@@ -207,7 +213,7 @@ fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Op
     (!fire.trigger.is_aside()).then_some((Lasting::Late(fire), late_ms))
 }
 
-/// The runs without any attempt that no pause holds.
+/// The runs that have had no attempt yet, excluding those held by a pause.
 fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
     let queued = state
         .live
@@ -219,8 +225,10 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
     fires.filter(|fire| state.pause.is_none() || !fire.trigger.is_scheduled())
 }
 
-/// Whether a recurring task should have succeeded by now. A monthly task under a rule for one day is not overdue between its runs:
-/// unless a run has ended without success, it gets the whole limit from its due time.
+/// Whether a recurring task has gone longer than `limit_ms` without a success.
+///
+/// A monthly task must not trigger a one-day limit between its runs. So if the next run is due after the limit and no
+/// run has been unsuccessful, the limit counts from that due time.
 fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
     let mut since = runs(state).take_while(|run| run.verdict != Verdict::Delivered);
     let is_missed =
@@ -233,7 +241,8 @@ fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u
         .min();
     let end_ms = since_ms.saturating_add(limit_ms);
     let end_ms = match due_ms {
-        // With 0 the creation is not known yet, and may be within the limit of the due time.
+        // If `since_ms` is 0, the creation time has not been read yet and may be close to the due time, so do not
+        // extend the limit.
         Some(due_ms) if !has_missed && since_ms > 0 && due_ms > end_ms => due_ms.saturating_add(limit_ms),
         _ => end_ms,
     };

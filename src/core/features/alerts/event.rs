@@ -1,6 +1,7 @@
-//! Describes a finding for people: its task, its run, and what the receiver said.
+//! Builds alert events, which name the task and the run, and quote the receiver.
 //!
-//! Replicas store the result, so it must not depend on a library's version: URLs are cut as text.
+//! All replicas must store identical events, whatever their library versions. URLs are therefore split as text rather
+//! than parsed.
 
 use crate::features::alerts::conditions::Finding;
 use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
@@ -10,7 +11,7 @@ use xcron_types::limits::{ALERT_EXCERPT_BYTES_MAX, ALERT_TARGET_BYTES_MAX};
 /// Marks where a text was cut.
 const CUT: &str = "…";
 
-/// An event that stands for one run, without an excerpt.
+/// Builds the event for a finding, with a count of 1 and an empty excerpt.
 pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, run: Option<EventRun>) -> AlertEvent {
     AlertEvent {
         kind: finding.kind,
@@ -32,7 +33,8 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
     }
 }
 
-/// The start of a response or an error. Of a job, its message and the end of its output, where a command says why it failed.
+/// The text that an alert quotes from an attempt: the start of the response or error. For a job, the excerpt is its
+/// message and the end of its output, where a command says why it failed.
 pub fn excerpt(detail: &AttemptDetail) -> String {
     let Some(report) = detail.report.as_ref().filter(|report| !report.output.trim().is_empty()) else {
         return head(detail.summary().trim(), ALERT_EXCERPT_BYTES_MAX);
@@ -63,7 +65,7 @@ fn tail(text: &str, bytes_max: usize) -> String {
     .concat()
 }
 
-/// Scheme, host and port. The rest of a URL may hold a secret.
+/// Returns only the scheme, host and port of `url`, because the rest may contain a secret.
 pub(crate) fn target(url: &str) -> String {
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
     let authority = rest.trim_start_matches(['/', '\\']).split(['/', '\\', '?', '#']).next();

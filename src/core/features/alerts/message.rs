@@ -1,6 +1,7 @@
-//! What an alert says, before a channel renders it: a few events in full, and counts of all.
+//! The content of an alert before a channel renders it: a few sample events, and counts of all events.
 //!
-//! All types in here are stored: frozen. Task ids and excerpts are users' text, and a channel must escape them.
+//! These types are stored, so their encoding is frozen. Task ids and excerpts are user-supplied text, which a channel
+//! must escape.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::widened;
 use xcron_types::id::FireId;
 use xcron_types::limits::{ALERT_COUNTS_MAX, ALERT_SAMPLES_MAX};
 
-/// What has happened to a task. The ordinals are stored: append-only.
+/// The kind of an alert event. Variants are stored by position, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EventKind {
     Failed,
@@ -29,7 +30,7 @@ pub enum EventKind {
     Lost,
     /// A run or period is unfinished after its task's `overdue_after`.
     Overdue,
-    /// The daily reminder of periods that were reported before.
+    /// The daily reminder about overdue periods that were already reported.
     StillOverdue,
 }
 
@@ -38,7 +39,7 @@ impl EventKind {
         matches!(self, Self::Overdue | Self::StillOverdue)
     }
 
-    /// The name of its condition in a rule, if it has one.
+    /// The kind's name in the API, which matches the name of the rule condition where there is one.
     pub fn name(self) -> &'static str {
         match self {
             Self::Failed => "failed",
@@ -58,12 +59,12 @@ impl EventKind {
 /// The run that an event is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRun {
-    /// The `webhook-id` of its requests.
+    /// The `webhook-id` of the run's requests.
     pub id: FireId,
-    /// Its due time and trigger.
+    /// The run's due time and trigger.
     pub fire: FireKey,
     pub attempts: u16,
-    /// `None` while it has no outcome.
+    /// Why the run ended. `None` while the run has no outcome.
     pub reason: Option<Reason>,
 }
 
@@ -71,30 +72,31 @@ pub struct EventRun {
 #[serde(from = "StoredEvent", into = "StoredEvent")]
 pub struct AlertEvent {
     pub kind: EventKind,
-    /// When it happened, in milliseconds since the Unix epoch.
+    /// When the event happened, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// The id of the task, without its namespace.
     pub task: String,
-    /// The IANA name of the schedule's time zone. `None`: it has none, so times are shown in UTC.
+    /// The IANA name of the schedule's time zone. If `None`, times are shown in UTC.
     pub timezone: Option<String>,
     /// Scheme, host and port of the callback.
     pub target: String,
-    /// `None` for [`EventKind::NoSuccess`] and [`EventKind::CalendarExpires`].
+    /// The run that the event is about. `None` for [`EventKind::NoSuccess`] and [`EventKind::CalendarExpires`].
     pub run: Option<EventRun>,
-    /// How many runs it stands for. More than 1 for several skipped, missed or overdue runs of one task.
+    /// The number of runs that the event covers. More than 1 for several skipped, missed or overdue runs of one task.
     pub count: u64,
     pub consecutive_failures: u32,
     /// How late the run is, how long it has been running, or how long the task has had no success, in milliseconds.
     pub elapsed_ms: Option<u64>,
     /// The start of the response, the error, or a job's message and the end of its output. At most `ALERT_EXCERPT_BYTES_MAX`.
     pub excerpt: String,
-    /// The failures of the task that are open. Only a recovery counts them.
+    /// The number of open failures that the task still has. Set only in recovery events, and 0 in all others.
     pub open_failures: u16,
-    /// The task is recurring, or has long jobs. A digest names it before plain one-shots.
+    /// Whether the task is recurring or has long jobs. A digest lists such tasks before plain one-shot tasks.
     pub is_prominent: bool,
 }
 
-/// Release 0.2.0 has a `u32` for the widened number of failures.
+/// The stored form of [`AlertEvent`]. Release 0.2.0 stores `consecutive_failures` as a `u32`; the upper half of that
+/// field now holds `open_failures` and `is_prominent`.
 type StoredEvent = (
     EventKind,
     u64,
@@ -147,7 +149,7 @@ impl From<StoredEvent> for AlertEvent {
     }
 }
 
-/// What events are counted by.
+/// The number of events with one combination of kind, target and reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventCount {
     pub kind: EventKind,
@@ -157,12 +159,13 @@ pub struct EventCount {
     pub count: u64,
 }
 
-/// Any number of events, in bounded space.
+/// A summary of any number of alert events in bounded space: a few samples, and counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventDigest {
-    /// At most `ALERT_SAMPLES_MAX` events. Those of one task are in the order in which they happened.
+    /// Up to `ALERT_SAMPLES_MAX` events in full. The events of each task are in chronological order.
     pub samples: Vec<AlertEvent>,
-    /// The first `ALERT_COUNTS_MAX` combinations of kind, target and reason. They include the samples.
+    /// Event counts for the first `ALERT_COUNTS_MAX` combinations of kind, target and reason. The samples are counted
+    /// too.
     pub counts: Vec<EventCount>,
     /// The number of events of each kind. Always exact, even if `counts` is full.
     pub totals: BTreeMap<EventKind, u64>,
@@ -208,7 +211,7 @@ impl EventDigest {
         self.total_of(EventKind::Overdue) + self.total_of(EventKind::StillOverdue)
     }
 
-    /// Adds events that came after these.
+    /// Merges a digest of later events into this one.
     pub fn merge(&mut self, later: Self) {
         if self.is_empty() {
             *self = later;
@@ -241,8 +244,11 @@ impl EventDigest {
     }
 }
 
-/// The sample to drop. One that a later event of its task and kind repeats goes first, so that a task's latest event stays. Otherwise
-/// it is the newest of the most frequent kind, so that failures do not crowd out a recovery. Prominent tasks go last.
+/// Returns the index of the sample to drop from a full digest.
+///
+/// The first choice is a sample followed by another of the same task and kind, so that a task's latest event stays.
+/// Otherwise the newest sample of the most frequent kind is dropped, so that failures do not crowd out a recovery.
+/// Samples with `is_prominent` are dropped last.
 fn least_telling(samples: &[AlertEvent]) -> usize {
     let is_repeated = |index: &usize| {
         let (event, later) = (&samples[*index], &samples[index + 1..]);
@@ -263,21 +269,21 @@ fn least_telling(samples: &[AlertEvent]) -> usize {
     found.unwrap_or_default()
 }
 
-/// One message of a rule.
+/// One alert message of a rule, which summarises one or more events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertMessage {
-    /// The same in every attempt to send it, and for no other content. A receiver drops repeats by it.
+    /// A unique id that stays the same across retries, so that a receiver can drop duplicates.
     pub id: FireId,
     pub namespace: String,
     /// The name of the rule.
     pub rule: String,
-    /// When it was composed, in milliseconds since the Unix epoch.
+    /// When the message was composed, in milliseconds since the Unix epoch.
     pub created_ms: u64,
     pub events: EventDigest,
 }
 
 impl AlertMessage {
-    /// Whether it only tests a channel. It then has no events and no rule.
+    /// Whether this is a test message for a channel, which has no events and no rule.
     pub fn is_test(&self) -> bool {
         self.events.is_empty()
     }

@@ -1,7 +1,8 @@
-//! The rows in which events wait: an [`Outbox`] in the group of their task, then a [`Mailbox`] in the home of their namespace.
+//! The rows in which alert events wait: first an [`Outbox`] in the task's group, then a [`Mailbox`] in the namespace's
+//! home group.
 //!
-//! Each has a bounded size however many events it holds, and their number follows from the rules. All but [`Delivery`] are stored:
-//! frozen.
+//! Each row has a bounded size however many events it holds, and the number of rows depends only on the rules. All
+//! types except [`Delivery`] are stored, so their encoding is frozen.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,11 @@ use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::{ALERT_MESSAGES_KEPT, ALERT_SAMPLES_KEPT};
 
-/// Identifies an outbox.
+/// Identifies the outbox of one alert rule in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxId {
     pub rule: RuleId,
-    /// The home of the group that has raised the events.
+    /// The key that identifies the group which raised the events.
     pub source: TaskKey,
 }
 
@@ -28,7 +29,7 @@ impl OutboxId {
         Outbox::key(self.rule.0, self.source)
     }
 
-    /// The reverse of [`Self::row`].
+    /// Recovers the outbox's id from a row key made by [`Self::row`].
     pub fn of_row(row: &AuxKey) -> Option<Self> {
         Some(Self {
             rule: RuleId(*row.order.first_chunk()?),
@@ -37,25 +38,27 @@ impl OutboxId {
     }
 }
 
-/// Orders the batches of an outbox. A restore begins a new log, but under a higher generation.
+/// The sequence number of an outbox's batch. It increases even across a restore, which restarts the log index but
+/// raises the generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BatchNumber {
     pub generation: u64,
     pub log_index: u64,
 }
 
-/// Events that no longer change, so that they can be sent again.
+/// A numbered batch of events. A batch never changes, so it can safely be sent again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventBatch {
     pub number: BatchNumber,
     pub events: EventDigest,
 }
 
-/// The events of one rule that the home of its namespace has not acknowledged. An empty one has no row.
+/// A group's events for one rule that the namespace's home group has not acknowledged yet. An empty outbox is not
+/// stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbox {
     pub sealed: Option<EventBatch>,
-    /// The events after those.
+    /// The events raised since the last batch was sealed, which will form the next batch.
     pub open: EventDigest,
 }
 
@@ -63,7 +66,8 @@ impl AuxRow for Outbox {
     const KIND: AuxKind = AuxKind::AlertEvents;
 }
 
-/// The latest batch that a rule has collected from each group, by the group's first shard.
+/// The number of the latest batch that a rule has collected from each group, for detecting duplicates. Keyed by the
+/// group's first shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collected(pub BTreeMap<u16, BatchNumber>);
 
@@ -77,7 +81,7 @@ impl Collected {
     }
 }
 
-/// Identifies a mailbox.
+/// Identifies the mailbox of one alert rule for one channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailboxId {
     pub namespace: String,
@@ -86,7 +90,7 @@ pub struct MailboxId {
 }
 
 impl MailboxId {
-    /// What the rows of a namespace's mailboxes begin with. No name has a zero byte.
+    /// The key prefix of all mailbox rows of a namespace. A zero byte ends it, because no name contains one.
     pub fn prefix(namespace: &str) -> Vec<u8> {
         [namespace.as_bytes(), &[0]].concat()
     }
@@ -101,12 +105,12 @@ impl MailboxId {
         Mailbox::key(order.concat(), home_of(&self.namespace))
     }
 
-    /// The key of its channel in the directory.
+    /// The key under which the directory stores the mailbox's channel.
     pub fn channel_key(&self) -> String {
         format!("{}/{}", self.namespace, self.channel)
     }
 
-    /// Its rule, unless that was deleted or has lost the channel.
+    /// The mailbox's rule. `None` if the rule was deleted or no longer sends to this channel.
     pub fn rule_in<'r>(&self, rules: &'r RuleSet) -> Option<&'r GroupRule> {
         rules
             .get(self.rule)
@@ -114,19 +118,19 @@ impl MailboxId {
     }
 }
 
-/// What one rule has to say to one channel.
+/// The unsent events and the delivery state of one alert rule for one channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mailbox {
     pub id: MailboxId,
-    /// It does not change until it is sent.
+    /// The message being delivered. Its content stays the same across retries.
     pub message: Option<AlertMessage>,
     /// The events for the next message.
     pub pending: EventDigest,
-    /// The number of messages so far.
+    /// The number of messages composed so far.
     pub composed: u32,
-    /// When the latest one was sent, in milliseconds since the Unix epoch.
+    /// When the latest message was sent, in milliseconds since the Unix epoch.
     pub sent_ms: Option<u64>,
-    /// Why `message` is still here.
+    /// Why the latest message could not be delivered, if it could not.
     pub failure: Option<SendFailure>,
 }
 
@@ -146,7 +150,7 @@ impl Mailbox {
         }
     }
 
-    /// The number of events that the channel has not got yet.
+    /// The number of events not yet delivered to the channel.
     pub fn waiting(&self) -> u64 {
         let in_message = self.message.as_ref().map_or(0, |message| message.events.total());
         in_message.saturating_add(self.pending.total())
@@ -158,14 +162,14 @@ impl Mailbox {
 pub struct KeptMessage {
     pub channel: String,
     pub message: AlertMessage,
-    /// When it was sent, in milliseconds since the Unix epoch.
+    /// When the message was sent, in milliseconds since the Unix epoch. `None` if it was not sent.
     pub sent_ms: Option<u64>,
-    /// Why it was not.
+    /// The error, if sending failed for some or all recipients.
     pub failure: Option<String>,
 }
 
 impl KeptMessage {
-    /// The message that is in this mailbox.
+    /// Makes a shortened copy of the mailbox's current message. `None` if the mailbox has no message.
     pub fn of(mailbox: &Mailbox, sent_ms: Option<u64>) -> Option<Self> {
         let mut message = mailbox.message.clone()?;
         message.events.samples.truncate(ALERT_SAMPLES_KEPT);
@@ -204,22 +208,22 @@ pub struct SendFailure {
     /// When the first attempt failed.
     pub since_ms: u64,
     pub attempts: u32,
-    /// Why the latest one failed.
+    /// Why the latest attempt failed.
     pub cause: String,
-    /// When the next one is due.
+    /// When the next attempt is due.
     pub retry_ms: u64,
-    /// The service has asked for that pause, so it holds for the messages of other rules too.
+    /// Whether the service itself asked for the delay. If so, other rules' messages to this channel wait too.
     pub is_throttled: bool,
     /// A hash of the channel's settings. When they change, the next attempt is due at once.
     pub settings: u64,
 }
 
-/// How the messages of one rule get through to one channel. Sent between nodes: frozen.
+/// The delivery status of one rule's messages to one channel. Sent between nodes, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     pub rule: String,
     pub channel: String,
-    /// The number of events that the channel has not got yet.
+    /// The number of events not yet delivered to the channel.
     pub waiting: u64,
     /// When the latest message was sent, in milliseconds since the Unix epoch.
     pub sent_ms: Option<u64>,
@@ -227,7 +231,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// `None` if the mailbox is about to be removed.
+    /// The delivery status of `mailbox`. `None` if its rule was deleted or no longer uses the channel.
     pub fn of(mailbox: Mailbox, rules: &RuleSet) -> Option<Self> {
         Some(Self {
             rule: mailbox.id.rule_in(rules)?.name.clone(),
@@ -238,7 +242,7 @@ impl Delivery {
         })
     }
 
-    /// The line in the namespace's status while the channel fails.
+    /// Describes a failing channel for the namespace's status. `None` if the channel is not failing.
     pub fn problem(&self) -> Option<String> {
         let failure = self.failure.as_ref()?;
         let (

@@ -4,37 +4,38 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A rule as the directory stores it. Frozen.
+/// An alert rule as stored in the directory. The encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
-    /// A task must have all of them.
+    /// The rule matches only tasks that have all of these labels.
     pub labels: BTreeMap<String, String>,
-    /// Ids without their namespace, sorted. Unless it is empty, a task must be one of them.
+    /// If not empty, the rule matches only these tasks. The ids are sorted and have no namespace prefix.
     pub tasks: Vec<String>,
     /// Names of channels in the rule's namespace.
     pub channels: Vec<String>,
     pub when: Conditions,
     /// The shortest time between two messages.
     pub digest_ms: u64,
-    /// When the first rule of this name was made, in milliseconds since the Unix epoch. A change keeps it.
+    /// When the rule was created, in milliseconds since the Unix epoch. Editing the rule does not change this.
     pub created_ms: u64,
     /// The revision of the directory in which the rule was last changed. The directory sets it.
     pub revision: u64,
 }
 
-/// The events that a rule reports. Frozen.
+/// The conditions on which a rule alerts. Stored, so the encoding is frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub struct Conditions {
-    /// A failed run, from this number of consecutive failures on: at least 1.
+    /// Alert on a failed run once the task has this many consecutive failures (at least 1). `None` disables these
+    /// alerts.
     pub failed_after: Option<u32>,
     pub skipped: bool,
     pub late_ms: Option<u64>,
     pub running_longer_than_ms: Option<u64>,
     pub no_success_for_ms: Option<u64>,
-    /// A run that was skipped or cancelled although nobody asked for that.
+    /// Whether to alert on runs that were skipped or cancelled although nobody asked for that.
     pub lost: bool,
-    /// `None` unless the rule departs from the default, which is to report overdue work together with failures.
+    /// Whether to alert on overdue work. `None` is the default: alert on it if the rule alerts on failures.
     pub overdue: Option<bool>,
 }
 
@@ -44,7 +45,8 @@ impl Conditions {
     }
 }
 
-/// Release 0.2.0 has the `bool` of `skipped` for the flags.
+/// The stored form of [`Conditions`]. The `u8` holds bit flags, in the byte where release 0.2.0 stores the `bool`
+/// `skipped`.
 type Stored = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
 
 impl From<Conditions> for Stored {
@@ -77,7 +79,7 @@ impl From<Stored> for Conditions {
 }
 
 impl Rule {
-    /// Whether it watches the task of its namespace that has this id and these labels.
+    /// Whether the rule applies to the task with this id and these labels. The task must be in the rule's namespace.
     pub fn matches(&self, id: &str, labels: &[(String, String)]) -> bool {
         let has = |(name, value): (&String, &String)| labels.iter().any(|label| (&label.0, &label.1) == (name, value));
         let is_listed = || self.tasks.binary_search_by(|task| task.as_str().cmp(id)).is_ok();

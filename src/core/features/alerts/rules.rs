@@ -11,12 +11,12 @@ use crate::secondary_index;
 use crate::task::{Lasting, RuleId, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
-/// All rules of the cluster. Stored: frozen.
+/// A group's copy of all alert rules in the cluster. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSet {
-    /// The revision of the directory that had these rules.
+    /// The directory revision from which the rules were copied.
     pub version: u64,
-    /// Sorted by id.
+    /// The rules, sorted by id.
     pub rules: Vec<GroupRule>,
 }
 
@@ -24,7 +24,8 @@ impl AuxRow for RuleSet {
     const KIND: AuxKind = AuxKind::AlertRules;
 }
 
-/// A rule in a form that is matched against the state of a task. Stored: frozen.
+/// An alert rule with hashed labels and task ids, so that it can be matched against a task's state alone. Stored, so
+/// the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRule {
     pub id: RuleId,
@@ -32,7 +33,7 @@ pub struct GroupRule {
     pub name: String,
     /// The hashes of the labels that a task must have.
     labels: Vec<u64>,
-    /// Sorted. Unless it is empty, a task must be one of them.
+    /// If not empty, the rule matches only the tasks with these keys. Sorted.
     tasks: Vec<TaskKey>,
     pub channels: Vec<String>,
     pub when: Conditions,
@@ -50,7 +51,7 @@ impl RuleSet {
         }
     }
 
-    /// The key of the copy in the group with this home.
+    /// The key of the row that stores the rules in the group identified by `home`.
     pub fn row(home: TaskKey) -> AuxKey {
         Self::key([], home)
     }
@@ -64,7 +65,7 @@ impl RuleSet {
         self.rules.iter().filter(move |rule| rule.namespace == namespace)
     }
 
-    /// The shortest duration that any rule has for one condition.
+    /// The smallest threshold that any rule sets for the time-based `condition`. `None` if no rule uses the condition.
     pub fn shortest_ms(&self, condition: impl Fn(&Conditions) -> Option<u64>) -> Option<u64> {
         self.rules.iter().filter_map(|rule| condition(&rule.when)).min()
     }
@@ -101,7 +102,7 @@ impl GroupRule {
             && (self.tasks.is_empty() || self.tasks.binary_search(&key).is_ok())
     }
 
-    /// [`conditions::overdue`] for a task that it matches.
+    /// Evaluates [`conditions::overdue`] for this rule. Empty if the rule does not match the task.
     pub fn overdue(&self, key: TaskKey, state: &TaskState, look: Look, created_ms: u64) -> Vec<(Lasting, u64)> {
         if !self.matches(key, state) {
             return Vec::new();
@@ -111,7 +112,8 @@ impl GroupRule {
     }
 }
 
-/// The key whose group collects the events of a namespace's rules. They share it, so that one leader paces each channel.
+/// The key that selects a namespace's *home group*, which collects the events of all its rules. With a single group,
+/// one leader can enforce each channel's rate limit.
 pub fn home_of(namespace: &str) -> TaskKey {
     TaskKey::of(namespace.as_bytes())
 }

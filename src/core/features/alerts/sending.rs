@@ -1,6 +1,7 @@
-//! Decides when a message is composed, which one a channel gets next, and when a failed one is tried again.
+//! Decides when an alert message is composed, which message a channel gets next, and when a failed message is retried.
 //!
-//! Stored times may come from a clock that was far ahead. One that is further away than any wait counts as passed.
+//! Stored times may come from a clock that was far ahead. A deadline further in the future than the longest possible
+//! wait therefore counts as passed.
 
 use std::collections::VecDeque;
 
@@ -14,14 +15,15 @@ use xcron_types::limits::{
     CLOCK_STEP_MS_MAX,
 };
 
-/// Whether the pending events become a message now: the previous one was sent at least `digest_ms` ago.
+/// Whether to compose a message now: events are pending, no message is waiting, and the previous one was sent at least
+/// `digest_ms` ago.
 pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
     let end_ms = mailbox.sent_ms.map_or(0, |sent_ms| sent_ms.saturating_add(digest_ms));
     mailbox.message.is_none() && !mailbox.pending.is_empty() && has_passed(end_ms, digest_ms, now_ms)
 }
 
-/// Of the mailboxes of one channel, the one whose message has been due for the longest time. So a message that the service rejects
-/// does not block those of other rules.
+/// Picks the channel's mailbox whose message has been due the longest, so that a rejected message does not block other
+/// rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
     let settings = settings_of(channel);
     let backoff = |mailbox: &'m Mailbox| {
@@ -40,7 +42,8 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
     due.min_by_key(|(due_ms, _)| *due_ms).map(|(_, mailbox)| mailbox)
 }
 
-/// The failures of a message after one more. See also [`after_failure`].
+/// Builds a message's failure record after another failed attempt, including the time of the next retry. `before` is
+/// the previous record. See also [`after_failure`].
 pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, now_ms: u64) -> SendFailure {
     let attempts = before.map_or(0, |failure| failure.attempts);
     let backoff_ms = if error.is_permanent {
@@ -59,28 +62,32 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
     }
 }
 
-/// Ends the cause of a later failure of a message that the service may already have.
+/// Suffix of a failure's cause that records that an earlier attempt may have delivered the message.
 const ONCE_UNCONFIRMED: &str = " (an earlier attempt may have arrived)";
-/// The only repeat of such a message waits out a short outage.
+/// Delay before resending a message that may have arrived. Such a message is repeated only once, so the delay must
+/// outlast a short outage.
 const LAST_REPEAT_MS: u64 = 60_000;
 const GIVEN_UP: &str = "given up after two attempts that may have arrived";
 const FOLDED: &str = "counted in the next message";
 
-/// How a message ends that has not plainly been sent. Logs contain it: append-only.
+/// The ways in which a message leaves its mailbox other than by full delivery. Stored in the log, so add variants only
+/// at the end.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum MessageEnd {
-    /// Some recipients have not got it, so the channel shows as failing.
+    /// The message reached only some recipients, so the channel is shown as failing.
     Partly(SendFailure),
-    /// The service may have it twice.
+    /// The message is dropped after two unconfirmed attempts, both of which may have arrived.
     GivenUp(SendFailure),
-    /// It holds back later events. They take over its counts, but not its texts, which may be what the service rejects.
+    /// The failing message blocked later events, so its counts are merged into the next message. Its sample texts are
+    /// dropped, because they may be what the service rejects.
     Folded(SendFailure),
-    /// The failure that an ended message has left is no longer shown.
+    /// Clears the failure left by an earlier message, so that the channel is no longer shown as failing.
     Forgotten,
 }
 
-/// The failure to record for the message of this mailbox, and how the message ends if it is not to be tried again.
+/// Handles a failed attempt to send the mailbox's message. Returns the failure to record, and how the message ends, or
+/// `None` if it will be retried.
 pub fn after_failure(
     mailbox: &Mailbox,
     channel: &Channel,
@@ -95,7 +102,7 @@ pub fn after_failure(
                 .iter()
                 .any(|end| before.cause.starts_with(end))
     });
-    // The receiver of a webhook drops repeats by their id.
+    // Webhook messages can be repeated without limit, because the receiver drops duplicates by id.
     let was_unconfirmed = channel.kind != ChannelKind::Webhook
         && own.is_some_and(|own| own.cause.starts_with(UNCONFIRMED) || own.cause.ends_with(ONCE_UNCONFIRMED));
     let is_old = mailbox
@@ -120,7 +127,8 @@ pub fn after_failure(
     (failure, ending)
 }
 
-/// Whether the failure that an ended message has left says nothing of the channel any more.
+/// Whether the failure left by an ended message should be cleared, because it is old or the channel's settings have
+/// changed.
 pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> bool {
     mailbox.message.is_none()
         && mailbox.failure.as_ref().is_some_and(|failure| {
@@ -146,7 +154,8 @@ impl Pacer {
         self.0.len() < pace.messages as usize && self.0.back().is_none_or(|last_ms| now_ms >= last_ms + pace.gap_ms)
     }
 
-    /// Counts a request at its end: the service has counted it by then.
+    /// Records a request against the rate limit. Call it when the request ends, because the service has certainly
+    /// counted it by then.
     pub fn count(&mut self, now_ms: u64) {
         self.0.push_back(now_ms);
     }
@@ -172,7 +181,7 @@ mod tests {
         }
     }
 
-    /// A mailbox with a message of this time, and one more event.
+    /// A mailbox with a message composed at `created_ms`, and one pending event.
     fn mailbox(rule: u8, created_ms: u64) -> Mailbox {
         let id = MailboxId {
             namespace: "default".to_owned(),
@@ -197,7 +206,7 @@ mod tests {
         }
     }
 
-    /// The rule whose turn it is, after the older of two messages has failed at 100 ms.
+    /// The rule whose message is sent next, after the older of two messages has failed at 100 ms.
     fn next_after(error: NotSent, url: &str, now_ms: u64) -> Option<u8> {
         let mut mailboxes = [mailbox(1, 10), mailbox(2, 20)];
         mailboxes[0].failure = Some(failed(None, &channel("a"), error, 100));

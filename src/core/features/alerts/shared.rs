@@ -1,5 +1,5 @@
-//! The events of a namespace with several rules. Each is stored and forwarded once, with the list of the rules that report it. All types
-//! in here are stored: frozen.
+//! Alert events of a namespace with several rules. Each event is stored and forwarded once, with its *audience*: the
+//! list of rules that report it. These types are stored, so their encoding is frozen.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::features::alerts::rules::home_of;
 use crate::task::RuleId;
 use xcron_types::id::TaskKey;
 
-/// Events by the rules that report them, in the order in which each such audience had its latest event.
+/// Events grouped by the set of rules that report them. The set with the most recently added event comes last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addressed(pub Vec<(Vec<RuleId>, EventDigest)>);
 
@@ -37,7 +37,8 @@ impl Addressed {
     }
 }
 
-/// Like [`crate::features::alerts::rows::Outbox`]. Its key has the namespace, and the home of the group that has raised the events.
+/// Like [`crate::features::alerts::rows::Outbox`], but shared by all rules of a namespace. Keyed by the namespace and
+/// the group that raised the events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SharedOutbox {
@@ -49,10 +50,10 @@ impl AuxRow for SharedOutbox {
     const KIND: AuxKind = AuxKind::SharedEvents;
 }
 
-/// The batches of all groups wait here together, so that a mailbox is written once for all of them.
+/// Collects a namespace's event batches from all groups, so that each mailbox is written once for many batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventInbox {
-    /// The latest batch of each group, by the group's first shard.
+    /// The number of the latest batch from each group, for detecting duplicates. Keyed by the group's first shard.
     pub(crate) collected: BTreeMap<u16, BatchNumber>,
     pub events: Addressed,
 }
@@ -67,12 +68,12 @@ impl EventInbox {
     }
 }
 
-/// The steps from a [`SharedOutbox`] to the mailboxes. Each may be applied any number of times.
+/// The operations that move events from a [`SharedOutbox`] to the mailboxes. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SharedOp {
     Seal(AuxKey),
-    /// Only in the home of the namespace.
+    /// Adds a sealed batch to the namespace's inbox. Applied only in the namespace's home group.
     Collect {
         namespace: String,
         source: TaskKey,

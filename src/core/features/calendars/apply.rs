@@ -1,4 +1,4 @@
-//! The operations on calendars, and the terms of an operation on a task.
+//! Applies calendar operations, and task operations that come with a calendar precondition or an initial state.
 
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
@@ -23,7 +23,8 @@ impl<V: View> Batch<'_, V> {
                 for moved in self.unchanged(*seen)?.map_or(&[][..], |_| moves) {
                     self.move_due(*seen, moved)?;
                 }
-                // A write that has found its task behind the calendar is then decided again.
+                // This move may have been proposed in place of a client's write. `Reply::Changed` makes the leader
+                // decide that write again.
                 return Ok(Reply::Changed);
             }
             CalendarOp::Warn { seen, tasks, at_ms } | CalendarOp::WarnOfMissingYear { seen, tasks, at_ms } => {

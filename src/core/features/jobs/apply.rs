@@ -1,6 +1,7 @@
-//! The effect of the operations on long jobs, and of an attempt that is recorded after its job was accepted.
+//! Applies the operations on long jobs, and records attempts whose job was already accepted.
 //!
-//! An operation that no longer fits the state changes nothing, and its leader decides again ([`Reply::Changed`]).
+//! An operation that no longer matches the task's state changes nothing, and returns [`Reply::Changed`] so that the
+//! leader decides again.
 
 use crate::apply::fire::{cancel, conclude, end_task, finish_if_done, put_back, record_new_attempt, take};
 use crate::apply::write::{answered, is_done};
@@ -77,7 +78,7 @@ impl<V: View> Batch<'_, V> {
         self.attempted(settle, captured)
     }
 
-    /// `standing` is that of the attempt's job.
+    /// Records the result of an attempt whose job was already accepted. `standing` is that job's current state.
     pub(crate) fn settle_job(&mut self, settle: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
         let (touched, tally) = self.touch(settle.of.key)?;
@@ -89,7 +90,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = touched.after.as_mut().filter(|state| is_open(state, ticket)) else {
             return Ok(Reply::Changed);
         };
-        // A retry that is about to be sent must not start any more.
+        // If this heartbeat is the first sign that the job was accepted, stop any retry that is about to be sent.
         touched.is_cancelled |= begin(state, ticket, report.at_ms, tally) && state.claimed().is_none();
         let job = state.jobs.get_mut(ticket.fire);
         let Some(job) = job.filter(|job| takes_heartbeat(job, report.at_ms)) else {
@@ -199,8 +200,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Records an attempt whose job was accepted. Only a success other than 202 ends the job: whatever else the request has led to, the
-/// receiver has the job.
+/// Records an attempt whose job was already accepted. Only a successful status other than 202 ends the job. A failed
+/// request does not, because the receiver is known to have the job.
 fn settle_accepted(
     touched: &mut Touched,
     settle: &Settle,
@@ -245,13 +246,14 @@ fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
     state.live.iter_mut().find(|live| live.fire == fire)
 }
 
-/// The fire of a job that is still as its leader has found it.
+/// The live fire of an overdue job. `None` if the job has ended or its deadline has moved since the leader checked it.
 fn overdue<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
     live_mut(touched.after.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
 
-/// Accepts the job, unless that is done. If its fire is the next due time, the schedule advances. Returns whether it has accepted it.
+/// Records the ticket's job as running, and advances the schedule if the job is for the next due time. Returns false if
+/// the job was already accepted or its run is over.
 pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
@@ -271,7 +273,8 @@ pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally
         skipped,
         next_due_ms: ticket.next_due_ms,
     };
-    // The attempt may be recorded as failed, so its number must not decide.
+    // Pass the highest attempt number: this attempt may already be recorded as failed, and must not be rejected as a
+    // duplicate.
     let Some(taken) = take(state, &of, u16::MAX, at_ms, tally) else {
         return false;
     };
@@ -297,7 +300,8 @@ pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally
     true
 }
 
-/// Ends a running job: its fire gets its outcome, or waits for another attempt.
+/// Ends a running job and returns it. The run gets its outcome, or waits for another attempt if `retry_ms` is set.
+/// `None` if `fire` has no running job.
 fn end(
     touched: &mut Touched,
     fire: FireKey,
@@ -344,7 +348,8 @@ fn end(
         conclude(state, outcome, tally);
         finish_if_done(state, expire_ms);
     }
-    // The leader may have put the task aside until the job's deadline, or be about to send a retry.
+    // Make the dispatcher read the task again: it may be sleeping until the job's deadline, or be about to send a
+    // retry.
     touched.is_cancelled |= state.claimed().is_none();
     Some(job)
 }

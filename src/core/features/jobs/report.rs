@@ -1,4 +1,4 @@
-//! The effect of a report on claims and executions. `core/features/jobs/ruling.rs` decides it.
+//! Applies a job's report to the task's claims and executions, as classified by `core/features/jobs/ruling.rs`.
 
 use crate::apply::failures::{end_early, failure};
 use crate::apply::tracking::execution_of;
@@ -13,7 +13,8 @@ use crate::reason::Reason;
 use crate::task::Phase;
 use crate::task::tracking::Execution;
 
-/// A fence has the generation above so many bits. For decades it stays below 2^53, which every JSON reader holds exactly.
+/// Number of low bits of a fencing token that count claims; the leader's generation goes above them. Tokens stay below
+/// 2^53 for decades, so every JSON parser reads them exactly.
 const FENCE_BITS: u32 = 20;
 
 impl<V: View> Batch<'_, V> {
@@ -43,7 +44,7 @@ impl<V: View> Batch<'_, V> {
                     tracked.executions[place].status = status;
                     tracked.executions[place].is_in_doubt &= has_succeeded.is_none();
                 });
-                // What it holds may be about to start, or be put aside.
+                // Make the dispatcher read the task again, because the new status may block or unblock other runs.
                 touched.is_cancelled |= state.claimed().is_none();
             }
             Ruling::Current | Ruling::Claim | Ruling::Late(None) | Ruling::Refused => {}
@@ -103,7 +104,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Marks the run's outcome. If it waits for a rerun, it fails instead.
+    /// Marks the run as in doubt. A pending rerun becomes a failure, because the work may already be done.
     fn note_doubt(
         &mut self,
         RuledReport {

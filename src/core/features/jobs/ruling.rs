@@ -1,4 +1,5 @@
-//! Decides whose report counts: claims, the reports of executions that have outlasted their job, and jobs from before a restore.
+//! Decides whether a job's report counts. Handles competing claims by several workers, reports that arrive after a job
+//! has ended, and jobs started before a restore.
 
 use crate::features::jobs::{JobDefaults, JobStanding, JobWatch, decide_report, is_current, response, retention_ms};
 use crate::op::Skipped;
@@ -10,16 +11,17 @@ use crate::task::{AttemptKey, Life, StoredReport, TaskState, TaskView, Trigger};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
 
-/// What a leader does about a report.
+/// The leader's decision on a job's report: the operation to propose, if any, and the response.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ReportDecision {
     pub op: Option<RuledReport>,
-    /// It holds once the operation is applied. `None`: decide again then.
+    /// The response to send once `op` is applied. `None` means that the leader must decide again after applying `op`.
     pub response: Option<ClaimResponse>,
 }
 
-/// `kept` reads the late report that an attempt already has.
+/// Decides how to handle a job's report, taking into account which worker has claimed the job. `kept` reads the late
+/// report already stored for an attempt.
 pub fn decide_claimed<E>(
     view: &TaskView,
     (ticket, sender): (JobTicket, ReportSender),
@@ -32,7 +34,7 @@ pub fn decide_claimed<E>(
     let ruling = ruling(state, &ticket, sender, has_succeeded, at_ms);
     let mut job = match ruling {
         Ruling::Refused | Ruling::Adopted => None,
-        // The open job is another claimant's.
+        // The run's current job belongs to another worker, so this report must not change it.
         Ruling::Late(_) if is_open(JobStanding::of(state, &ticket)) => None,
         _ => decide_report(view, ticket, report.clone(), defaults, kept)?,
     };
@@ -52,7 +54,7 @@ pub fn decide_claimed<E>(
         Ruling::Current => (false, Some(ClaimResponse::new(plain, fence))),
         Ruling::Late(change) => {
             let is_changed = change.is_some_and(|(place, status)| state.tracking.executions[place].status != status);
-            // The task may have forgotten the job, and still have its failure.
+            // A late success must still resolve the run's open failure, even if the task no longer remembers the job.
             let resolves =
                 has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run());
             let goes_on = change.is_none_or(|(_, status)| matches!(status, ExecutionStatus::Resumed { .. }));
@@ -82,7 +84,8 @@ pub fn decide_claimed<E>(
     Ok(ReportDecision { op, response })
 }
 
-/// The operation that ends the holds whose time has come, if there are any.
+/// Returns the operation that stops resumed or stopping executions from blocking other runs once they have been silent
+/// for too long. `None` if no execution has reached that point.
 pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
     let mut holds = view
         .state
@@ -152,7 +155,7 @@ fn is_open(standing: JobStanding) -> bool {
     matches!(standing, JobStanding::Unaccepted | JobStanding::Running)
 }
 
-/// The execution for which this claimant has won a claim, with its place.
+/// The execution of this run that the sender has claimed, with its index in the task's `executions`.
 fn own<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<(usize, &'s Execution)> {
     let claimant = Some(sender.claimant?);
     state
@@ -163,7 +166,7 @@ fn own<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Op
         .find(|(_, known)| (known.run, known.claimant()) == (ticket.run(), claimant))
 }
 
-/// The status of an execution that still works after its job has ended.
+/// The new status of an execution that sends a heartbeat after its job has ended.
 fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms: u64) -> ExecutionStatus {
     let heartbeat = StoredReport {
         at_ms,
@@ -172,12 +175,12 @@ fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms
         message: String::new(),
         output: String::new(),
     };
-    // A receiver without claims may be doing the rerun too.
+    // A receiver that does not use claims may be working on the rerun too, so the old deadline must not stop it.
     let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == own.run);
     let is_wanted = !response(Some(state), ticket, &heartbeat).cancel
         && state.tracking.resolution(own.run).is_none()
         && (at_ms < own.deadline_ms || is_rerun);
-    // Heartbeats that follow this one shortly are not stored, and must count too.
+    // Heartbeats that closely follow this one are not stored, so extend the deadline enough to cover them.
     let counted_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
     let is_counted = own.holds_until_ms() > Some(at_ms.saturating_add(own.silence_ms));
     match own.status {
@@ -191,7 +194,8 @@ fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms
     }
 }
 
-/// Whether the restored task has never sent this run, and has room for it.
+/// Whether a restored task can take over a job that the old cluster started. The task must not have sent this run
+/// itself, and must have room for another run.
 fn can_adopt(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
     let is_unsent = matches!(
         standing,
@@ -211,13 +215,15 @@ fn can_adopt(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bo
         && state.live.len() < LIVE_FIRES_MAX + REPLAYS_MAX
 }
 
-/// The ticket as this state would have made it.
+/// Adjusts a ticket to the task's current state, so that a report URL from before a restore or a rerun still finds its
+/// job.
 fn placed(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: ReportSender) -> JobTicket {
     if sender.is_from_before_restore && ticket.revision > state.revision {
         ticket.revision = state.revision;
         ticket.edits = state.revision - state.tracking.id_revision(state.revision);
     }
-    // The backup is from before earlier due times. It cannot know what became of them.
+    // The backup's next due time is earlier than this run. The results of the due times in between are unknown, so
+    // count them as misfires.
     if sender.is_from_before_restore
         && ticket.fire.trigger == Trigger::Schedule
         && let Some(next_ms) = state.next_due_ms.filter(|next_ms| *next_ms < ticket.fire.due_ms)
@@ -232,7 +238,7 @@ fn placed(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: Re
             },
         );
     }
-    // An execution that has won its own rerun may still use its old URL.
+    // A worker that has claimed the rerun of its own job may still report to the earlier attempt's URL.
     let won = own(state, &ticket, sender).filter(|(_, own)| own.status == ExecutionStatus::Running);
     if let Some(live) = won.and_then(|(_, own)| state.live.iter().find(|live| live.fire == own.fire))
         && !is_open(JobStanding::of(state, &ticket))

@@ -1,24 +1,24 @@
-//! Finds the job that an attempt belongs to.
+//! Finds the long job that an attempt belongs to.
 //!
-//! All attempts of a fire up to the end of a job belong to that job, because a lost 202 makes a leader send the request again. With
-//! `rerun`, later attempts start another one.
+//! Several attempts can belong to one job, because the leader sends the request again if a 202 is lost. All attempts of
+//! a run up to the end of a job belong to that job. With `rerun`, later attempts start a new job.
 
 use crate::op::job::JobTicket;
 use crate::reason::Reason;
 use crate::task::{EndedJob, FireKey, Life, TaskState, Trigger};
 
-/// What has become of the job of an attempt.
+/// The state of the long job that an attempt belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobStanding {
-    /// Its fire is open, but neither a 202 nor a report is recorded.
+    /// The run is unfinished, but neither a 202 nor a report has been recorded.
     Unaccepted,
     Running,
     Ended {
-        /// The attempt whose detail has the job's reports.
+        /// The number of the attempt under which the job's reports are stored.
         attempt: u16,
         reason: Reason,
     },
-    /// The task knows nothing of it any more.
+    /// The task has no record of the job or its run.
     Unknown,
 }
 
@@ -28,7 +28,7 @@ impl JobStanding {
         if let Some(known) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
             return known;
         }
-        // Another leader may have skipped the due times before this fire in the meantime.
+        // Accept either due time, because another leader may have skipped the ones before this run in the meantime.
         let is_next = |due_ms| fire.trigger == Trigger::Schedule && [ticket.expected_ms, fire.due_ms].contains(&due_ms);
         let is_open = state.live.iter().any(|live| live.fire == fire) || state.next_due_ms.is_some_and(is_next);
         if is_open && state.life == Life::Pending && is_current(state, ticket.revision) {
@@ -42,17 +42,19 @@ impl JobStanding {
     }
 }
 
-/// Whether the fires of this revision go on: it is the present one, or an earlier one with the same schedule.
+/// Whether runs started under `revision` are still valid: it is the task's current revision, or an earlier one with the
+/// same schedule.
 pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
     (state.revision.saturating_sub(state.carried)..=state.revision).contains(&revision)
 }
 
-/// [`JobStanding::Running`] or [`JobStanding::Ended`], if the attempt belongs to a job that was accepted.
+/// The state of the job that this attempt belongs to: [`JobStanding::Running`] or [`JobStanding::Ended`]. `None` if the
+/// attempt belongs to no accepted job.
 pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<JobStanding> {
     if !state.is_running() && state.jobs.ended().is_empty() {
         return None;
     }
-    // A new schedule may have the same due time as an old one.
+    // Compare revisions too, because a new schedule may have the same due time as an old one.
     let goes_on = is_current(state, revision);
     let is_of_fire = |ended: &&EndedJob| ended.fire == fire && is_current(state, ended.revision) == goes_on;
     let mut ended = state.jobs.ended().iter().filter(is_of_fire);
@@ -61,7 +63,8 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
         (Some(ended), _) => ended,
         (None, Some(live)) => return live.is_running().then_some(JobStanding::Running),
         (None, None) => {
-            // If the run went on after its last accepted job, later attempts were never accepted, and its outcome tells their end.
+            // If the run had further attempts after its last job, those were never accepted and do not belong to that
+            // job.
             let is_final = |last: &&EndedJob| {
                 let mut outcomes = state.outcomes.iter();
                 !outcomes.any(|outcome| outcome.fire == fire && outcome.attempts > last.attempt)

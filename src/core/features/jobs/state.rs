@@ -1,4 +1,4 @@
-//! What the state of a task says about its long jobs.
+//! Methods of a task's state that query and end its long jobs.
 
 use crate::reason::Reason;
 use crate::task::{EndedJob, FireKey, LiveFire, LongJob, TaskState};
@@ -19,7 +19,8 @@ impl TaskState {
         self.jobs.ended().iter().any(|ended| ended.fire == fire)
     }
 
-    /// Ends the job of a fire, if it has one. `attempt` is the number of the fire's attempts.
+    /// Ends and returns the running job of `fire`, if there is one. `attempt` is the number of attempts made for that
+    /// run.
     pub(crate) fn end_job(&mut self, fire: FireKey, attempt: u16, reason: Reason) -> Option<LongJob> {
         let revision = self.revision;
         self.jobs.end(

@@ -1,6 +1,7 @@
-//! The effect of operations on the marks of overdue work, and on the counts of expired failures.
+//! Applies the operations that record reported overdue work, and that count the failures of expired tasks.
 //!
-//! Release 0.3.0 writes neither, so a resume or an expiry does that only once the group's log shows that all replicas are newer.
+//! Release 0.3.0 stores neither. A resume or an expiry therefore writes them only once the group's log shows that all
+//! replicas are newer.
 
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
@@ -12,7 +13,10 @@ use crate::task::overdue::OverdueMarks;
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    /// Does nothing if any of the tasks has been reported since the leader read it. The leader's next pass finds the others again.
+    /// Marks overdue work as reported, and queues its alert events.
+    ///
+    /// Returns false and changes nothing if any of the tasks was reported since the leader read it. The leader's next
+    /// scan finds the other tasks again.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
         for (key, marks) in &report.marks {
             let stored = self
@@ -31,7 +35,7 @@ impl<V: View> Batch<'_, V> {
             let resumed_ms = stored.resumed_ms;
             stored.clone_from(marks);
             (stored.version, stored.resumed_ms) = (marks.version.wrapping_add(1), resumed_ms);
-            // These rules now owe a recovery.
+            // Remember which rules alerted, so that they report the recovery later.
             if state.life == Life::Pending {
                 state.alerted.edit(|alerted| {
                     for rule in &marks.rules {
@@ -46,7 +50,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Resumes a task, and remembers when a pause with an end was over.
+    /// Resumes a task. If the pause had an end time, records when it ended, because the overdue deadline of held work
+    /// counts from then.
     pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
         let until_ms = self
             .touch(resume.key)?
@@ -87,7 +92,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Subtracts the failures that the leader has seen. Any that have expired since then stay open.
+    /// Resolves `seen` failures of expired tasks by subtracting them from the count. Failures added since the leader
+    /// read the count stay open.
     pub(crate) fn resolve_expired(&mut self, row: &AuxKey, seen: u64) -> Result<bool, V::Error> {
         let before: ExpiredFailures = self.row(row)?.unwrap_or_default();
         match before.count.saturating_sub(seen) {

@@ -12,7 +12,7 @@ use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 
 const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
-/// Replaces the default for a run in a backlog that is shrinking.
+/// The longer default for `overdue_after` that applies to a queued run while its flow's backlog is shrinking.
 const SHRINKING_BACKLOG_MS: u64 = 60 * 60_000;
 
 /// The facts outside a task that decide whether its work is overdue.
@@ -23,7 +23,8 @@ pub struct Surroundings {
     pub directory: Arc<Directory>,
     /// By how many runs each flow's backlog has grown in the last minutes. A backlog that is younger than that has no entry.
     pub backlog_growth: BTreeMap<Target, i64>,
-    /// A restore counts like an import: restored work gets its whole `overdue_after` again.
+    /// When the cluster was restored or its runs were put on hold, or 0. As after an import, `overdue_after` counts
+    /// from no earlier than this.
     restored_ms: u64,
 }
 
@@ -44,22 +45,24 @@ impl Surroundings {
     fn is_shrinking(&self, flow: Target, limits: Option<&FlowLimits>) -> bool {
         let pace = limits.map(|limits| limits.pace).unwrap_or_default();
         match self.backlog_growth.get(&flow) {
-            // A new leader has no measurement yet, and a failover must not cause alerts.
+            // A new leader has no measurement yet. Assume that a limited flow is draining, so that a failover causes no
+            // alerts.
             None => pace.rate.is_some() || pace.concurrency.is_some(),
-            // A slow rate may have given this node's groups no slot in that time.
+            // An unchanged backlog is normal under a slow rate limit, which may have given this node's groups no slot
+            // since the last measurement.
             Some(0) => pace.rate.is_some(),
             Some(growth) => *growth < 0,
         }
     }
 }
 
-/// The work that one task owes at one instant.
+/// A task's due but unfinished runs and periods at one moment, with their deadlines.
 pub struct Assessment<'a> {
-    /// `None` for a deleted task, whose ledger can still have unfinished periods.
+    /// The task's definition. `None` for a deleted task, whose ledger can still have unfinished periods.
     pub(super) task: Option<&'a Task>,
     pub(super) state: &'a TaskState,
     pub(super) around: &'a Surroundings,
-    /// Oldest first, each with the instant from which it is overdue.
+    /// The unfinished runs and periods, oldest first, each with the time at which it becomes overdue.
     pub(super) owed: Vec<(Owed, u64)>,
 }
 
@@ -120,7 +123,7 @@ impl<'a> Assessment<'a> {
         overdue.map(|(item, _)| item)
     }
 
-    /// The number of owed runs and periods, which is a measure of what this assessment has cost.
+    /// The number of unfinished runs and periods, overdue or not. Callers use it to measure the cost of the assessment.
     pub fn owed_count(&self) -> usize {
         self.owed.len()
     }
@@ -130,7 +133,8 @@ impl<'a> Assessment<'a> {
     }
 }
 
-/// The deadline of a task without `overdue_after`, which excuses deliberate waits and work that is making progress.
+/// When `item` becomes overdue if its task sets no `overdue_after`. Deliberate waits and recent progress extend this
+/// deadline.
 fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, is_shrinking: bool) -> u64 {
     let excused_ms = match item.cause {
         Cause::Parent { has_alerted: true, .. } => return since_ms,
@@ -189,7 +193,8 @@ fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
     live.chain(next.map(|fire| Owed::new(fire, state.start_ms(fire), cause)))
 }
 
-/// When a client asked for this backfill or redrive, whose due time is old on purpose.
+/// When a client requested this backfill or redrive. Used instead of the run's due time, which is deliberately in the
+/// past.
 fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
     let oldest_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
     match (live.phase, oldest_attempt) {

@@ -1,10 +1,12 @@
-//! The count that a failed task leaves behind when it expires, so that time alone never gives the all-clear.
+//! Counts the open failures of tasks that have expired, so that a namespace never looks healthy just because time has
+//! passed.
 
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKind, AuxRow};
 
-/// One row for each namespace and group, ordered by the namespace's name. Stored: frozen.
+/// The number of open failures whose tasks have expired. Each group has one row per namespace, ordered by name. Stored,
+/// so the encoding is frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ExpiredFailures {

@@ -9,7 +9,7 @@ use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::json::Timestamp;
 
 const PERIODS_NAMED: usize = 8;
-/// The tasks that are named for each namespace and kind of finding.
+/// Maximum number of tasks listed individually for each namespace and kind of finding.
 const TASKS_NAMED: usize = 20;
 
 impl Assessment<'_> {
@@ -56,7 +56,8 @@ impl Assessment<'_> {
         self.state.timer_key(&self.task?.definition)
     }
 
-    /// Names the items for a sentence that goes on with the cause of the oldest, such as `Period 2027-03-02`.
+    /// Names the items at the start of a message, such as `Period 2027-03-02`. The caller appends why the oldest item
+    /// is unfinished.
     pub(super) fn subject(&self, items: &[&Owed], count: u64) -> String {
         let labels = labels(items);
         let more = if count > labels.len() as u64 { ", …" } else { "" };
@@ -71,7 +72,8 @@ impl Assessment<'_> {
         }
     }
 
-    /// Describes `items` by the oldest one. `unlisted` is the number of further runs of which the task keeps only a count.
+    /// Builds one finding for `items`, with the details of the oldest. `unlisted` is the number of further runs of
+    /// which the task keeps only a count. `None` if `items` is empty.
     pub(super) fn finding(&self, kind: FindingKind, items: &[&Owed], unlisted: u64) -> Option<HealthFinding> {
         let (oldest, id) = (items.first()?, self.state.extract.id.as_ref()?);
         let (advice, count) = (oldest.advice(id, self.state), items.len() as u64 + unlisted);
@@ -110,7 +112,7 @@ pub struct WorkSummary(BTreeMap<(String, FindingKind), Bucket>);
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     named: Vec<HealthFinding>,
-    /// The runs and periods of all other tasks.
+    /// The number of affected runs and periods of tasks that are not in `named`.
     others: u64,
 }
 
@@ -120,7 +122,8 @@ impl WorkSummary {
         self.insert(finding, false);
     }
 
-    /// Like [`Self::add`] for a task that may be among those that are only counted so far.
+    /// Like [`Self::add`], for a task that may already be in the count of unlisted tasks. Avoids counting its runs
+    /// twice.
     pub fn add_sighting(&mut self, finding: HealthFinding) {
         self.insert(finding, true);
     }
@@ -157,7 +160,8 @@ impl WorkSummary {
             .sum()
     }
 
-    /// The findings of one namespace or of all, with one more for each count of unnamed tasks.
+    /// The findings of the namespace `only`, or of all namespaces. Tasks that are not listed individually get one
+    /// summary finding per namespace and kind.
     pub fn findings(&self, only: Option<&str>) -> Vec<HealthFinding> {
         let mut findings = Vec::new();
         for ((namespace, kind), Bucket { named, others }) in &self.0 {

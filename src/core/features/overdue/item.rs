@@ -1,10 +1,10 @@
-//! One run or period that is still owed, why it is unfinished, and the command that helps.
+//! One unfinished run or period, the reason why it is unfinished, and the command to suggest to the operator.
 
 use crate::reason::Reason;
 use crate::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, RunRef, TaskState};
 use xcron_types::id::{DEFAULT, TaskId};
 
-/// Instants are in milliseconds since the Unix epoch.
+/// A run or period that is due but unfinished. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Owed {
     pub(crate) fire: FireKey,
@@ -17,7 +17,7 @@ pub(crate) struct Owed {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Waits for its first response, or for its place behind other runs.
+    /// The run is waiting for its first response, or is queued behind other runs.
     Queued,
     Running,
     Retrying(Reason),
@@ -29,7 +29,8 @@ pub(crate) enum Cause {
     NotStarted,
     /// Waits for the period with this label, because of `in_order` or because its job is in doubt.
     EarlierPeriod(String),
-    /// `has_alerted` means that the wait has outlasted `needs.alert_after`, and was reported as a failure.
+    /// The period waits for the parent `task`. `has_alerted` means that the wait has outlasted `needs.alert_after`, and
+    /// was reported as a failure.
     Parent {
         task: String,
         has_alerted: bool,
@@ -51,7 +52,7 @@ impl Cause {
         }
     }
 
-    /// How the last attempt ended, if that is the cause.
+    /// How the last attempt ended, for a failed or retrying item. `None` for other causes.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) | Self::Redriving(Outcome { reason, .. }) => {
@@ -62,7 +63,7 @@ impl Cause {
     }
 }
 
-/// A [`Cause`] as people and programs are told it.
+/// The presentation of a [`Cause`]: its API name, an explanation and a suggested command.
 pub(super) struct Advice {
     /// The `cause` in the API.
     pub(super) name: &'static str,
@@ -84,7 +85,7 @@ impl Owed {
         self.fire.trigger.period().map(PeriodRun::label)
     }
 
-    /// The run whose `webhook-id` the item has.
+    /// The run from which this item's `webhook-id` is derived.
     pub(super) fn run(&self, state: &TaskState) -> RunRef {
         match &self.cause {
             Cause::Failed(outcome) | Cause::Redriving(outcome) => outcome.run(),
@@ -92,7 +93,8 @@ impl Owed {
         }
     }
 
-    /// People paste these commands, so none of them repeats work in doubt, or closes work that is not done.
+    /// Explains why the item is unfinished, and suggests a command. People paste these commands, so none may repeat
+    /// work that is in doubt, or resolve work that is not done.
     pub(super) fn advice(&self, id: &TaskId, state: &TaskState) -> Advice {
         let (namespace, label) = (id.namespace(), self.label());
         let on_task = |verb: &str| command(namespace, verb, id.id(), "");
@@ -161,14 +163,16 @@ impl Owed {
     }
 }
 
-/// A run that was cancelled after it was sent, or whose job has timed out, may still be at work.
+/// Whether the work of an unsuccessful run may have been done anyway: the run is in doubt, its job timed out, or it was
+/// cancelled after being sent.
 fn may_be_done(outcome: &Outcome) -> bool {
     outcome.is_in_doubt()
         || outcome.reason == Reason::JobTimeout
         || (outcome.reason == Reason::Cancelled && outcome.is_sent)
 }
 
-/// A line that is safe to paste into a shell. `name` is a user's text, and may be empty. `flags` begins with a space.
+/// Builds an `xcron` command line that is safe to paste into a shell. `name` is user-supplied and may be empty. `flags`
+/// must be empty or begin with a space.
 pub fn command(namespace: &str, verb: &str, name: &str, flags: &str) -> String {
     let flags = match namespace {
         DEFAULT => flags.to_owned(),

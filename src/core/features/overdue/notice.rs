@@ -15,7 +15,8 @@ use xcron_types::id::TaskKey;
 const REMINDER_MS: u64 = 24 * 60 * 60_000;
 
 impl Assessment<'_> {
-    /// Adds to `report` whatever the matching rules have not been told yet.
+    /// Adds to `report` the task's overdue work that matching rules have not reported yet, and any daily reminder that
+    /// is due.
     pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
         let (overdue, now_ms) = (self.overdue().collect::<Vec<_>>(), self.around.now_ms);
         let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
@@ -32,7 +33,8 @@ impl Assessment<'_> {
         let mut marks = old.clone();
         let is_known = |item: &Owed| old.has_reported(item.fire);
         if !self.owed.iter().any(|(item, _)| is_known(item)) {
-            // The first day counts from the alert of a failure, so a period that failed before the upgrade is mentioned at once.
+            // The first reminder is due one day after the failure alert, so a period that failed long before the
+            // upgrade gets one at once.
             let failed_ms = overdue
                 .iter()
                 .filter_map(|item| self.failure_alerted_ms(rules[0], item));
@@ -76,7 +78,7 @@ impl Assessment<'_> {
     /// The first instant after `after_ms` at which there may be something new to report. The test clock stops there.
     pub fn next_report_ms(&self, after_ms: u64) -> Option<u64> {
         let reminder_ms = self.state.overdue.as_ref().map(|marks| marks.reminded_ms + REMINDER_MS);
-        // A report that is being made at `after_ms` starts the next day.
+        // A report being made at `after_ms` is not stored yet, so also include the reminder one day after it.
         let reminders = reminder_ms
             .into_iter()
             .chain([after_ms + REMINDER_MS])
@@ -85,7 +87,7 @@ impl Assessment<'_> {
         deadlines.chain(reminders).filter(|at_ms| *at_ms > after_ms).min()
     }
 
-    /// When the rule has reported this period as a failure, if it has.
+    /// The time at which `rule` reported this item as a failure. `None` if it has not.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &Owed) -> Option<u64> {
         let after = rule.when.failed_after?;
         let alerted_ms = |outcome: &Outcome| {
@@ -121,7 +123,8 @@ impl Assessment<'_> {
     fn event(&self, kind: EventKind, items: &[&Owed]) -> Option<AlertEvent> {
         let (oldest, id, count) = (items.first()?, self.state.extract.id.as_ref()?, items.len() as u64);
         let (mut advice, definition) = (oldest.advice(id, self.state), self.task.map(|task| &task.definition));
-        // Chats would fetch a URL for a preview, so the renderer breaks URLs up. The list shows the flow's name intact.
+        // The renderer would break the URL in this command to prevent link previews. Suggest `flow list` instead, which
+        // shows the flow's name intact.
         if advice.command.contains("://") {
             advice.command = command(id.namespace(), "flow list", "", "");
         }

@@ -1,4 +1,5 @@
-//! Deadlines, reports and stored bytes. `tests/it/overdue.rs` has the same from a user's view.
+//! Tests of overdue deadlines, reports and stored bytes. `tests/it/overdue.rs` tests the feature from a user's point of
+//! view.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Moves a ledger on after any operation on its task: takes in the outcomes of runs, and starts the next period.
+//! Updates a ledger after each operation on its task: records the outcomes of runs, and starts the next period.
 
 use crate::apply::Tally;
 use crate::apply::fire::{cancel, finish_if_done};
@@ -10,7 +10,8 @@ use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskStat
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
 
-/// `first` is the first outcome of the operation. Returns the periods that it has closed.
+/// Records an operation's new outcomes in the ledger, starts the next period, and returns the periods that were closed.
+/// The new outcomes are `state.outcomes[first..]`.
 pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
     let Some(mut ledger) = state.ledger.take() else {
         return Vec::new();
@@ -33,7 +34,8 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
             closed.extend(close(&mut ledger, entry.run, at_ms));
         }
     }
-    // A restored cluster adopts jobs, and a report can put a failure in doubt.
+    // Entries can also change without a new outcome: a restored cluster adopts running jobs, and a job's report can put
+    // a failure in doubt.
     let running = state.jobs.running().iter().map(|job| (job.fire, Stage::Live(job.fire)));
     let doubted = state.failed.iter().filter(|failed| failed.has_reported_doubt);
     for (fire, stage) in running.chain(doubted.map(|failed| (failed.fire, Stage::Failed(*failed)))) {
@@ -73,7 +75,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
 
 fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
-    // A cancel ends the rest of a backfill too.
+    // Cancelling one run of a backfill also cancels the backfill's waiting periods.
     let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
     for entry in ends_backfill.then(|| ledger.entries.values_mut()).into_iter().flatten() {
         if matches!(entry.stage, Stage::Waiting(_)) && entry.run.by == StartedBy::Backfill {
@@ -81,7 +83,8 @@ fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -
         }
     }
     let Some(run) = run else {
-        // No later due time would open the periods of the schedule's last ones.
+        // The schedule's final due time was skipped, so no later one would open its periods. Add an extra due time for
+        // them.
         if matches!(outcome.reason, Reason::Paused | Reason::Asked)
             && state.next_due_ms.is_none()
             && state.life != Life::Deleted
@@ -105,7 +108,8 @@ fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -
     None
 }
 
-/// Closes a period, unless another round of it has begun.
+/// Marks the run's period as succeeded. Returns `None` and changes nothing if the period is already closed, or if the
+/// run belongs to a different round than the period's entry.
 pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
     if ledger.is_closed(run.index)
         || ledger
@@ -130,7 +134,7 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
     })
 }
 
-/// Closes a period without a run.
+/// Marks a period as resolved, which closes it without a successful run. Returns `None` if it was already closed.
 pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: u64) -> Option<ClosedPeriod> {
     let closed = close(ledger, ledger.latest_round(index), at_ms);
     ledger.set(index, Mark::Resolved);
@@ -140,7 +144,10 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
     })
 }
 
-/// A silent job may still be at work, until its timeout. A retry has another fire, and so ends its hold.
+/// Finds a period whose job has lost its heartbeat, and returns the period's index and the job's deadline.
+///
+/// The job may still be working, so other periods must wait until that deadline. Retrying the period gives it a new
+/// fire, which ends the wait.
 fn doubt(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
     let mut silent = state
         .tracking
@@ -153,7 +160,8 @@ fn doubt(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u
     })
 }
 
-/// Gives the oldest period that is ready a fire, unless another has its turn.
+/// Queues a run for the oldest period that is ready. Does nothing while another period is about to be sent, a job is
+/// running or in doubt, or the task has too many unfinished runs.
 fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     let is_paused = state.pause.is_some();
     let is_held = |run: PeriodRun| is_paused && run.by == StartedBy::Schedule;
@@ -181,7 +189,7 @@ fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     let Some(entry) = next.and_then(|index| ledger.entries.around(index).get_mut(&index)) else {
         return;
     };
-    // Waiting counts neither as lateness nor toward `max_age`.
+    // The run is due no earlier than now, so the time spent waiting counts neither as lateness nor toward `max_age`.
     let fire = entry.run.fire(entry.not_before_ms.max(at_ms), state.next_number());
     entry.stage = Stage::Live(fire);
     queue(state, fire, fire.due_ms);

@@ -1,4 +1,4 @@
-//! The effect of operations on a task's ledger.
+//! Applies logged operations to a task's period ledger.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -84,12 +84,14 @@ impl<V: View> Batch<'_, V> {
             self.raise_overdue(key, text, overdue.len() as u64, at_ms)?;
         }
         self.keep_closed(key, closed)?;
-        // A client's write that has found the ledger in need of a review is then decided again.
+        // These maintenance changes may have been proposed in place of a client's write. `Reply::Changed` makes the
+        // leader decide that write again, on the updated ledger.
         let is_review = matches!(op.change, Change::Doubt(_) | Change::Open(_, None) | Change::Review(_));
         Ok(if is_review { Reply::Changed } else { Reply::Done })
     }
 
-    /// Follows every operation that may concern the ledger. `first` is its first outcome.
+    /// Updates the task's ledger after `op`. Called after every operation that may affect the ledger. `first` is the
+    /// index of the first outcome that `op` added.
     pub(crate) fn advance_ledger(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
@@ -115,7 +117,8 @@ impl<V: View> Batch<'_, V> {
             own_ms
         };
         if let Some(ledger) = &mut state.ledger && let Some(upkeep) = &mut ledger.upkeep
-    // An edit that adds `period` waits for its first due time, as a new task does.
+    // A resume or a schedule change opens past periods at once. The exception is the edit that adds `period`, which
+    // waits for its first due time as a new task does.
     && (matches!(op, Op::Resume(_)) || (matches!(op, Op::ChangeSchedule(..)) && upkeep.revision != state.revision))
     && state.pause.is_none()
         {
@@ -124,7 +127,7 @@ impl<V: View> Batch<'_, V> {
         }
         let outcomes = state.outcomes.len();
         let closed = advance(state, first, at_ms, tally);
-        // A fire that is no longer wanted may be about to start.
+        // New outcomes mean that runs were cancelled. Notify the dispatcher, which may be about to send one of them.
         touched.is_cancelled |= state.outcomes.len() > outcomes;
         self.keep_closed(key, closed)
     }
@@ -170,7 +173,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Whether the due time that this change passes, if any, is still there.
+/// Whether the due time that `change` consumes is still pending and the task is not paused. Always true for a change
+/// that consumes no due time.
 fn has_tick(state: &TaskState, change: &Change) -> bool {
     let (Change::Open(_, Some(Tick { due_ms, advance })) | Change::OpenRanges(_, _, Some(Tick { due_ms, advance }))) =
         *change
@@ -185,7 +189,7 @@ fn pass(state: &mut TaskState, Tick { due_ms, advance }: Tick, has_opened: bool,
     let dues_past = state.dues_past + advance.map_or(0, |(count, _)| count);
     if let Some((_, next_due_ms)) = advance {
         state.next_due_ms = next_due_ms;
-        // As after any run: the calendar may have changed since this was decided.
+        // The calendar may have changed since the leader computed the next due time, so have that time checked again.
         state.calendar_ms = state.calendar_ms.min(due_ms.saturating_sub(1));
         state.forget_move();
     } else {
@@ -214,7 +218,7 @@ fn open(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms
     }
 }
 
-/// Returns the periods that the review has closed.
+/// Applies the changes of a leader's review to the ledger, and returns the periods that were closed.
 fn apply_review(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -228,13 +232,13 @@ fn apply_review(
     if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
         tell(state, oldest, review.in_doubt.len(), tally);
     }
-    // Each has an alert of its own, which names the period that has covered it.
+    // Each late workday gets its own alert, because the alert names the period that already covered that day.
     for missed in review.late_workdays.iter().filter_map(Entry::failure) {
         tell(state, missed, 1, tally);
     }
     open(ledger, state, &review.opened, at_ms, tally);
     let upkeep = ledger.upkeep.get_or_insert_default();
-    // The doubts after an import come next, and the task must not finish before them.
+    // An imported ledger keeps its review request, so that the task cannot finish before its periods are put in doubt.
     upkeep.review_ms.take_if(|_| !ledger.is_imported);
     upkeep.end.take_if(|_| review.has_ended);
     (upkeep.starts_passed, upkeep.plain_runs_ms) = (false, Vec::new());
@@ -245,7 +249,7 @@ fn apply_review(
         .collect()
 }
 
-/// One outcome, and so one alert, stands for all periods.
+/// Records a single outcome for `count` failed periods starting with `oldest`, so that they raise only one alert.
 fn tell(state: &mut TaskState, oldest: Outcome, count: usize, tally: &mut Tally) {
     conclude(
         state,
@@ -264,7 +268,7 @@ fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, ta
         .extract_if(.., |live| live.fire.trigger.period().is_some())
         .collect::<Vec<_>>()
     {
-        // Such a job may go on, and its success still counts.
+        // Treat the job as lost rather than cancelled: it may still be running, and a late success still counts.
         state.end_job(live.fire, live.attempts, Reason::HeartbeatLost);
     }
     for entry in ledger.entries.values_mut() {
@@ -296,14 +300,15 @@ impl TaskState {
     }
 }
 
-/// A count would repeat after a restore.
+/// Derives a non-zero round number for running a closed period again. The number is a hash, because a counter would
+/// repeat earlier values after a restore.
 pub(super) fn new_round(parts: [u64; 3]) -> u32 {
     u32::try_from(xxh3_64(parts.map(u64::to_be_bytes).as_flattened()) >> 32)
         .unwrap_or(0)
         .max(1)
 }
 
-/// Returns the text of an alert, if the wait has become overdue.
+/// Stores the status of a waiting period's parents. Returns the text of an alert if the wait has just become overdue.
 fn learn(entry: &mut Entry, parents: &Parents) -> Option<String> {
     let was_overdue = matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. }));
     entry.stage = Stage::Waiting(parents.clone());

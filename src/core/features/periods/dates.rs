@@ -1,4 +1,5 @@
-//! Which period a due time is for, and when a period begins and ends. Only leaders compute this: it needs time zones.
+//! Maps due times to periods, and periods to their start and end times. Only leaders compute these, because replicas
+//! must not depend on time zone data.
 
 use crate::features::periods::holidays::History;
 use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage};
@@ -9,7 +10,7 @@ use xcron_schedule::period::Unit;
 use xcron_schedule::{Calendar, Day, LocalClock, Timetable, steps};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
-/// Due times that are searched for the one that opens a period.
+/// Maximum number of due times to examine when searching for the one that opens a given period.
 const DUES_SEARCHED: usize = 64;
 
 pub struct Dates<'t> {
@@ -17,13 +18,14 @@ pub struct Dates<'t> {
     pub(super) timetable: Option<Timetable>,
     pub(super) clock: LocalClock,
     created_ms: u64,
-    /// Only for business days.
+    /// The task's calendar. `None` unless the periods are business days.
     calendar: Option<&'t Calendar>,
     end_at_ms: Option<u64>,
 }
 
 impl<'t> Dates<'t> {
-    /// `None` without `period`, or without the task's calendar.
+    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`, or its calendar is not
+    /// attached.
     pub fn of(task: &'t Task) -> Option<Self> {
         let (definition, rule) = (&task.definition, task.definition.period.as_deref()?);
         let calendar = definition
@@ -41,18 +43,18 @@ impl<'t> Dates<'t> {
         })
     }
 
-    /// False for a day off.
+    /// Whether `index` is a period under the current calendar. False only for a day off of a business-day task.
     pub(super) fn exists(&self, index: u32) -> bool {
         self.calendar
             .is_none_or(|calendar| calendar.days.has(Day(index.into())))
     }
 
-    /// Whether a period that was never opened must run. Only a calendar can excuse one.
+    /// Whether the unopened period `index` must be run. Always true unless the task's calendar makes it a day off.
     pub(crate) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
         self.history().is_none_or(|history| history.owes(ledger, index))
     }
 
-    /// `None` unless the periods are business days.
+    /// The task's calendar with its earlier versions. `None` unless the periods are business days.
     pub(super) fn history(&self) -> Option<History<'_>> {
         Some(History {
             calendar: self.calendar?,
@@ -61,7 +63,8 @@ impl<'t> Dates<'t> {
         })
     }
 
-    /// The first period that the task will never owe. `None` while the schedule goes on.
+    /// For a schedule that has ended, returns the first period that the task never has to run. `None` while the
+    /// schedule continues.
     pub(super) fn owed_before(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let table = self
             .timetable
@@ -77,7 +80,8 @@ impl<'t> Dates<'t> {
         let mut end = self
             .end_at_ms
             .map_or(u32::MAX, |end_ms| ledger.unit.index(self.clock.day(end_ms)));
-        // A schedule that runs out by itself, like a cron line for one year, owes the periods up to that of its last date.
+        // A schedule can also run out without `end_at`, like a cron expression for a single year. The task must then
+        // run every period up to the one that contains its last due date.
         if self.end_at_ms.is_none() || steps::quickly(|| endless.next_after(table.end_ms - 1)) == Some(None) {
             let behind = (ledger.next..ledger.next + 366).filter(|index| self.exists(*index));
             end = end.min(behind.take(self.rule.lag.into()).last().map_or(0, |last| last + 1));
@@ -85,7 +89,8 @@ impl<'t> Dates<'t> {
         Some(end.max(ledger.next))
     }
 
-    /// Once the schedule has ended: the unopened periods that lie before its end, but would have been due after it.
+    /// The unopened periods that the end of the schedule has cut off: they lie before the end, but their due times lie
+    /// after it. Empty until the schedule has ended.
     pub(super) fn cut_off(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> impl Iterator<Item = u32> {
         let end = self
             .owed_before(ledger, state)
@@ -94,12 +99,13 @@ impl<'t> Dates<'t> {
             .filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
     }
 
-    /// The period of a due time of the schedule.
+    /// The index of the period that the run due at `due_ms` processes, taking `period.offset` into account.
     pub(crate) fn own(&self, due_ms: u64) -> u32 {
         self.own_as_of(due_ms, u64::MAX)
     }
 
-    /// The periods that runs with these due times may have done, by today's calendar or by the one that was in force then.
+    /// The periods that runs due from `first_ms` to `last_ms` may have processed, under either the current calendar or
+    /// the version in force at the time.
     pub(super) fn reached_by(&self, (first_ms, last_ms): (u64, u64)) -> std::ops::RangeInclusive<u32> {
         self.own(first_ms).min(self.own_as_of(first_ms, first_ms))
             ..=self.own(last_ms).max(self.own_as_of(last_ms, last_ms))
@@ -118,7 +124,7 @@ impl<'t> Dates<'t> {
         }
     }
 
-    /// The period of the first due time after this instant.
+    /// The index of the period that the first due time after `at_ms` processes.
     pub(crate) fn first_after(&self, at_ms: u64) -> u32 {
         self.own(
             self.timetable
@@ -128,7 +134,8 @@ impl<'t> Dates<'t> {
         )
     }
 
-    /// The schedule's last due time up to this instant, which a client may have chosen.
+    /// The schedule's latest due time at or before `at_ms`. `at_ms` need not be on the schedule, since a client can
+    /// move a run.
     pub(super) fn last_due(&self, at_ms: u64) -> Option<u64> {
         let table = self.timetable.as_ref()?;
         if table.has(at_ms) {
@@ -138,7 +145,7 @@ impl<'t> Dates<'t> {
         }
     }
 
-    /// The same, unless it was before the ledger began.
+    /// Like [`Self::last_due`], but returns `None` if that due time is from before the ledger began.
     pub(super) fn last_owed(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
         let is_continued = ledger.next > ledger.first || ledger.reserved_ms != 0 || ledger.is_imported;
         self.last_due(at_ms)
@@ -151,7 +158,7 @@ impl<'t> Dates<'t> {
         ledger.next..due_ms.map_or(0, |due_ms| self.own(due_ms) + 1)
     }
 
-    /// The due time that opens this period if nothing is in the way.
+    /// The due time that would normally open period `index`. `None` if a bounded search of the schedule finds none.
     pub(super) fn due_of(&self, index: u32) -> Option<u64> {
         let table = self.timetable.as_ref()?;
         let from_ms = self.start_ms(self.rule.unit.first_day(index + u32::from(self.rule.lag)));
@@ -177,7 +184,7 @@ impl<'t> Dates<'t> {
         })
     }
 
-    /// The first round of a period that is opened at `due_ms`.
+    /// Builds the waiting entry for the first round of period `index`, opened at `due_ms`.
     pub(super) fn entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
         let is_period = |index: &u32| {
             if *index < ledger.first {
@@ -202,13 +209,15 @@ impl<'t> Dates<'t> {
         }
     }
 
-    /// The dates that were added to `workdays` behind the newest opened period.
+    /// The dates that were added to the calendar's `workdays` after the ledger had already moved past them, so that no
+    /// due time will open them.
     pub(super) fn overlooked(&self, ledger: &PeriodLedger) -> impl Iterator<Item = u32> {
         let behind = self.calendar.map_or(0..0, |_| ledger.first..ledger.next);
         behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
     }
 
-    /// What this due time of the schedule opens, starting no more than `most` periods.
+    /// Computes the periods that the due time `due_ms` opens. At most `most` of them get a run, and older ones are
+    /// marked as missed. Without a due time, the result has only the [overlooked](Self::overlooked) dates, as missed.
     pub(super) fn opened(&self, ledger: &PeriodLedger, due_ms: Option<u64>, most: usize) -> Opened {
         let mut opened = Opened {
             missed: self.overlooked(ledger).collect(),
@@ -222,7 +231,7 @@ impl<'t> Dates<'t> {
         let mut surplus = reached.clone().filter(is_new).count().saturating_sub(room);
         for index in reached {
             let mut entry = self.entry(ledger, index, due_ms);
-            // It begins where the previous one has ended, also if that was in another time zone.
+            // A period starts exactly where the previous one ended, even if the task's time zone has changed since.
             if end_ms != 0 {
                 entry.span_ms = (end_ms, entry.span_ms.1.max(end_ms));
             }
@@ -239,7 +248,8 @@ impl<'t> Dates<'t> {
     }
 }
 
-/// The period of a fire. For a test call or a preview, that of its due time.
+/// The ledger entry of the period that `fire` processes. A test call or a preview has no stored entry, so one is
+/// computed from its due time. `None` for a task without `period`.
 pub(crate) fn entry_of(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
     let (run, ledger) = (fire.trigger.period(), state.ledger.as_deref());
     let stored = run

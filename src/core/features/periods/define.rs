@@ -1,4 +1,4 @@
-//! Fits a ledger to a new definition or an import, and upgrades the ledgers of release 0.3.0.
+//! Adapts a period ledger to a new task definition or an import, and upgrades ledgers written by release 0.3.0.
 
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
@@ -13,7 +13,8 @@ use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LEDGER_KEPT_MS;
 
 impl<V: View> Batch<'_, V> {
-    /// Upgrades the task's ledger if every replica can read the result.
+    /// Converts the task's ledger from the format of release 0.3.0, provided that every replica can read the new
+    /// format.
     pub(crate) fn upgrade_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let ledger = self.touch(key)?.0.after.as_ref().and_then(TaskState::any_ledger);
         if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.keeps_ledgers()? {
@@ -29,7 +30,7 @@ impl<V: View> Batch<'_, V> {
         };
         let upkeep = ledger.upkeep.get_or_insert_default();
         upkeep.calendar = task.and_then(|task| calendar_of(&task.definition));
-        // A task that has ended before the upgrade raises no new alert.
+        // Do not record the end of a schedule that finished before the upgrade, because that would raise a new alert.
         upkeep.end = end.filter(|_| !state.is_schedule_over());
         if state.life == Life::Deleted {
             state.retired_ledger = Some(ledger);
@@ -45,7 +46,7 @@ impl<V: View> Batch<'_, V> {
             .is_some())
     }
 
-    /// Makes the ledger fit the definition that was just written.
+    /// Creates, continues or retires the task's ledger to match the definition that was just written.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(task) = self.definition(key)? else {
             return Ok(());
@@ -60,7 +61,7 @@ impl<V: View> Batch<'_, V> {
             if state.retired_ledger.is_some() && state.life == Life::Pending {
                 finish_if_done(state, at_ms + LEDGER_KEPT_MS);
             }
-            // Release 0.3.0 discards the ledger instead.
+            // A ledger that is not upgraded cannot be retired. Discard it, as release 0.3.0 does.
             return state.ledger.take().map_or(Ok(()), |old| self.drop_ledger(key, &old));
         };
         let (was_in_use, is_continued) = (state.ledger.is_some(), state.retired_ledger.is_some());
@@ -101,7 +102,8 @@ impl<V: View> Batch<'_, V> {
         of_other_unit.map_or(Ok(()), |old| self.drop_ledger(key, &old))
     }
 
-    /// Returns false if the task has begun to use a ledger of its own since this was decided.
+    /// Stores an imported ledger under `id`. Returns false if the id's own ledger is already used or has another unit,
+    /// which can happen after the leader has checked the import.
     pub(crate) fn import_ledger(
         &mut self,
         id: &TaskId,
@@ -146,7 +148,8 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
     (bounds.end_ms.unwrap_or(0), bounds.runs_max)
 }
 
-/// Gives an unused ledger the periods of another. It keeps what it knows about its task, and any doubt after a restore or an import.
+/// Replaces the periods of `unused` with those of `other`. `unused` keeps its task's settings, and any pending need to
+/// put periods in doubt after a restore or an import.
 fn fill(unused: &mut PeriodLedger, other: PeriodLedger) {
     let old = std::mem::replace(unused, other);
     let mut upkeep = old.upkeep.unwrap_or_default();

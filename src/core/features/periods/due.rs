@@ -1,4 +1,4 @@
-//! What a leader must write into a ledger before it sends anything for the task.
+//! Decides which ledger changes the leader must commit before it sends any request for a task with `period`.
 
 use crate::apply::View;
 use crate::auxiliary::AuxRow;
@@ -28,8 +28,10 @@ impl RestoredLedgers {
     }
 }
 
-/// The ledger changes that need no due time: the doubts after a restore or an import, new business days, the end of a hold,
-/// and the changes that `review.rs` computes.
+/// Returns the operation for pending ledger maintenance that needs no due time, or `None` if the ledger is up to date.
+///
+/// Maintenance puts periods in doubt after a restore or an import, records newly added business days, ends the wait for
+/// a silent job, and makes the changes that `review.rs` computes.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
     let change = if ledger.is_imported || ledger.epoch < restored.epoch {
@@ -41,7 +43,7 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
             0
         });
         let due_ms = dates.last_owed(ledger, until_ms.max(ledger.ahead_ms));
-        // Periods that a later `first` skips must not be put in doubt.
+        // Apply a raised `period.first` beforehand, because the periods that it skips must not be put in doubt.
         let first = of_continuation(&dates, &mut ledger.clone(), now_ms);
         if first == Review::default() {
             Change::Doubt(dates.opened(ledger, due_ms, usize::MAX))
@@ -66,7 +68,8 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
     ))
 }
 
-/// [`review`], or else the opening of the periods of the due times that have come.
+/// Returns the next ledger operation to propose: pending maintenance from [`review`], or else one that opens the
+/// periods whose due times have come. `None` if there is nothing to do.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     if let first @ Some(_) = review(task, state, restored, now_ms) {
         return first;
@@ -97,7 +100,8 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
         let passed = table.missed(last_ms, (now_ms - state.delay_ms).max(last_ms));
         let opened = dates.opened(ledger, dates.last_due(passed.latest_ms), most);
         let next_ms = table.following(passed.latest_ms, state.begun + u64::from(!opened.entries.is_empty()));
-        // The first run is as late as its due time was.
+        // Stamp the operation with the due time rather than the current time, so that a late first run is reported as
+        // late.
         let start_ms = state.delay_ms + if passed.skipped == 0 { due_ms } else { passed.latest_ms };
         (
             opened,
@@ -115,7 +119,10 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     Some(op(task, ledger, Stamp { request: 0, at_ms }, change))
 }
 
-/// Records the periods whose due times have passed without opening them. A retired ledger has no schedule from which to derive them.
+/// Returns the operation to commit before the ledger is retired, if one is needed.
+///
+/// The operation records periods whose due times passed without opening them, because a retired ledger has no schedule
+/// from which to derive them.
 pub(crate) fn before_retiring(
     task: &Task,
     state: &TaskState,
@@ -127,7 +134,7 @@ pub(crate) fn before_retiring(
             state.ledger.as_deref().filter(|_| !state.is_schedule_over())?,
             Dates::of(task)?,
         );
-        // Without a pause to hold them they would start, so they are marked as missed.
+        // Unless the task is paused, opened periods would start running, so mark them as missed instead.
         let most = state.pause.as_ref().map_or(0, |_| dates.rule.catch_up.into());
         let opened = dates.opened(ledger, dates.last_owed(ledger, at_ms), most);
         opened
@@ -136,14 +143,16 @@ pub(crate) fn before_retiring(
     })
 }
 
-/// When the schedule made the period of this fire due. The fire's own time is later if the period has waited for its turn.
+/// The time at which the period of `fire` came due. The fire's own due time is later if the period had to wait. `None`
+/// unless the schedule started this period.
 pub fn scheduled_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
     let run = fire.trigger.period().filter(|_| fire.trigger.is_scheduled())?;
     let entry = state.ledger.as_ref()?.entries.at(run.index)?;
     Some(entry.due_ms.max(entry.not_before_ms))
 }
 
-/// Whether [`open_due`] may have to open so many periods that other work must not wait behind it.
+/// Whether the ledger is so far behind that [`open_due`] may be slow, and so must not run where it would block other
+/// work.
 pub fn is_far_behind(state: &TaskState, now_ms: u64) -> bool {
     const QUICK_PERIODS_MAX: u32 = 64;
     state

@@ -1,4 +1,4 @@
-//! Says what a write means for the periods of its task, from the task as the write has left it.
+//! Describes for the client how a write affects a task's periods, based on the task's state after the write.
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{Mark, PeriodLedger, Stage};
@@ -10,7 +10,9 @@ use xcron_types::json::Timestamp;
 use xcron_types::ledgers::{LedgerEffect, LedgerPreview};
 use xcron_types::limits::SCHEDULE_STEPS_MAX;
 
-/// The task must have its calendar attached. `is_changed` is false if the write has left the task as it was.
+/// Lists the periods that will run, be missed or be skipped after a write, with explanatory notes.
+///
+/// The task must have its calendar attached. `is_changed` is false if the write left the task unchanged.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
     let (mut preview, mut effect, id) = (LedgerPreview::default(), LedgerEffect::default(), task.id.id());
     let Some(ledger) = &mut state.any_ledger().cloned() else {
@@ -18,7 +20,7 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     };
     let (unit, notes) = (ledger.unit, &mut preview.notes);
     let label = |index| unit.label(index);
-    // Present if this write has begun, continued or retired the ledger.
+    // `Some` only if this very write created, continued or retired the ledger.
     let moved = ledger
         .upkeep
         .clone()
@@ -39,7 +41,7 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
             Stage::Failed(_) => false,
         });
         let passed = dates.last_due(now_ms).map(|due_ms| dates.own(due_ms));
-        // After an import, what has come due is in doubt and does not run.
+        // After an import, periods that have come due are put in doubt instead of being run.
         for entry in waiting.chain(&opened.entries).filter(|_| !ledger.is_imported) {
             let is_backlog = Some(entry.run.index) <= passed;
             has_backlog |= is_backlog || (entry.span_ms.1 <= now_ms && opened.entries.len() > 1);
@@ -76,7 +78,8 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     preview
 }
 
-/// A sentence for each list of `effect`. Without a backlog, only the next due time's own period runs, which needs no note.
+/// Returns one note for each non-empty list of periods in `effect`. `would_run` gets a note only if `has_backlog`,
+/// because otherwise just the usual next period runs.
 fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String> {
     let resolve =
         format!("Unfinished periods that are left behind, until 'xcron task resolve {id} --period LABEL' closes them");
@@ -96,7 +99,7 @@ fn list_notes(effect: &LedgerEffect, id: &str, has_backlog: bool) -> Vec<String>
         .collect()
 }
 
-/// The note for a `first` that the ledger contradicts.
+/// Returns a note if `period.first` has no effect because the ledger already began with a different period.
 fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
     let first = dates.rule.first?;
     let is_owed =
@@ -116,7 +119,7 @@ fn first_conflict(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<
     ))
 }
 
-/// Adds the last period of a schedule that ends to `effect`, and returns the note about it.
+/// If the schedule has an end, records its last period in `effect`, and returns a note on how to include one more.
 fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect: &mut LedgerEffect) -> Option<String> {
     let bounds = &task.definition.bounds;
     // Without `end_at`, a cron line with a year can still run out.

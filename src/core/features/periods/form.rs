@@ -1,4 +1,4 @@
-//! Checks and shows `period`, `needs` and an exported ledger.
+//! Validates `period`, `needs` and exported ledgers, and converts them between their API and stored forms.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use xcron_types::periods::{ExportedLedger, Needs, PeriodFields, PeriodPolicy, Pe
 const CATCH_UP: u16 = 31;
 const LAG_MAX: u8 = 31;
 const ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
-/// A century of days.
+/// Maximum number of periods in an imported ledger: a century of days.
 const EXPORTED_MAX: usize = 36_600;
 
 pub(crate) fn read(
@@ -92,7 +92,7 @@ pub(crate) fn read(
     })))
 }
 
-/// Sorted, and each once.
+/// Validates the ids in `needs.tasks`, and returns them sorted and without duplicates.
 pub fn parents(ids: Vec<String>) -> Result<Vec<String>, Invalid> {
     if !(1..=PARENTS_MAX).contains(&ids.len()) {
         return Err(must_be("needs.tasks", format!("a list of 1 to {PARENTS_MAX} task ids")));
@@ -109,7 +109,7 @@ fn index(unit: Unit, field: &str, label: &str) -> Result<u32, Invalid> {
     unit.parse(label).map_err(|why| malformed(format!("`{field}` {why}")))
 }
 
-/// Without the defaults.
+/// Converts the task's `period` and `needs` to their API form, omitting default values.
 pub fn period_fields(definition: &Definition) -> PeriodFields {
     let Some(rule) = &definition.period else {
         return PeriodFields::default();
@@ -137,13 +137,15 @@ pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<Exported
     Some(ledger)
 }
 
-/// The directory's key of the calendar that [`show_retired`] needs for this task.
+/// The key under which the directory stores the calendar to pass to [`show_retired`]. `None` if the ledger uses no
+/// calendar.
 pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
     let (name, _) = state.any_ledger()?.upkeep.as_ref()?.calendar.as_ref()?;
     Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
 }
 
-/// The task's ledger, if the task is deleted or has lost its `period`.
+/// Converts a retired ledger to its API form. `None` unless the task has a ledger and was deleted or has lost its
+/// `period`.
 pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
     let ledger = state
         .any_ledger()
@@ -158,7 +160,7 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
         created_ms: 0,
     });
     let mut content = LedgerContent::new(PeriodUnit::ALL[ledger.unit as usize].1, exported(ledger, history));
-    // A run that has no outcome yet may do its work too.
+    // Include unfinished runs that have had an attempt, because they may also have done a period's work.
     let open = state
         .live
         .iter()
@@ -178,7 +180,7 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
     ))
 }
 
-/// Checks a ledger that is imported without a definition.
+/// Validates a ledger that is imported without a task definition, and converts it to its stored form.
 pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
     let mut ledger = imported(Unit::ALL[given.unit as usize], &given.ledger, now_ms)?;
     for series in &given.ledger.ran_without_period {
@@ -228,7 +230,7 @@ fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Perio
         given.end.map_or(0, Timestamp::as_millis),
         true,
     );
-    // A year at most, which bounds the periods that it puts in doubt.
+    // Limit the due time of an early run to one year ahead, which bounds the number of periods put in doubt.
     ledger.ahead_ms = given
         .touched
         .filter(|[at, _]| at.as_millis() <= now_ms)

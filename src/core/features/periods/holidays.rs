@@ -24,7 +24,8 @@ impl History<'_> {
     /// Whether a date that was never opened must run.
     pub(super) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
         let (today, day) = (&self.calendar.days, Day(index.into()));
-        // A new ledger judges its past by the calendar at its creation. A re-created task continues an older ledger.
+        // A new ledger judges past dates by the calendar as it was when the task was created. A re-created task
+        // continues an older ledger, so earlier calendar versions still count.
         let began_ms = if ledger.reserved_ms == 0 {
             self.created_ms + 1
         } else {

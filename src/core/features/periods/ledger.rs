@@ -1,4 +1,6 @@
-//! Which periods of a task are done. All types in here are stored: frozen. Instants are in milliseconds since the Unix epoch.
+//! The ledger, which records the state of each period of a task. `features/periods.rs` describes the states.
+//!
+//! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,7 +19,8 @@ mod ranges;
 
 pub(crate) use ranges::{Entries, Ranges};
 
-/// Closed periods keep their details in a ring of so many rows: 400 business days, with their days off.
+/// Number of rows in the ring buffer that keeps the details of a task's closed periods. Enough for 400 business days
+/// and the days off between them.
 pub(crate) const DETAIL_ROWS: u32 = 640;
 const PLAIN_SERIES_MAX: usize = 64;
 const LONGEST_DAY_MS: u64 = 25 * 3_600_000;
@@ -25,59 +28,68 @@ const LONGEST_DAY_MS: u64 = 25 * 3_600_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeriodLedger {
     pub(crate) unit: Unit,
-    /// Earlier periods count as closed.
+    /// Index of the ledger's first period. All earlier periods count as closed.
     pub(crate) first: u32,
-    /// The first period that no due time has reached, and the end of the one before it; 0 if that is not known.
+    /// Index of the first period that no due time has reached yet. `end_ms` is the end time of the period before it, or
+    /// 0 if unknown.
     pub(crate) next: u32,
     pub(crate) end_ms: u64,
     /// A [`Mark`] of two bits for each period from `first` on.
     marks: Vec<u8>,
-    /// The periods that are waiting, running or failed, by their numbers.
+    /// The periods that are waiting, running or failed, keyed by period index.
     pub(crate) entries: Entries,
     /// When periods were last marked as missed.
     pub(crate) missed_ms: u64,
-    /// A period whose job is in doubt, and until when it holds the others.
+    /// The index of a period whose job has lost its heartbeat, and the time until which other periods must wait for
+    /// that job.
     pub(crate) doubt: Option<(u32, u64)>,
     pub(crate) in_order: bool,
-    /// Raised by each change.
+    /// Incremented on every change, so that an operation decided on an older ledger is rejected.
     pub(crate) version: u32,
-    /// The latest [`RestoredLedgers::epoch`] for which its periods were put in doubt.
+    /// The [`RestoredLedgers::epoch`] of the latest restore that this ledger has handled by putting its periods in
+    /// doubt.
     pub(crate) epoch: u32,
-    /// It comes from an export, and its periods have yet to be put in doubt.
+    /// True from an import until the leader has put the periods in doubt that the old cluster may have run.
     pub(crate) is_imported: bool,
-    /// A due time that the exported task may have run ahead of time, or 0.
+    /// For an imported ledger, a future due time whose run the old cluster may have started early. 0 if there is none.
     pub(crate) ahead_ms: u64,
-    /// Until when the id of its deleted task is, or was, reserved. 0 if it has had only one task.
+    /// The time until which the task's id is, or was, reserved after a delete. 0 if the ledger's task was never
+    /// deleted.
     pub(crate) reserved_ms: u64,
-    /// `None` until the ledger is upgraded. Until then it is stored and changed exactly as in release 0.3.0.
+    /// Maintenance state added after release 0.3.0. While this is `None`, the ledger is not upgraded, and is stored and
+    /// changed exactly as in that release.
     #[serde(skip)]
     pub(crate) upkeep: Option<Upkeep>,
 }
 
-/// The state that an upgraded ledger keeps for its leader's next review. Replicas cannot do the review, because that needs time zones.
+/// Input for the next *review* of an upgraded ledger, in which the leader works out the periods that an edit, a resume
+/// or the end of the schedule affects. Replicas cannot do this themselves, because it needs time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Upkeep {
-    /// When an operation has asked for a review.
+    /// When an operation requested a review. `None` if no request is pending.
     pub(crate) review_ms: Option<u64>,
-    /// The review opens the periods whose due times have passed.
+    /// Whether the next review should open the periods whose due times have already passed.
     pub(crate) starts_passed: bool,
-    /// The schedule's `end_at` and `max_runs`, each 0 if it has none, until a review has marked the periods that its end cuts off.
+    /// The schedule's `end_at` and `max_runs`, each 0 if unset. Becomes `None` once a review has marked the periods
+    /// that the schedule's end cuts off as missed.
     pub(crate) end: Option<(u64, u32)>,
     /// The first and the last due time of each series of runs that the task has made without `period`, in order.
     pub(crate) plain_runs_ms: Vec<(u64, u64)>,
-    /// The periods that a later `first` has skipped when the ledger was last continued.
+    /// The periods that were skipped because the task took this ledger back into use with a later `period.first`.
     pub(crate) skipped: Range<u32>,
-    /// The revision of the task that has last begun, continued or retired the ledger.
+    /// The task revision that most recently created, continued or retired the ledger.
     pub(crate) revision: u32,
     /// The calendar's name and the time zone of a ledger of business days. An export of the retired ledger needs them, and has no
     /// definition to read them from.
     pub(crate) calendar: Option<(String, String)>,
-    /// Sorted dates that the exporting cluster did not owe. This cluster's calendar lacks the history that would show why.
+    /// Sorted dates that were holidays on the exporting cluster and so need no run. They are listed because this
+    /// cluster lacks the earlier calendar versions that show them.
     pub(crate) former_holidays: Vec<u32>,
 }
 
 impl Upkeep {
-    /// Adds a series of due times to `plain_runs_ms`. If there are too many, the oldest two are joined, which can only add doubt.
+    /// Adds a range of due times to `plain_runs_ms`. If there are too many ranges, the oldest two are merged, which is
+    /// safe because it can only put more periods in doubt.
     pub(crate) fn add_plain_runs(&mut self, series: (u64, u64)) {
         let all = &mut self.plain_runs_ms;
         all.insert(all.partition_point(|other| *other < series), series);
@@ -97,7 +109,7 @@ impl Upkeep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
     Unopened,
-    /// It has succeeded, unless it has an [`Entry`].
+    /// The period was opened. It is unfinished while it has an [`Entry`], and has succeeded otherwise.
     Opened,
     Resolved,
     Missed,
@@ -106,11 +118,11 @@ pub(crate) enum Mark {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) run: PeriodRun,
-    /// Its first date. A business day has the days off before it.
+    /// The first date that the period covers. A business day also covers the days off directly before it.
     pub(crate) from: Day,
-    /// Its start and its end. Both are 0 for an imported one.
+    /// The period's start and end times. Both are 0 for an imported period.
     pub(crate) span_ms: (u64, u64),
-    /// The due time or the request that has opened it.
+    /// The due time that opened the period, or the time of the client request that opened it.
     pub(crate) due_ms: u64,
     pub(crate) not_before_ms: u64,
     pub(crate) note: String,
@@ -124,12 +136,12 @@ pub(crate) enum Stage {
     Failed(Outcome),
 }
 
-/// What is known of the parents of a waiting period.
+/// Whether the parent tasks in `needs` allow a waiting period to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Parents {
     Unasked,
     Met,
-    /// A person has said not to wait for them.
+    /// A client passed `ignore_needs`, so the period does not wait for its parent tasks.
     Ignored,
     Unmet {
         task: String,
@@ -138,12 +150,13 @@ pub(crate) enum Parents {
     },
 }
 
-/// Why a parent holds a period. Also sent between nodes.
+/// Describes why a parent task blocks a period of its child. Also sent between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unmet {
-    /// The label of its oldest period that is needed and not closed. `None`: it is deleted, is unreachable or has no `period`.
+    /// The label of the parent's oldest required period that is not closed. `None` means that the parent is deleted, is
+    /// unreachable or has no `period`.
     pub(crate) period: Option<String>,
-    /// When that is or was due; 0 if that is long ago, or never.
+    /// When the parent's blocking period is or was due. 0 if it was due long ago, or never will be.
     pub(crate) due_ms: u64,
 }
 
@@ -165,12 +178,14 @@ impl ClosedPeriod {
     }
 }
 
-/// A restore must leave the rows of tasks as they are, so it writes this row, and leaders then put each ledger in doubt.
+/// Marks a group as restored from a backup. A restore must not change task rows, so it writes this row instead, and the
+/// leader then puts each ledger's unfinished periods in doubt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredLedgers {
-    /// Above that of every restored ledger; 0 without a restore.
+    /// Greater than the `epoch` of every ledger in the backup, which shows that those ledgers have yet to handle the
+    /// restore. 0 if the group was never restored.
     pub epoch: u32,
-    /// When a leader first found it. The old cluster may have run until then.
+    /// When a leader first handled the restore. The old cluster may have run periods until then.
     pub(crate) at_ms: Option<u64>,
 }
 
@@ -199,7 +214,7 @@ impl PeriodLedger {
         }
     }
 
-    /// False for a ledger that is still in the form of release 0.3.0.
+    /// Whether the ledger has been converted from the format of release 0.3.0.
     pub fn is_upgraded(&self) -> bool {
         self.upkeep.is_some()
     }
@@ -224,8 +239,10 @@ impl PeriodLedger {
         self.missed().chain(self.entries.keys().copied()).collect()
     }
 
-    /// The value of [`crate::task::TaskState::failed`]. For an upgraded ledger it is never stored, and has every failed entry but only
-    /// the oldest missed period: there may be thousands of those, and they all have the same place in the index of failures.
+    /// Computes [`crate::task::TaskState::failed`] from the ledger, oldest first.
+    ///
+    /// For an upgraded ledger this list is never stored. It has every failed period but only the oldest missed one,
+    /// because there may be thousands of missed periods and they share one position in the index of failures.
     pub(crate) fn failures(&self) -> Vec<Outcome> {
         let mut failed: Vec<_> = if self.is_upgraded() {
             let entries = self.entries.front().filter_map(Entry::failure);
@@ -245,7 +262,8 @@ impl PeriodLedger {
             .map(|index| unsent(self.first_round(index), Reason::Missed, self.missed_ms))
     }
 
-    /// Why a review has failed the period of this outcome without an attempt, if one has.
+    /// The note that explains why a review failed the period of `outcome` without an attempt. `None` for any other
+    /// outcome.
     pub(crate) fn review_note(&self, outcome: &Outcome) -> Option<&str> {
         let entry = self.entries.get(&outcome.fire.trigger.period()?.index)?;
         let is_of_review =
@@ -253,7 +271,8 @@ impl PeriodLedger {
         is_of_review.then_some(&entry.note)
     }
 
-    /// The business day that has included the hours of this day off: the next one that has had a run.
+    /// Returns the business day whose period included the hours of the day off `index`: the next one that has had a
+    /// run.
     pub(crate) fn covering(&self, index: u32) -> Option<u32> {
         let is_missed = |later: &u32| self.entries.get(later).is_some_and(Entry::is_missed);
         let next = (index + 1..self.next).find(|later| self.mark(*later) != Mark::Unopened && !is_missed(later));
@@ -280,7 +299,7 @@ impl PeriodLedger {
         self.marks[at] = self.marks[at] & !(3 << shift) | (mark as u8) << shift;
     }
 
-    /// No period outside this range has a mark of its own.
+    /// The range of period indexes that may have a stored [`Mark`].
     pub(crate) fn marked(&self) -> Range<u32> {
         self.first
             ..self
@@ -302,7 +321,7 @@ impl PeriodLedger {
         marked.filter(|index| self.mark(*index) == Mark::Missed)
     }
 
-    /// The failures of the open periods: the failed ones, then the missed ones.
+    /// One outcome for each period that is an open failure: first the failed periods, then the missed ones.
     pub fn open(&self) -> impl Iterator<Item = Outcome> {
         self.entries
             .front()
@@ -310,7 +329,8 @@ impl PeriodLedger {
             .chain(self.missed_failures())
     }
 
-    /// The periods that have waited too long for a parent. They are listed with the open failures, so that nothing gives the all-clear.
+    /// One outcome for each period that has waited too long for a parent task. These are listed with the open failures,
+    /// so that the task does not look healthy.
     pub(crate) fn overdue(&self) -> impl Iterator<Item = Outcome> {
         let overdue = self
             .entries
@@ -330,7 +350,7 @@ impl PeriodLedger {
             .min()
     }
 
-    /// The end of the oldest open period, in UTC.
+    /// The end of the oldest failed or missed period, taking its dates as UTC.
     pub fn oldest_open_ms(&self) -> Option<u64> {
         let index = self
             .open()
@@ -370,7 +390,7 @@ impl PeriodLedger {
         }
     }
 
-    /// The first period that no due time has reached, if a deleted task has left this ledger.
+    /// For a ledger inherited from a deleted task, the label of the next period to open. `None` for any other ledger.
     pub fn continues_at(&self) -> Option<String> {
         (self.reserved_ms != 0).then(|| self.unit.label(self.next))
     }
@@ -385,7 +405,8 @@ impl Entry {
             .map_or(self.due_ms, |first_ms| first_ms.min(self.due_ms))
     }
 
-    /// Whether the entry stands for a missed period. Only a late workday has such an entry, for its note.
+    /// Whether the entry is for a missed period. Missed periods normally have no entry, but a date that became a
+    /// workday afterwards has one to hold its note.
     pub(crate) fn is_missed(&self) -> bool {
         self.failure().is_some_and(|failure| failure.reason == Reason::Missed)
     }
@@ -398,7 +419,7 @@ impl Entry {
         }
     }
 
-    /// That of its latest run.
+    /// The key of the period's latest run. A waiting period gets a placeholder key built from its due time.
     pub(crate) fn fire(&self) -> FireKey {
         match self.stage {
             Stage::Waiting(_) => self.run.fire(self.due_ms, 0),
@@ -407,7 +428,7 @@ impl Entry {
     }
 }
 
-/// The failure of a period that has had no attempt.
+/// Builds the failed outcome of a period for which no request was sent.
 pub(crate) fn unsent(run: PeriodRun, reason: Reason, at_ms: u64) -> Outcome {
     Outcome {
         fire: run.fire(at_ms, 0),

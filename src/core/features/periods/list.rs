@@ -1,4 +1,4 @@
-//! A ledger as the API shows it.
+//! Lists the periods of a ledger for the API.
 
 use crate::auxiliary::AuxKey;
 use crate::features::periods::dates::Dates;
@@ -12,7 +12,7 @@ use xcron_types::id::TaskKey;
 use xcron_types::json::{Timestamp, malformed};
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodWait};
 
-/// `detail` reads the row of a closed period.
+/// Returns one page of the task's periods, newest first. `detail` reads the stored details of a closed period.
 pub fn list_periods(
     TaskView { task, state }: &TaskView,
     query: &PeriodQuery,
@@ -53,7 +53,7 @@ fn page(
     };
     let last = query.page_token.as_ref().map_or(Ok(u32::MAX), parse)?;
     let passed = dates.map_or(0..0, |dates| dates.passed(ledger, state, now_ms));
-    // These are missed although no review has marked them, in ascending order.
+    // The periods that count as missed although the ledger does not mark them yet, in ascending order.
     let unmarked: Vec<_> = dates
         .iter()
         .flat_map(|dates| dates.overlooked(ledger).chain(dates.cut_off(ledger, state, now_ms)))
@@ -111,7 +111,7 @@ pub fn waits(state: &TaskState, now_ms: u64) -> impl Iterator<Item = (String, Pe
     })
 }
 
-/// The fire of the period that the request with this key has started.
+/// The run of the period that was started by the client request with the key `request`, if the task still remembers it.
 pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
     let (ledger, (_, index)) = (
         state.ledger.as_ref()?,

@@ -1,4 +1,7 @@
-//! `needs`: what a child asks its parents, what they answer, and which parents a task may have. Parents store nothing.
+//! Dependencies between tasks (`needs`): a child task's period waits until its parent tasks have closed the same dates.
+//!
+//! The child's leader queries the parents, which store nothing about their children. This module also validates a
+//! task's list of parents.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +17,8 @@ use xcron_schedule::{Day, steps};
 use xcron_types::id::{Namespace, TaskId, TaskKey};
 use xcron_types::limits::ANCESTORS_MAX;
 
-/// Whether a parent has closed its periods from one date on and before another. Sent between nodes: frozen.
+/// Asks whether a parent task has closed all its periods for the dates `from..to`. Sent between nodes, so the encoding
+/// is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Question {
     pub parent: TaskKey,
@@ -22,7 +26,7 @@ pub struct Question {
     to: Day,
 }
 
-/// `None`: it has.
+/// The parents' responses, by question. `None` means that the parent task has closed every period in the range.
 pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
@@ -52,14 +56,15 @@ impl Question {
     }
 }
 
-/// What follows for a child from the answers so far.
+/// The result of checking a child task's waiting periods against the responses received from its parents so far.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Judged {
-    /// Without their answers, the rest is incomplete.
+    /// Questions that must still be sent to parents. The other fields are incomplete until this set is empty.
     pub unanswered: BTreeSet<Question>,
     pub op: Option<Op<'static>>,
-    /// It must be judged again when one of these has another answer, or at `alert_ms`.
+    /// Questions whose responses block a period. Check the child again when one of these responses changes, or at
+    /// `alert_ms`.
     pub blocked_by: BTreeSet<Question>,
     pub alert_ms: Option<u64>,
 }
@@ -138,7 +143,7 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
     judged
 }
 
-/// A parent is always in its child's namespace.
+/// The full id of the parent task `name`, which is always in the child's namespace. `None` if `name` is not a valid id.
 pub fn sibling(child: &TaskId, name: &str) -> Option<TaskId> {
     Some(
         TaskId::parse(name)
@@ -151,7 +156,7 @@ pub fn sibling(child: &TaskId, name: &str) -> Option<TaskId> {
 #[derive(Debug)]
 pub struct Ancestors {
     child: String,
-    /// The way from the child to each task that is yet to be read.
+    /// For each ancestor that is yet to be read, the chain of `needs` that leads to it from the child.
     paths: VecDeque<Vec<String>>,
     seen: BTreeSet<String>,
 }
@@ -166,12 +171,14 @@ impl Ancestors {
         }
     }
 
-    /// The next task to read.
+    /// The id of the next ancestor that the caller must read and pass to [`Self::found`]. `None` when the walk is
+    /// complete.
     pub fn wanted(&self) -> Option<&String> {
         self.paths.front()?.last()
     }
 
-    /// Takes the parents of that task: `None` if it does not exist or has no `period`.
+    /// Records the parents of the task that [`Self::wanted`] named. Pass `None` if that task does not exist or has no
+    /// `period`. Fails on a cycle, an unknown direct parent or too many ancestors.
     pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {
         let path = self.paths.pop_front().unwrap_or_default();
         if path.last() == Some(&self.child) {

@@ -1,4 +1,5 @@
-//! Notes for writes that may repeat or drop a date, mostly of tasks that compute it from `{{due}}` and have no `period`.
+//! Warnings for writes that may make a task process a date twice or not at all. Most concern tasks that compute the
+//! date from `{{due}}` and have no `period`.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,11 @@ use xcron_schedule::{BusinessDays, Day, DayChoice, LocalClock, Shift};
 use xcron_types::language::Language;
 
 pub const ADVICE: &str = "With `period`, each date runs exactly once.";
-/// How far back a change of a calendar is taken to matter to offsets in business days.
+/// A calendar change to a date within this many past days gets a warning, because it may affect business-day offsets.
 const RECENT_DAYS: i64 = 14;
 const DATES_NAMED: usize = 12;
 
-/// The labels for a sentence. A long list is cut to its first labels, its last one and their number.
+/// Joins labels with commas for a message. A long list is shortened to its first labels, its last label and the total.
 pub(crate) fn named(labels: &[String]) -> String {
     match labels {
         [.., last] if labels.len() > DATES_NAMED => format!(
@@ -30,7 +31,8 @@ fn is_unguarded(task: &Definition) -> bool {
     task.callback.is_template() && task.period.is_none() && task.schedule.is_periodic()
 }
 
-/// Whether the date of its work depends on when it runs.
+/// Whether the task is recurring, has no `period`, and formats a date from `{{due}}`. Moving a run of such a task
+/// changes the date that it processes.
 pub(crate) fn renders_date(task: &Definition) -> bool {
     is_unguarded(task) && uses_due_date(&task.callback, |_| true)
 }
@@ -66,7 +68,7 @@ pub fn of_backfill(task: &Definition) -> Option<String> {
         .then(|| format!("A backfill sends each date under a new webhook-id, even if it is done. {ADVICE}"))
 }
 
-/// What a new version of its calendar does to the task's past dates.
+/// Returns notes on how changing the calendar from `old` to `new` affects the task's past dates.
 pub fn of_calendar(
     TaskView { task, state }: &TaskView,
     old: &BusinessDays,

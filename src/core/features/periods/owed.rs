@@ -1,4 +1,4 @@
-//! Lists the periods that a task still owes, for `features/overdue.rs`.
+//! Lists a task's periods that are due but unfinished, for `features/overdue.rs`.
 
 use crate::features::overdue::item::{Cause, Owed};
 use crate::features::periods::dates::Dates;
@@ -13,8 +13,8 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     };
     let dates = task.and_then(Dates::of);
     let created_ms = task.map_or(0, |task| task.created_ms);
-    // A period from before the task's creation is owed only from the due time that opens it. Comparing the numbers first
-    // spares a long catch-up one search in the schedule for each period.
+    // A period from before the task's creation counts as due only from the due time that opens it. Comparing period
+    // indexes first saves one schedule search per period in a long catch-up.
     let at_creation = dates.as_ref().map_or(0, |dates| dates.own(created_ms));
     let scheduled_ms = |index: u32| {
         dates
@@ -35,7 +35,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
             (Cause::Queued, Some((index, cause))) if *index != entry.run.index => cause.clone(),
             (own, _) => own,
         };
-        // The fire of a child is due when its parents were met.
+        // A child's run is queued once its parents are done, so the run's due time marks the end of that excused wait.
         let has_waited = has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none();
         owed.push(Owed {
             excused_until_ms: if has_waited { entry.fire().due_ms } else { 0 },
@@ -63,7 +63,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     owed
 }
 
-/// The periods that are owed although no due time has opened them.
+/// The periods that should have run by now, although no due time has opened them.
 fn unopened(
     dates: &Dates<'_>,
     (ledger, state): (&PeriodLedger, &TaskState),
@@ -94,7 +94,7 @@ fn unopened(
         };
         let not_before_ms = if dates.rule.lag == 0 { 0 } else { dates.end_ms(index) };
         owed.push(Owed {
-            // A client has postponed the due time, which is like a pause with an end.
+            // If a client has postponed the due time, the wait is deliberate and is excused until then.
             excused_until_ms: state
                 .next_due_ms
                 .filter(|_| state.is_touched && state.moved_from_ms != 0)
@@ -109,7 +109,8 @@ fn unopened(
     owed
 }
 
-/// A later period has covered the hours of a date that became a workday afterwards, so nobody should retry it unchecked.
+/// The cause for a date that became a workday afterwards. It is shown as in doubt, because a later period has covered
+/// its hours and an unchecked retry could repeat that work.
 fn late_workday(missed: Outcome) -> Cause {
     Cause::Failed(Outcome {
         has_reported_doubt: true,
@@ -132,7 +133,8 @@ fn cause_of(entry: &Entry, state: &TaskState) -> Cause {
     }
 }
 
-/// The stuck period that holds up all others, and the cause that this gives them. A period that is making progress is not stuck.
+/// Returns the index of a stuck period that blocks all others, and the cause to report for the blocked periods. `None`
+/// if no period blocks others, or the blocking one is queued or running.
 fn blocker(ledger: &PeriodLedger, state: &TaskState) -> Option<(u32, Cause)> {
     let in_doubt = ledger.doubt.map(|(index, _)| index);
     let index = in_doubt.or_else(|| ledger.oldest_unclosed().filter(|_| ledger.in_order))?;

@@ -1,4 +1,4 @@
-//! The stored form of an upgraded ledger. All types in here are stored: frozen.
+//! The compact form in which an upgraded period ledger is stored. Its encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 

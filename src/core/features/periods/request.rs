@@ -1,4 +1,4 @@
-//! Decides what a client asks of a ledger: to run, retry, backfill or resolve periods.
+//! Turns client requests to run, retry, backfill or resolve periods into ledger operations.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use xcron_types::json::malformed;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::RunPeriod;
 
-/// How far ahead of today a period may be run.
+/// Maximum number of days ahead of today at which a period may begin if a client is to run it early.
 const EARLY_DAYS_MAX: i64 = 366;
 
 struct Asked<'a> {
@@ -25,11 +25,12 @@ struct Asked<'a> {
     dates: Dates<'a>,
     state: &'a TaskState,
     now_ms: u64,
-    /// See [`TaskState::may_be_in_flight`].
+    /// Attempts due up to this time may have been sent without being recorded. See [`TaskState::may_be_in_flight`].
     unrecorded_to_ms: u64,
 }
 
-/// `None` if there is nothing to do.
+/// Returns the operation for a client's request to run, retry, backfill or resolve periods. `None` if a backfill finds
+/// no period to run.
 pub(crate) fn decide(
     intent: &Intent,
     task: &Task,
@@ -88,7 +89,8 @@ pub(crate) fn decide(
     Ok(Some(op(task, ledger, stamp, change)))
 }
 
-/// Brings the next attempt of a run forward, with or without a period.
+/// Returns the operation that makes a waiting retry due now, for any task with or without `period`. Fails if a pause
+/// holds the run.
 pub(crate) fn retry_now(
     key: TaskKey,
     state: &TaskState,
@@ -140,7 +142,8 @@ impl<'a> Asked<'a> {
         Ok(index)
     }
 
-    /// The run between two attempts that the request means, if any. A request that names no period prefers an open one.
+    /// The run that `intent` refers to, if that run is waiting for a retry. A request that names no period gets such a
+    /// run only if no failed or missed period can be run instead.
     fn retrying(&self, intent: &Intent, key: TaskKey) -> Option<&'a LiveFire> {
         self.state.retrying().find(|live| match intent {
             Intent::Redrive(id) | Intent::Resolve(id, _) => live.fire.id(key, 0) == *id,
@@ -167,7 +170,8 @@ impl<'a> Asked<'a> {
             || dates.cut_off(ledger, state, *now_ms).any(|cut_off| cut_off == index)
     }
 
-    /// The open periods that may run without being named.
+    /// The failed and missed periods that a request may run without naming them. Excludes periods in doubt, whose work
+    /// may be done already.
     fn unnamed(&self) -> BTreeSet<u32> {
         let open = self.ledger.open().filter(|failed| !failed.is_in_doubt());
         open.filter_map(|failed| Some(failed.fire.trigger.period()?.index))
@@ -182,7 +186,7 @@ impl<'a> Asked<'a> {
         })
     }
 
-    /// Another run of a period has its round, its start and its end.
+    /// Builds the entry for a new run of period `index`. An unfinished period keeps its round, start time and end time.
     fn entry(&self, index: u32, by: StartedBy) -> Entry {
         let mut entry = self.dates.entry(self.ledger, index, self.now_ms);
         match self.ledger.entries.get(&index) {

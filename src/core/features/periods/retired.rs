@@ -29,7 +29,8 @@ pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool,
 }
 
 impl TaskState {
-    /// Retires an upgraded ledger, and cancels the runs of its periods. Those that a receiver may be working on are in doubt.
+    /// Retires an upgraded ledger, and cancels the runs of its periods. Periods that a receiver may be working on are
+    /// put in doubt.
     pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), tally: &mut Tally) {
         let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
             return;
@@ -61,7 +62,8 @@ impl TaskState {
         (self.failed, self.retired_ledger) = (Vec::new(), Some(ledger));
     }
 
-    /// The unfinished period of the retired ledger whose present round this fire belongs to.
+    /// The retired ledger's entry for the period of `fire`. `None` if the period is closed, or `fire` belongs to
+    /// another round.
     fn retired_entry(&self, fire: FireKey) -> Option<&Entry> {
         let entry = self
             .retired_ledger
@@ -73,7 +75,8 @@ impl TaskState {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Follows every operation on a task whose ledger was retired before it. `first` is the place of the operation's first outcome.
+    /// Updates an already retired ledger after `op`: records runs made without `period`, and late successes. `first` is
+    /// the index of the first outcome that `op` added.
     pub(crate) fn follow_retired(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
         let Some(TaskState {
             retired_ledger: Some(ledger),
@@ -103,7 +106,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Records the late result of a run. Returns whether its period was unfinished.
+    /// Records a run's result that arrived after its ledger was retired. Returns whether the run's period was still
+    /// unfinished.
     pub(crate) fn record_retired(
         &mut self,
         key: TaskKey,
@@ -136,7 +140,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Closes a period as succeeded, or with a person's `note` as resolved. Returns whether it was unfinished.
+    /// Closes a period of a retired ledger: as resolved if there is a `note`, otherwise as succeeded. Returns whether
+    /// the period was still unfinished.
     pub(crate) fn close_retired(
         &mut self,
         key: TaskKey,
@@ -161,7 +166,8 @@ impl<V: View> Batch<'_, V> {
         self.keep_closed(key, closed).map(|()| true)
     }
 
-    /// Returns whether there was a retired ledger to remove. A deleted task's id stays reserved for as long as without a ledger.
+    /// Removes the task's retired ledger, and returns whether there was one. A deleted task's id stays reserved until
+    /// its normal retention ends.
     pub(crate) fn purge_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(false);

@@ -1,4 +1,5 @@
-//! Computes what an upgraded ledger has asked its leader for in its [`super::ledger::Upkeep`].
+//! Computes a *review*: the ledger changes that need time zone data, which replicas therefore leave to the leader.
+//! Pending requests are in [`super::ledger::Upkeep`].
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, unsent};
@@ -7,7 +8,8 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
-/// Computes the changes to a ledger that a new definition has continued. They are also made in `ledger`, which is a copy.
+/// Computes which periods are skipped or put in doubt when a task takes a retired ledger back into use. Also applies
+/// these changes to `ledger`, so pass a copy.
 pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
     let Some(upkeep) = ledger.upkeep.clone().filter(|upkeep| upkeep.review_ms.is_some()) else {
@@ -33,7 +35,7 @@ pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_
     review
 }
 
-/// The whole review, or `None` if there is nothing to do.
+/// Computes all pending changes to an upgraded ledger. Returns `None` if no review is needed.
 pub(super) fn whole(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
     let (upkeep, late) = (ledger.upkeep.as_ref()?, dates.overlooked(ledger).collect::<Vec<_>>());
     let has_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
@@ -57,7 +59,8 @@ pub(super) fn whole(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState,
             }
         }
     }
-    // A due time that has come opens the periods itself, and one that a client has postponed keeps its own period back.
+    // If the next due time has already come, leave the opening of periods to it. If a client has postponed it, open
+    // only the periods before its own.
     let starts = upkeep.starts_passed && state.pause.is_none() && state.next_due_ms > Some(now_ms);
     let until_ms = state
         .moved_from_ms
@@ -77,7 +80,8 @@ pub(super) fn whole(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState,
     Some(review)
 }
 
-/// Fails a period without an attempt. If the ledger has no room for its entry, the period is only marked as missed.
+/// Marks a period as failed without an attempt, and returns its entry. If the ledger has no room for the entry, marks
+/// the period as missed and returns `None`.
 fn fail(
     dates: &Dates<'_>,
     ledger: &mut PeriodLedger,

@@ -1,4 +1,4 @@
-//! The fields `period` and `needs` of a task. Stored: frozen.
+//! The stored form of a task's `period` and `needs`. Its encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,20 @@ use xcron_schedule::period::Unit;
 #[non_exhaustive]
 pub struct PeriodRule {
     pub unit: Unit,
-    /// How many periods a due time looks back.
+    /// The negated `period.offset`: how many periods a run looks back. With 1, the daily run on 3 March processes 2
+    /// March.
     pub(crate) lag: u8,
     pub(crate) first: Option<u32>,
     pub(crate) catch_up: u16,
     pub(crate) in_order: bool,
-    /// The ids of its parents, sorted.
+    /// The ids of the parent tasks that this task waits for, sorted.
     pub needs: Vec<String>,
     pub(crate) alert_after_ms: u64,
     pub(crate) initial: InitialLedger,
 }
 
-/// The ledger with which the task begins unless it has one. An import or the leader sets it, so it is no part of the definition.
+/// The ledger that a task starts with if it has none yet. An import or the leader supplies it, so comparisons of
+/// definitions ignore it.
 #[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
 pub(crate) struct InitialLedger(pub(crate) Option<Box<PeriodLedger>>);
 

@@ -11,7 +11,8 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
-/// Whether a run gets a row. The others are the bulk of a burst: one-shots that are delivered, or deleted before their time.
+/// Whether a run gets a row in the list of runs. One-shot tasks that were simply delivered, or cancelled before any
+/// attempt, are only counted, because they are the bulk of a burst.
 fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.verdict {
         Verdict::Delivered => {
@@ -67,7 +68,7 @@ impl<V: View> Batch<'_, V> {
         Ok(HourCounts { hour, minutes })
     }
 
-    /// Writes the open counts into their rows.
+    /// Writes the hourly counts that this batch has accumulated in memory to their rows.
     pub(crate) fn close_counts(&mut self) {
         for (namespace, hours) in std::mem::take(&mut self.counts) {
             for counts in hours {
@@ -85,7 +86,7 @@ impl<V: View> Batch<'_, V> {
         let Some(mut summary) = touched.after.as_ref().and_then(summary) else {
             return Ok(());
         };
-        // Such attempts are those of an earlier revision.
+        // A run without attempts has no start time. Any attempt records with its key belong to an earlier revision.
         summary.started_ms = summary.started_ms.filter(|_| outcome.attempts > 0);
         let outcome = *outcome;
         let row = RunRow { outcome, summary };
@@ -144,7 +145,7 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Replaces the usage that a backup has with what the group holds after the restore.
+    /// Replaces the backup's usage rows, `old`, with the usage measured in this group after the restore.
     pub fn restore_usage(&mut self, old: Vec<AuxKey>, new: BTreeMap<String, RunUsage>) -> Result<(), V::Error> {
         for key in old {
             self.remove_row(key)?;

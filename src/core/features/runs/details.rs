@@ -27,7 +27,8 @@ impl<V: View> Batch<'_, V> {
         let (last, earlier) = state.attempts.split_last().unzip();
         // The attempt of a run that was cancelled meanwhile is recorded too, whatever the reply is.
         let is_recorded = last.is_some_and(|last| is_same(last) && last.at_ms == settle.at_ms);
-        // A due time has a second run if the task got another schedule that has it too.
+        // One due time can run twice if the task got a new schedule that also contains it. The earlier run's details
+        // must then be replaced.
         let is_second = is_recorded && earlier.unwrap_or_default().iter().any(is_same);
         if is_second && state.details.contains(&attempt) {
             let started_ms = settle.at_ms.saturating_sub(settle.took_ms.unwrap_or(0));
@@ -43,7 +44,8 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Changes the detail of an attempt of a task that this batch has read. A new detail may replace the oldest.
+    /// Creates or edits an attempt's detail, evicting the task's oldest detail if there are too many. This batch must
+    /// already have read the task.
     pub(crate) fn edit_detail(
         &mut self,
         key: TaskKey,
@@ -101,7 +103,8 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Writes or removes a detail, and charges the task's namespace for the difference.
+    /// Writes an attempt's detail, or removes it if `detail` is `None`, and updates the namespace's count of stored
+    /// output bytes.
     fn set_detail(
         &mut self,
         key: TaskKey,

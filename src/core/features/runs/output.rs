@@ -1,4 +1,5 @@
-//! Counts the bytes of a namespace's kept responses and job output, and orders them for removal. All rows in here are stored: frozen.
+//! Counts the bytes of a namespace's stored responses and job output, and orders them for eviction. These rows are
+//! stored, so their encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +8,8 @@ use crate::features::runs::namespace_prefix;
 use crate::task::AttemptKey;
 use xcron_types::id::TaskKey;
 
-/// One [`crate::task::AttemptDetail`]. Those that release 0.2.0 has written have none, and are neither counted nor dropped.
+/// Records the size of one [`crate::task::AttemptDetail`]. Details written by release 0.2.0 have no such row, so they
+/// are neither counted nor evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeptOutput {
@@ -20,7 +22,7 @@ impl AuxRow for KeptOutput {
 }
 
 impl KeptOutput {
-    /// Those of a namespace sort by the due time of their run, and then by attempt.
+    /// The row key for an attempt. A namespace's rows sort by the run's due time, then by attempt number.
     pub(crate) fn row(namespace: &str, task: TaskKey, attempt: AttemptKey) -> AuxKey {
         let order = [
             &namespace_prefix(namespace)[..],
@@ -35,7 +37,7 @@ impl KeptOutput {
     }
 }
 
-/// The bytes of all [`KeptOutput`] of a namespace in one group. There is no row for 0.
+/// The total bytes of a namespace's [`KeptOutput`] rows in one group. A total of 0 is not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputUsage(pub u64);
 

@@ -1,5 +1,5 @@
-//! Moves events from their outbox into mailboxes, and from there into messages. Each step keeps what it hands on until the next one has
-//! it, and recognizes a repeat.
+//! Moves alert events from outboxes into mailboxes, and from there into messages. Each step keeps its events until the
+//! next step has stored them, and ignores duplicates.
 
 use std::mem::take;
 
@@ -18,7 +18,8 @@ impl<V: View> Batch<'_, V> {
         let Some(mut outbox) = outbox.filter(|outbox| outbox.sealed.is_none()) else {
             return Ok(false);
         };
-        // No entry seals two batches: the acknowledgement between them is proposed after the first was applied.
+        // The log index makes the number unique. One log entry cannot seal two batches of an outbox, because the first
+        // batch is acknowledged only after it was applied.
         let number = BatchNumber {
             generation: self.group.generation,
             log_index: self.log_index,
@@ -29,7 +30,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Returns whether the mailboxes have the batch now. They cannot while this group lacks the rule.
+    /// Adds a batch to its rule's mailboxes, ignoring duplicates. Returns false if this group does not have the rule,
+    /// in which case the batch must not be acknowledged.
     pub(super) fn collect_events(&mut self, from: OutboxId, batch: &EventBatch) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         let Some(rule) = rules.get(from.rule) else {
@@ -81,7 +83,7 @@ impl<V: View> Batch<'_, V> {
         };
         mailbox.composed = mailbox.composed.wrapping_add(1);
         mailbox.message = Some(AlertMessage {
-            // With the time, because a restore sets the count back.
+            // The id includes the time, because the counter alone would repeat after a restore.
             id: FireId::new(TaskKey::of(&row.order), mailbox.composed, at_ms, None),
             namespace: rule.namespace.clone(),
             rule: rule.name.clone(),
@@ -92,7 +94,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Records when a message was sent, or why not.
+    /// Records an attempt to send a message: `result` is the time of sending, or the failure. Returns false if the
+    /// mailbox no longer has this message.
     pub(super) fn end_send(
         &mut self,
         id: &MailboxId,
@@ -140,7 +143,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn keep_message(&mut self, id: &MailboxId, kept: Option<KeptMessage>) -> Result<(), V::Error> {
-        // Nothing would remove the history of a rule that was deleted meanwhile.
+        // Write no history for a rule that was deleted meanwhile, because nothing would ever remove that row.
         let is_current = self.alert_rules()?.get(id.rule).is_some();
         let Some(kept) = kept.filter(|_| is_current) else {
             return Ok(());

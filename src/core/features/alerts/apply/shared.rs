@@ -11,7 +11,8 @@ use crate::task::RuleId;
 use xcron_types::limits::{ALERT_AUDIENCES_MAX, ALERT_INBOX_AUDIENCES_MAX};
 
 impl<V: View> Batch<'_, V> {
-    /// Stores what the rules report of one task at one moment.
+    /// Adds the events that rules have just raised for one task to the outboxes. Where possible, an event that several
+    /// rules report is stored only once.
     pub(super) fn add_events(&mut self, namespace: &str, events: Vec<(RuleId, AlertEvent)>) -> Result<(), V::Error> {
         if events.is_empty() || !self.is_tracking()? || self.alert_rules()?.of_namespace(namespace).nth(1).is_none() {
             return events
@@ -76,7 +77,8 @@ impl<V: View> Batch<'_, V> {
                 for rule in self.alert_rules()?.of_namespace(namespace) {
                     let mut events = EventDigest::default();
                     waiting.of(rule.id).for_each(|more| events.merge(more.clone()));
-                    // A task's failure and its recovery may have had different audiences.
+                    // Restore the time order: a task's failure and its recovery may have been stored under different
+                    // sets of rules.
                     events
                         .samples
                         .sort_by_key(|sample| (!sample.is_prominent, sample.at_ms));
@@ -90,7 +92,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Returns whether the inbox has the batch now. It cannot while it is full, or while this group lacks one of the rules.
+    /// Adds a batch to the namespace's inbox, ignoring duplicates. Returns false if the inbox is full or this group
+    /// lacks one of the rules, in which case the batch must not be acknowledged.
     fn collect_shared(
         &mut self,
         namespace: &str,

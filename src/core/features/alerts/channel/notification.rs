@@ -7,7 +7,8 @@ use xcron_types::alerts::{AlertNotification, NotifiedCount, NotifiedEvent};
 use xcron_types::json::Timestamp;
 use xcron_types::text::escaped_except;
 
-/// `dashboard` is the origin that links lead to.
+/// Builds the JSON body of an alert for a webhook channel. `dashboard` is the origin for links; without it, events have
+/// no link.
 pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNotification {
     let digest = &message.events;
     let counts = digest.counts.iter().map(|count| NotifiedCount {

@@ -1,4 +1,5 @@
-//! What a service's reply means, and how it is shown. The robots report their errors in the body of a 200.
+//! Interprets a service's reply to an alert message, and redacts it for display. Chat bots report errors in the body of
+//! an HTTP 200, so the status alone is not enough.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +12,7 @@ use xcron_types::limits::CHANNEL_REPLY_SHOWN_BYTES_MAX;
 use xcron_types::text::escaped;
 
 const MINUTE_MS: u64 = 60_000;
-/// A part of a URL from this length on may be its key.
+/// A path segment or query value of at least this length may be an access key, and is redacted from replies.
 const KEY_BYTES_MIN: usize = 8;
 
 /// The response of a service.
@@ -19,24 +20,25 @@ const KEY_BYTES_MIN: usize = 8;
 pub struct ServiceReply {
     pub status: u16,
     pub retry_after_ms: Option<u64>,
-    /// Its start.
+    /// The first bytes of the response body.
     pub body: Vec<u8>,
 }
 
-/// What the body of a reply says.
+/// The result that a service reports in the body of its reply.
 enum Said {
     Accepted,
-    /// Try again, not before so many milliseconds.
+    /// The service is busy or rate-limited. Retry later, after at least this many milliseconds if given.
     Later(Option<u64>),
     Refused,
-    /// The message was not posted, for a reason that may pass.
+    /// The message was not posted, but a retry may succeed.
     Failed,
-    /// It is not a reply of this service.
+    /// The body is not in this service's reply format.
     Nothing,
 }
 
 impl Channel {
-    /// Whether the service has accepted a message. The channel's secrets must be in plain text, to be hidden.
+    /// Decides from `reply` whether the service accepted a message. The channel's secrets must be decrypted, so that
+    /// they can be redacted from the result.
     pub fn judge(&self, reply: &ServiceReply) -> Sent {
         let (status, body) = (reply.status, String::from_utf8_lossy(&reply.body));
         let told = match self.shown(&body) {
@@ -50,7 +52,8 @@ impl Channel {
         match (status, said(self.kind, body.trim())) {
             (200..=299, Said::Accepted) => Ok(told),
             (_, Said::Later(wait_ms)) => Err(later(wait_ms)),
-            // A compatible chat may have posted the message, whereas a login page has not.
+            // The result is unknown: an unrecognised body may come from a compatible chat server that posted the
+            // message, or from a login page.
             (200..=299, Said::Nothing) => Err(NotSent::unconfirmed(format!("not a reply of {}: {told}", self.kind))),
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
             (200..=299, Said::Failed) | (408 | 425 | 429 | 500.., _) => Err(later(None)),
@@ -58,7 +61,8 @@ impl Channel {
         }
     }
 
-    /// The start of a service's text, on one line. Services quote the URL or the login that they refuse, so the secrets are hidden.
+    /// Shortens a service's reply to one line and redacts the channel's secrets, because services quote the URL or
+    /// login that they refuse.
     pub fn shown(&self, text: &str) -> String {
         let mut secrets = vec![self.url.0.clone()];
         if let Ok(url) = Url::parse(&self.url.0) {
@@ -77,7 +81,7 @@ impl Channel {
                 STANDARD.encode(plain_login),
             ]);
         }
-        // A short one may be a part of a long one.
+        // Replace longer secrets first, because a short secret may be a substring of a long one.
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         let hidden = secrets
             .iter()
@@ -112,14 +116,14 @@ fn said(kind: ChannelKind, body: &str) -> Said {
     match (kind, code) {
         (_, None) => Said::Nothing,
         (_, Some(0)) => Said::Accepted,
-        // "System busy".
+        // Code -1 means "system busy".
         (_, Some(-1)) => Said::Later(None),
-        // DingTalk blocks a robot that was too fast for ten minutes.
+        // DingTalk blocks a bot for ten minutes after it exceeds the rate limit.
         (ChannelKind::Dingtalk, Some(130_101 | 410_100 | 660_026)) => Said::Later(Some(10 * MINUTE_MS)),
         (ChannelKind::Wecom, Some(45_009 | 45_033)) | (ChannelKind::Feishu, Some(11_232)) => {
             Said::Later(Some(MINUTE_MS))
         }
-        // This code also stands for a malformed request.
+        // Feishu also uses this code for malformed requests, so check the message text too.
         (ChannelKind::Feishu, Some(9_499)) if says_too_many() => Said::Later(Some(MINUTE_MS)),
         _ => Said::Refused,
     }

@@ -1,7 +1,8 @@
-//! An alert message as plain text that fits a service's size limit.
+//! Renders an alert message as plain text that fits a service's size limit.
 //!
-//! No service gets markup. Plain text is not inert there either: Slack, Feishu and `WeCom` read mentions in angle brackets, and all of
-//! them turn URLs into links and fetch previews. So users' text passes [`Writer::quoted`], and only the dashboard's link is live.
+//! Messages use no markup, but services interpret even plain text: Slack, Feishu and `WeCom` read mentions in angle
+//! brackets, and all of them turn URLs into links and fetch previews. Users' text is therefore escaped by
+//! [`Writer::quoted`], and only the dashboard link is clickable.
 
 use std::fmt::Write;
 
@@ -14,19 +15,19 @@ use xcron_schedule::local_time;
 use xcron_types::instant::duration;
 use xcron_types::text::escaped;
 
-/// Stands where a text was cut.
+/// Marks the place where text was truncated.
 const CUT: &str = "…";
-/// Begins each line of a response or an output, so that none can pass for a line of xcron.
+/// Prefix for each quoted line of a response or job output, so that the line cannot be mistaken for xcron's own text.
 const QUOTE: &str = "| ";
-/// Most bytes of an excerpt after escaping: usually, and in a message that is short of room.
+/// Maximum size of an escaped excerpt. `SHORT_EXCERPT_BYTES` applies instead if the message would be too long.
 const EXCERPT_BYTES: usize = 1_200;
 const SHORT_EXCERPT_BYTES: usize = 200;
-/// Most bytes of an id or a target after escaping.
+/// Maximum size of an id or a target after escaping.
 const NAME_BYTES: usize = 300;
-/// The counts that a short message keeps as long as it can.
+/// Number of count lines that are kept for as long as possible when a message is shortened.
 const FIRST_COUNTS: usize = 5;
 
-/// A message for people.
+/// An alert message rendered as human-readable text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rendered {
     /// One line, for the subject of a mail.
@@ -35,7 +36,7 @@ pub struct Rendered {
     pub text: String,
 }
 
-/// The most bytes of a message's text.
+/// The maximum size in bytes of a message's text for this kind of channel.
 pub fn text_bytes_max(kind: ChannelKind) -> usize {
     match kind {
         // Slack asks for at most 4,000 characters.
@@ -47,14 +48,15 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
     }
 }
 
-/// The page of the event's run in the dashboard at `origin`, or of its task while the run has no outcome.
+/// The dashboard URL of the event's run, or of its task if the run has no outcome yet. `origin` is the dashboard's
+/// origin.
 pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String {
     let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
     let has_outcome = event.run.filter(|run| run.reason.is_some() && !event.kind.is_overdue());
     let run = match has_outcome {
-        // It may stand for several periods, which the task's page lists.
+        // The event may cover several periods, so link to the task's page, which lists them.
         Some(run) if run.attempts == 0 && run.fire.trigger.period().is_some() => String::new(),
-        // The API shows no id for a run that was skipped.
+        // The API shows no id for a skipped run, so identify the run by its due time.
         Some(run) if run.attempts == 0 && run.reason != Some(Reason::Updated) => format!("/runs/{}", run.fire.due_ms),
         Some(run) => format!("/runs/{}", run.id),
         None => String::new(),
@@ -62,11 +64,11 @@ pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String 
     format!("{origin}/tasks/{task}{run}?namespace={namespace}")
 }
 
-/// The most detailed text that the service takes. `dashboard` is the origin that links lead to.
+/// Renders the message in as much detail as the channel's size limit allows. `dashboard` is the origin for links.
 pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>) -> Rendered {
     let (samples, counts) = (message.events.samples.len(), message.events.counts.len());
     let short = |samples, counts| (samples, counts, SHORT_EXCERPT_BYTES);
-    // The first event and the first counts say the most.
+    // Try ever shorter layouts. The first event and the largest counts are the most useful, so they are dropped last.
     let details = [(samples, counts, EXCERPT_BYTES)]
         .into_iter()
         .chain((1..=samples).rev().map(|samples| short(samples, counts)))
@@ -100,7 +102,7 @@ struct Writer<'m> {
 }
 
 impl Writer<'_> {
-    /// The event, if the message has no other.
+    /// The message's event if it has exactly one, otherwise `None`.
     fn only_event(&self) -> Option<&AlertEvent> {
         match &self.message.events.samples[..] {
             [event] if event.count == self.message.events.total() => Some(event),
@@ -108,7 +110,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Begins with `xcron`, which a robot that demands a keyword can be given.
+    /// The message's first line. Always begins with `xcron`, so that users can set that word as a chat bot's required
+    /// keyword.
     fn title(&self) -> String {
         if self.message.is_test() {
             return "xcron: test message".to_owned();
@@ -123,7 +126,8 @@ impl Writer<'_> {
         format!("xcron: {}", totals.join(", "))
     }
 
-    /// Like [`word`], but says "recovered" only if none of those tasks can have an open failure.
+    /// Like [`word`], but says "recovered" only if all recovered tasks in the message are known to have no open
+    /// failures.
     fn word(&self, kind: EventKind) -> &'static str {
         let digest = &self.message.events;
         let clear = digest
@@ -160,7 +164,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes what follows the title, with at most so many events in full, counts, and bytes of each excerpt.
+    /// Writes the text below the title, with at most `samples` detailed events, `counts` count lines and
+    /// `excerpt_bytes` per excerpt.
     fn body(&mut self, samples: usize, counts: usize, excerpt_bytes: usize) {
         let (message, digest) = (self.message, &self.message.events);
         let namespace = self.quoted(&message.namespace, NAME_BYTES);
@@ -240,7 +245,7 @@ impl Writer<'_> {
         self.line(format_args!("Target: {}", self.target(&event.target)));
         let mut room = excerpt_bytes;
         for line in event.excerpt.trim().lines() {
-            // xcron has written these lines itself, and the command in them must not be cut.
+            // The excerpt of an overdue event is xcron's own text, and contains a command that must not be truncated.
             if event.kind.is_overdue() {
                 self.line(self.quoted(line, EXCERPT_BYTES));
                 continue;
@@ -258,12 +263,12 @@ impl Writer<'_> {
         }
     }
 
-    /// Without its scheme, so that no service calls it for a preview.
+    /// Formats a callback's origin without its scheme, so that no chat service fetches it for a link preview.
     fn target(&self, origin: &str) -> String {
         self.quoted(origin.split_once("://").map_or(origin, |(_, rest)| rest), NAME_BYTES)
     }
 
-    /// Users' text as one inert line of at most `bytes_max` bytes.
+    /// Escapes user-supplied text so that it cannot create mentions or links, as one line of at most `bytes_max` bytes.
     fn quoted(&self, text: &str, bytes_max: usize) -> String {
         let text = text.replace('\t', " ");
         let (mut quoted, mut fitting) = (String::new(), 0);
@@ -304,7 +309,7 @@ impl Writer<'_> {
     }
 }
 
-/// Follows a number of events.
+/// The phrase that follows a count of events of this kind, as in "3 failed".
 fn word(kind: EventKind) -> &'static str {
     match kind {
         EventKind::Failed => "failed",

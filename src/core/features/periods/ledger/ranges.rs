@@ -1,8 +1,9 @@
-//! The entries of a ledger as ranges. [`Ranges`] is stored: frozen.
+//! Run-length encoding of a ledger's entries. [`Ranges`] is stored, so its encoding is frozen.
 //!
-//! Each run rewrites its task's state, so the waiting periods of a long catch-up must take few bytes. They differ only in their dates.
-//! A range therefore has one whole entry, and the steps from which the following ones are computed: 730 days in UTC are a single step
-//! that is repeated 729 times. An entry that no step reproduces exactly begins a new range, so packing never loses anything.
+//! Each run rewrites its task's state, so the waiting periods of a long catch-up must take few bytes. These periods
+//! differ only in their dates. A range therefore has one whole entry, and the steps from which the following entries
+//! are computed: 730 days in UTC are a single step repeated 729 times. An entry that no step reproduces exactly begins
+//! a new range, so packing is lossless.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -12,15 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::features::periods::ledger::{Entry, Parents, Stage};
 
-/// The first entry of each range, and its steps with their numbers of repetitions.
+/// Run-length encoded ledger entries. Each range has its first entry, and the steps to the following entries with a
+/// repeat count for each step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ranges(Vec<(Entry, Vec<(Step, u16)>)>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Step {
-    /// More than 1 after days off.
+    /// The increase in the period index from the previous entry. More than 1 after days off.
     periods: u32,
-    /// How much longer the period is than 24 hours for each of those, as when the clocks change.
+    /// The period's length minus `periods` times 24 hours. Non-zero when the clocks change, for example.
     extra_ms: i64,
 }
 
@@ -39,7 +41,7 @@ impl Ranges {
         ranges
     }
 
-    /// Continues the last range.
+    /// Appends `count` repetitions of `step` to the last range.
     fn append(&mut self, step: Step, count: u16) {
         let Some((_, steps)) = self.0.last_mut() else { return };
         match steps.last_mut() {
@@ -95,7 +97,8 @@ impl Step {
         if previous.not_before_ms != 0 {
             entry.not_before_ms = end_ms;
         }
-        // A child that catches up beside its parent waits for the parent's period with the same label.
+        // When a child and its parent catch up together, each period of the child waits for the parent's period with
+        // the same label. Advancing the label keeps these entries in one range.
         if let Stage::Waiting(Parents::Unmet { unmet, .. }) = &mut entry.stage
             && unmet.period == Some(previous.run.label())
         {
@@ -107,17 +110,19 @@ impl Step {
 
 type EntryMap = BTreeMap<u32, Entry>;
 
-/// A ledger's entries by their numbers. It behaves like a map of all of them, but unpacks a backlog only when that is needed.
+/// A ledger's entries, keyed by period index. Behaves like a map, but unpacks a backlog of waiting periods only on
+/// demand.
 ///
-/// A run touches only the oldest waiting periods. So the methods here work on `front` where they can, and the cost of a run does
-/// not depend on the length of the backlog.
+/// A run touches only the oldest waiting periods. The methods therefore work on `front` where they can, so that the
+/// cost of a run does not depend on the length of the backlog.
 #[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
 #[serde(from = "EntryMap", into = "EntryMap")]
 pub(crate) struct Entries {
     front: EntryMap,
-    /// The steps from the last entry of `front` to the rest. That entry and the rest wait only for their turn, in this order.
+    /// The packed entries, as steps from the last entry of `front`. That entry and all packed ones wait only for the
+    /// periods before them to start.
     backlog: Vec<(Step, u16)>,
-    /// All entries, once a reader has needed the backlog.
+    /// A cache of all entries in unpacked form, filled when a reader first needs the backlog.
     all: OnceLock<EntryMap>,
 }
 
@@ -142,7 +147,8 @@ impl Entries {
         }
     }
 
-    /// The result does not depend on how much is unpacked, so all replicas write the same bytes.
+    /// Packs all entries into ranges. The result does not depend on how many were unpacked, so all replicas write the
+    /// same bytes.
     pub(crate) fn pack(&self) -> Ranges {
         let mut ranges = Ranges::of(self.front.values());
         for (step, count) in &self.backlog {
@@ -151,12 +157,13 @@ impl Entries {
         ranges
     }
 
-    /// The entries in order, perhaps without later ones that wait only for their turn behind the last of these.
+    /// The unpacked entries, in order. Omits the packed backlog, whose periods merely wait behind the last entry
+    /// returned.
     pub(crate) fn front(&self) -> impl Iterator<Item = &Entry> {
         self.front.values()
     }
 
-    /// Whether an entry can be read or changed without the backlog.
+    /// Whether the entry `index` can be read or changed without unpacking the backlog.
     fn is_in_front(&self, index: u32) -> bool {
         self.front.last_key_value().is_some_and(|(last, _)| index < *last)
     }
@@ -169,7 +176,8 @@ impl Entries {
         }
     }
 
-    /// A map in which to change or remove the entry with this number, and no other.
+    /// Returns a map in which the caller may change or remove the entry `index`, but no other entry. Unpacks the
+    /// backlog only if necessary.
     pub(crate) fn around(&mut self, index: u32) -> &mut EntryMap {
         if self.is_in_front(index) {
             self.all.take();

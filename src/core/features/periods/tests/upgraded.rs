@@ -45,7 +45,8 @@ fn write(group: &mut MemoryGroup, intent: Intent, now_ms: u64) {
     assert_eq!(group.apply(op), Reply::Done);
 }
 
-/// A group without the marker, whose task has opened each day from `first` to 2 March 2027. The clocks of its zone change.
+/// Builds a group that does not upgrade ledgers yet. Its task has opened each day from `first` to 2 March 2027, in a
+/// time zone with daylight saving time.
 fn catching_up(first: &str) -> MemoryGroup {
     let json = format!(
         r#"{{"schedule":{{"cron":"0 1 * * *","timezone":"Europe/London"}},"period":{{"unit":"day","first":"{first}","catch_up":1000}},"callback":{{"url":"http://x/"}}}}"#
