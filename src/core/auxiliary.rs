@@ -13,51 +13,56 @@ use xcron_types::id::TaskKey;
 
 const ROW_V1: u8 = 1;
 
-/// What a row holds. The ordinals are stored: append-only.
+/// The kind of an auxiliary row. Variants are stored by position, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum AuxKind {
-    /// Present once every node can read auxiliary rows. From then on, outcomes are listed and counted, and raise alerts.
+    /// A marker that is written once every node can read auxiliary rows. From then on, outcomes are listed and counted,
+    /// and raise alerts.
     Recording,
     /// The response to an attempt, and the reports of its job.
     AttemptDetail,
     /// An entry in the list of runs.
     Run,
-    /// The outcomes of a namespace in one minute.
+    /// A namespace's outcome counts for each minute of one hour.
     RunCounts,
     /// How much of the list of runs a namespace occupies.
     RunUsage,
     /// The group's copy of the alert rules.
     AlertRules,
-    /// Events that the home group of their rule has not acknowledged.
+    /// An outbox: alert events that the home group of their rule has not acknowledged yet.
     AlertEvents,
-    /// What the home group of a rule has collected and sent.
+    /// The latest batch of alert events that a rule has collected from each group.
     AlertState,
-    /// A message that has not reached its channel.
+    /// A mailbox: a rule's events and message that have not reached their channel yet.
     AlertMessage,
     /// The group's copy of a calendar.
     Calendar,
-    /// When slow flows had their latest turns.
+    /// The latest rate-limit slots of flows with a slow rate.
     FlowTurns,
     /// The latest messages that a rule has sent.
     AlertHistory,
-    /// Present once every node can read [`crate::task::tracking`]. From then on, operations keep it up to date.
+    /// A marker that is written once every node can read [`crate::task::tracking`]. From then on, operations maintain
+    /// that state.
     Tracking,
     /// Events for several rules that the home group of their namespace has not acknowledged.
     SharedEvents,
-    /// Those that it has collected, and not yet put into mailboxes.
+    /// Alert events for several rules that the namespace's home group has collected but not yet distributed to
+    /// mailboxes.
     AlertInbox,
-    /// The size of an [`Self::AttemptDetail`], in the order in which a namespace loses them.
+    /// The size of one [`Self::AttemptDetail`]. These rows sort in the order in which a namespace's details are
+    /// evicted.
     Output,
-    /// Their sum for a namespace.
+    /// The total size of a namespace's attempt details.
     OutputUsage,
     /// The details of a closed period.
     ClosedPeriod,
-    /// Says that the group's ledgers come from a backup.
+    /// A marker that the group's period ledgers were restored from a backup.
     RestoredLedgers,
     /// Whether the group is frozen.
     Freeze,
-    /// Present once every node can read [`crate::release::Feature::Ledgers`]. From then on, operations upgrade the ledgers that they touch.
+    /// A marker that is written once every node can read [`crate::release::Feature::Ledgers`]. From then on, operations
+    /// upgrade the ledgers that they touch.
     LedgersKept,
     /// The number of a namespace's open failures whose tasks have expired.
     ExpiredFailures,
@@ -91,25 +96,25 @@ impl AuxKind {
     ];
 }
 
-/// Identifies a row. Logs and backups contain it: frozen.
+/// The key of an auxiliary row. Stored in logs and backups, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AuxKey {
     pub kind: AuxKind,
-    /// Sorts the rows of a kind.
+    /// The sort key among rows of the same kind.
     pub order: Vec<u8>,
-    /// A restore puts the row into the group of this key, however many groups the new cluster has. It is the key of a task or a
-    /// rule, or [`crate::apply::View::home`] for a row about the whole group.
+    /// Determines the row's group, so that a restore can place the row in a cluster with any number of groups. The key
+    /// of a task or a rule, or [`crate::apply::View::home`] for a row about the whole group.
     pub home: TaskKey,
 }
 
 impl AuxKey {
-    /// The row's part in [`crate::apply::GroupState::digest`].
+    /// The hash that the row with this key and `value` contributes to [`crate::apply::GroupState::digest`].
     pub fn digest(&self, value: &[u8]) -> u64 {
         digest_of_row(self.home, &[&[self.kind as u8][..], &self.order, value].concat())
     }
 }
 
-/// The value of the rows of one kind. Its fields are stored: frozen.
+/// The value type for one kind of auxiliary row. Implementors are stored, so their fields are frozen.
 pub trait AuxRow: Serialize + DeserializeOwned {
     const KIND: AuxKind;
 
@@ -130,7 +135,7 @@ pub trait AuxRow: Serialize + DeserializeOwned {
     }
 }
 
-/// The row of [`AuxKind::Recording`].
+/// Marker row: the group lists and counts outcomes, and raises alerts. See [`AuxKind::Recording`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording;
 
@@ -138,7 +143,7 @@ impl AuxRow for Recording {
     const KIND: AuxKind = AuxKind::Recording;
 }
 
-/// The row of [`AuxKind::LedgersKept`].
+/// Marker row: every replica of the group can read upgraded period ledgers. See [`AuxKind::LedgersKept`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgersKept;
 
@@ -146,12 +151,13 @@ impl AuxRow for LedgersKept {
     const KIND: AuxKind = AuxKind::LedgersKept;
 }
 
-/// The row of [`AuxKind::Tracking`].
+/// Group-wide counters for run tracking. The row's presence also turns tracking on: see [`AuxKind::Tracking`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTracking {
-    /// That of the latest claim. A task's own would start again when its id is reused.
+    /// The fencing token of the latest job claim. Kept per group, because a task's own counter would restart when its
+    /// id is reused.
     pub(crate) fence: u64,
-    /// The next leadership has at least this generation.
+    /// A lower bound on the generation of the group's next leader.
     pub(crate) generation_min: u64,
 }
 
@@ -159,10 +165,11 @@ impl AuxRow for GroupTracking {
     const KIND: AuxKind = AuxKind::Tracking;
 }
 
-/// The row of [`AuxKind::Freeze`]. It only rises, so a request that arrives late undoes nothing.
+/// The progress of a cluster freeze in this group. The stored value only increases, so a delayed request cannot undo a
+/// newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Freeze {
-    /// The revision of the directory at the request.
+    /// The directory revision at the time of the request, which orders freezes.
     pub epoch: u64,
     pub stage: FreezeStage,
 }
@@ -171,7 +178,7 @@ pub struct Freeze {
 pub enum FreezeStage {
     /// The group refuses writes, and starts no attempt.
     Draining,
-    /// Every attempt also has its outcome.
+    /// As in `Draining`, and every attempt that was in flight has been recorded.
     Settled,
     Ended,
 }

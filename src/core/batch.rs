@@ -15,7 +15,7 @@ use xcron_types::id::{FireId, TaskId};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::text_file::BYTE_ORDER_MARK;
 
-/// The most bytes of an item besides its task's id and its body.
+/// Upper bound on the size of one batch item, excluding its task id and body.
 const ITEM_BYTES: usize = 160;
 
 /// One run of a batch.
@@ -26,16 +26,16 @@ pub struct Item<'a> {
     pub due_ms: u64,
     pub attempt: u16,
     pub generation: u64,
-    /// Valid JSON.
+    /// The task's callback body, which must be valid JSON.
     pub body: &'a [u8],
 }
 
-/// The most bytes that a run of this task adds to a body.
+/// Upper bound on the bytes that one run of this task adds to a batch request.
 pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
     ITEM_BYTES + task.id().len() + body.len()
 }
 
-/// The JSON array of these runs. Their bodies stay as they are, byte for byte.
+/// Builds the JSON array for a batch request. Each run's body is copied byte for byte.
 pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     let mut json = Vec::with_capacity(items.clone().map(|item| item_bytes(item.task, item.body)).sum());
     let (mut due, mut head) = (None, String::new());
@@ -46,7 +46,7 @@ pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
         head.clear();
         head.push_str(if json.len() > 1 { r#",{"id":""# } else { r#"{"id":""# });
         item.id.write_to(&mut head);
-        // No character of a task's id needs an escape.
+        // Task ids contain no character that needs JSON escaping.
         head.extend([r#"","task":""#, item.task.id(), r#"","due":""#, due]);
         let (attempt, generation) = (item.attempt, item.generation);
         write!(head, r#"","attempt":{attempt},"generation":{generation},"body":"#).expect("a string takes it");
@@ -58,10 +58,11 @@ pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     json
 }
 
-/// The runs that the whole body of a successful response lists as failed. `sent` are those of the request.
+/// Returns the run ids in the `failed` list of a successful batch response. `response` is the complete body, and `sent`
+/// has the ids of the request.
 ///
-/// Whatever might be a list that cannot be used is an error, after which all runs are retried: a receiver that lists task ids by mistake
-/// must not lose its failures silently.
+/// An unusable list is an error, after which all runs are retried. A receiver that lists task ids by mistake must not
+/// lose its failures silently.
 pub fn failed(response: &[u8], sent: impl IntoIterator<Item = FireId>) -> Result<HashSet<FireId>, BodyFault> {
     #[derive(Deserialize)]
     struct Receipt {
@@ -83,7 +84,8 @@ pub fn failed(response: &[u8], sent: impl IntoIterator<Item = FireId>) -> Result
     failed.filter(is_of_sent).ok_or(BodyFault::BadList)
 }
 
-/// The response, unless it may hide a list: it is no JSON, but `claims_json` or has the list's name. PHP prints warnings before a body.
+/// Rejects a batch response that may conceal a `failed` list: invalid JSON that is declared as JSON (`claims_json`) or
+/// contains that key. This happens when PHP prints warnings before the body, for example.
 pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> {
     let text = String::from_utf8_lossy(response);
     let may_have_list = claims_json
@@ -99,7 +101,7 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
     }
 }
 
-/// What the retry policy is told of the response to a batch: it concerns many tasks, so it ends none.
+/// Adjusts a batch response for the retry policy so that it cannot end a task, because one response covers many tasks.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
     let kept = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
     match answer {
@@ -112,7 +114,7 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
             retry_after_ms,
             wish: kept(wish),
         },
-        // Unlike a plain 410, a rejected one is retried.
+        // Treat every other status as `Rejected`, so that even a 410 is retried instead of ending the task.
         TargetAnswer::Status {
             code,
             retry_after_ms,

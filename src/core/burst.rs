@@ -1,4 +1,5 @@
-//! When a burst will end: from the limits of its flow and its namespace, and from the measured speed of its target.
+//! Estimates when a burst of runs will have been sent, from the limits of its flow and namespace and the measured speed
+//! of its target.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +11,36 @@ use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// Until a burst has been measured, a node is expected to send at most so many runs a second, however fast the target responds.
+/// The assumed maximum of runs per second for one node until a burst has been measured, however fast the target
+/// responds.
 const UNMEASURED_RUNS_PER_S: u64 = 50_000;
 
 /// How fast a target is, as one node has seen it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Speed {
-    /// The recent time of one request.
+    /// The recent response time of one request, in microseconds.
     pub response_us: u64,
-    /// Runs a second in the latest burst that no limit slowed down.
+    /// Runs per second in the latest burst that no limit slowed down. `None` if there has been no such burst.
     pub runs_per_s: Option<u64>,
 }
 
-/// What decides how fast the runs of a flow are sent.
+/// The limits and measurements that determine how fast a flow's runs are sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Capacity {
-    /// `None`: the flow is paused.
+    /// The flow's rate and concurrency limits. `None` means that the flow is paused.
     pub pace: Option<Pace>,
     pub quota: FireQuota,
     pub speed: Option<Speed>,
-    /// The nodes that send them, and how many requests each may have in flight.
+    /// The number of nodes that send the runs. Each may have `in_flight_per_node` requests in flight.
     pub nodes: u64,
     pub in_flight_per_node: u64,
-    /// The most runs in one request.
+    /// Maximum number of runs in one request.
     pub batch_max: u16,
 }
 
 impl Capacity {
-    /// The time that each run adds to a burst, in nanoseconds, and the limit that decides it. `None` if that is unknown.
+    /// The time that each run adds to a burst, in nanoseconds, and the limit that is the bottleneck. `None` if the flow
+    /// is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
         let (pace, nodes) = (self.pace?, self.nodes.max(1));
         let at_once = |most: u64| Some(self.speed?.response_us.saturating_mul(1_000) / most.max(1));
@@ -63,7 +66,8 @@ impl Capacity {
     }
 }
 
-/// The runs of one flow in each second, by its start in milliseconds since the Unix epoch.
+/// The number of a flow's runs that are due in each second, keyed by the second's start in milliseconds since the Unix
+/// epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
     pub seconds: BTreeMap<u64, u64>,
@@ -77,7 +81,8 @@ pub enum WhichBurst {
     Last,
 }
 
-/// One burst among these runs. A second belongs to the burst before it if that has not ended yet.
+/// Groups the counted runs into bursts, and describes the one that `which` selects. Runs join the previous burst if it
+/// is still being sent when they come due. `None` if there are no runs.
 pub fn pick(
     which: WhichBurst,
     flow_key: &str,
@@ -115,7 +120,7 @@ pub fn pick(
     Some(burst)
 }
 
-/// To two significant digits.
+/// Rounds to two significant digits.
 fn rounded(number: u64) -> u64 {
     let unit = 10_u64.pow(number.max(10).ilog10() - 1);
     (number + unit / 2) / unit * unit
@@ -156,7 +161,8 @@ fn in_words(burst: &Burst, is_one_second: bool, capacity: &Capacity, language: L
     told.with(limit).with(second(end_ms.saturating_add(500))).into()
 }
 
-/// Runs in the shortest unit that has at least ten, or exactly a whole number of them.
+/// Formats the rate of one run per `run_ns`, such as `90/m`. Uses the shortest time unit that has at least ten runs, or
+/// a whole number of runs.
 fn rate(run_ns: u64) -> String {
     let (units, run_ns) = ([("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)], run_ns.max(1));
     let fits = |(_, secs): &(&str, u64)| match secs * SECOND_NS / run_ns {

@@ -1,21 +1,23 @@
-//! How namespaces divide a fixed number of places.
+//! Divides a fixed capacity fairly among namespaces.
 //!
-//! With fixed shares a few namespaces could take all places. Here a share shrinks as the places run out, so some stay free.
+//! With fixed shares, a few namespaces could take everything. Here a share shrinks as the capacity runs out, so some
+//! always stays free for others.
 
 use std::collections::BTreeMap;
 
 use xcron_types::limits::FREE_PER_PLACE_HELD;
 
-/// Whether a namespace that holds `own` places may take one more, while all namespaces together hold `all` of `total`.
+/// Whether a namespace that holds `own` slots may take one more, when `all` of the `total` slots are in use.
 pub const fn has_room(own: usize, all: usize, total: usize) -> bool {
     all < total && (own == 0 || (own + 1) * FREE_PER_PLACE_HELD < total - all)
 }
 
-/// Who holds how much of something that namespaces share. `runtime/fair_queue.rs` is for what they wait for.
+/// Tracks how much of a shared resource each holder uses. For resources that namespaces queue for, see
+/// `runtime/fair_queue.rs`.
 #[derive(Debug)]
 pub struct FairShare<K> {
     used: usize,
-    /// No entry is 0.
+    /// The amount that each holder uses. Holders that use nothing have no entry.
     held: BTreeMap<K, usize>,
 }
 
@@ -41,19 +43,20 @@ impl<K: Ord> FairShare<K> {
         self.held.get(holder).copied().unwrap_or(0)
     }
 
-    /// What the others leave of `total`. A share is a fixed part of this, so the number of holders need not be known.
+    /// The part of `total` that other holders do not use. A share is a fixed fraction of this, so the number of holders
+    /// need not be known.
     pub fn left_for(&self, holder: &K, total: usize) -> usize {
         total.saturating_sub(self.used - self.held_by(holder))
     }
 
-    /// Whether a request that has `held` so much can have `more`, within a share of so many `percent`. A holder's only request may use all
-    /// that is free.
+    /// Whether a request that already uses `held` may take `more`. Its holder is limited to `percent` of what the
+    /// others leave free, except that a holder's only request may use all of that.
     pub fn fits(&self, holder: &K, held: usize, more: usize, (total, percent): (usize, usize)) -> bool {
         let (own, left) = (self.held_by(holder), self.left_for(holder, total));
         own + more <= if own == held { left } else { left * percent / 100 }
     }
 
-    /// Counts it, whether it fits or not.
+    /// Records that `holder` uses `amount` more, without checking its share.
     pub fn add(&mut self, holder: K, amount: usize) {
         if amount > 0 {
             self.used += amount;
@@ -74,7 +77,7 @@ impl<K: Ord> FairShare<K> {
 mod tests {
     use super::*;
 
-    /// What each namespace gets if they take all that they can, one after the other.
+    /// The number of slots that each namespace gets if each in turn takes as many as it can.
     fn greedy(total: usize) -> Vec<usize> {
         let mut all = 0;
         let next = || {

@@ -1,4 +1,5 @@
-//! Due times that a client has skipped, or run early, before they came. No change of the schedule or the calendar brings one back.
+//! *Spent* due times: those that a client has skipped or run ahead of time. No change of the schedule or the calendar
+//! may make one run again.
 
 use std::iter::successors;
 
@@ -6,12 +7,12 @@ use crate::reason::Reason;
 use crate::task::TaskState;
 use xcron_schedule::Timetable;
 
-/// Whether this due time of `timetable` is spent.
+/// Whether a client has already skipped this due time of `timetable`, or run it early.
 pub(crate) fn is_spent(timetable: &Timetable, state: &TaskState, due_ms: u64) -> bool {
     spent(timetable, state).any(|spent_ms| spent_ms == due_ms)
 }
 
-/// `due_ms`, or else the first due time after it that is not spent.
+/// The first due time from `due_ms` on that a client has neither skipped nor run early.
 pub(crate) fn unspent(timetable: &Timetable, state: &TaskState, due_ms: Option<u64>) -> Option<u64> {
     let spent: Vec<u64> = spent(timetable, state).collect();
     let next = |due_ms: &u64| spent.contains(due_ms).then(|| timetable.next_after(*due_ms))?;
@@ -19,7 +20,7 @@ pub(crate) fn unspent(timetable: &Timetable, state: &TaskState, due_ms: Option<u
 }
 
 fn spent(timetable: &Timetable, state: &TaskState) -> impl Iterator<Item = u64> {
-    // Release 0.2.0 has only the outcomes.
+    // Release 0.2.0 recorded skipped due times only as outcomes, so check those too.
     let skipped = state.outcomes.iter().filter(|ended| ended.reason == Reason::Asked);
     let all = skipped
         .map(|ended| ended.fire.due_ms)

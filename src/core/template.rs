@@ -1,6 +1,6 @@
-//! Placeholders in a callback: checks them, and replaces them for one run (doc/api/placeholders.md).
+//! Validates the placeholders in a callback, and replaces them for one run (doc/api/placeholders.md).
 //!
-//! Their values depend only on the run and on what the task's state has fixed for it, never on the time of sending.
+//! The values depend only on the run and on the inputs pinned for it in the task's state, never on the time of sending.
 
 mod placeholder;
 #[cfg(test)]
@@ -16,21 +16,23 @@ use xcron_schedule::{LocalClock, Shift, steps};
 use xcron_types::json::{Fault, Invalid};
 use xcron_types::limits::{PLACEHOLDERS_MAX, SCHEDULE_STEPS_MAX};
 
-/// 2027-09-29T12:34:56.789Z, a Wednesday in September: its names are the longest.
+/// The time used to validate placeholders: 2027-09-29T12:34:56.789Z. A Wednesday in September has the longest day and
+/// month names.
 const SAMPLE_MS: u64 = 1_822_221_296_789;
 
-/// Where a text stands, which decides how values are escaped.
+/// The context in which a placeholder appears, which determines how its value is escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Url,
     Header,
     Text,
-    /// Within a string of JSON that is sent as text.
+    /// Inside a string in a `body_text` that has a JSON content type.
     Json,
     Markup,
 }
 
-/// The callback of one run. A placeholder that cannot be replaced stays as it is: [`check`] cannot see stored secrets.
+/// Returns the callback with its placeholders replaced for one run. Invalid placeholders are left as they are; they can
+/// occur in stored secrets, which [`check`] cannot see.
 pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     let (definition, fixed) = (&task.definition, state.fixed(fire));
     let previous = || steps::within(SCHEDULE_STEPS_MAX, || task.timetable().ok()??.previous(fire.due_ms))?;
@@ -77,15 +79,15 @@ pub fn uses_last_success(callback: &Callback) -> bool {
     uses(callback, |found| found.name == Name::LastSuccess)
 }
 
-/// Whether it computes a date from the due time, with offsets that pass this test.
+/// Whether the callback has a `due` placeholder with a format or offsets, whose offsets satisfy `test`.
 pub(crate) fn uses_due_date(callback: &Callback, test: impl Fn(&[Shift]) -> bool) -> bool {
     uses(callback, |found| {
         found.name == Name::Due && (found.format.is_some() || !found.shifts.is_empty()) && test(&found.shifts)
     })
 }
 
-/// Whether the format of a placeholder has one of the `wanted` strftime letters, and none of the `absent` ones, beside one of the
-/// letters in `year`.
+/// Whether some placeholder's strftime format uses a letter from `year` and a letter from `wanted`, but no letter from
+/// `absent`.
 pub(crate) fn formats_year_with(callback: &Callback, year: &str, wanted: &str, absent: &str) -> bool {
     uses(callback, |found| {
         let directives = found
@@ -197,7 +199,8 @@ fn clock_of(definition: &Definition) -> LocalClock {
     named.unwrap_or_else(|| LocalClock::new("UTC").expect("the bundled database has UTC"))
 }
 
-/// The callback with each text that may have placeholders replaced. `replace` also gets the path of its field.
+/// Copies the callback, passing each text that may contain placeholders through `replace`. `replace` gets the field's
+/// path, the escaping context and the text.
 fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, Place, &str) -> String) -> Callback {
     let mut new = callback.clone();
     let (origin, rest) = split_origin(&callback.url);
@@ -219,7 +222,8 @@ fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, Place, &str) -> 
     new
 }
 
-/// Valid JSON with the string values replaced that have a placeholder. All other bytes stay.
+/// Passes each string value that contains `{{` in the valid JSON text `json` through `replace`. Keys and all other
+/// bytes are unchanged.
 fn with_json_values(mut json: &str, mut replace: impl FnMut(&str) -> String) -> String {
     let mut new = String::with_capacity(json.len());
     while let Some(start) = json.find('"') {

@@ -1,6 +1,8 @@
-//! What follows from the checks of a group's replicas: which are intact, which get their state anew, and which are only reported.
+//! Compares the self-checks of a group's replicas, and decides which are intact, which must be rebuilt from another
+//! replica, and which are only reported.
 //!
-//! `store/verify.rs` checks the rows of one replica, `raft/verify.rs` collects the results. See doc/decisions/043-verification.md.
+//! `store/verify.rs` checks the rows of one replica, and `raft/verify.rs` collects the results. See
+//! doc/decisions/043-verification.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,45 +13,46 @@ use xcron_types::id::{GroupId, NodeId};
 /// A digest of all replicated rows of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
-    /// Digests of different versions are never compared.
+    /// The version of the digest algorithm. Digests of different versions are never compared.
     pub version: u8,
     pub sum: u64,
 }
 
-/// The result of one replica's check of its rows. Sent between nodes: frozen.
+/// The result of one replica's check of its own rows. Sent between nodes, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checked {
-    /// The rows were those after this entry of the log.
+    /// The index of the last log entry that was applied to the checked rows.
     pub index: u64,
     /// The release that has applied the log.
     pub release: u16,
     pub digest: Digest,
-    /// How the rows contradict each other, if they do.
+    /// A description of an inconsistency among the replica's own rows. `None` if they are consistent.
     pub fault: Option<String>,
 }
 
-/// What is known of a replica's rows. Sent between nodes: append-only.
+/// The verdict on a replica's data. Sent between nodes, so add variants only at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Integrity {
     #[default]
     Intact,
-    /// It is out of service until it has the state of another replica.
+    /// The replica's data is wrong. The replica is out of service until it has copied the state of another one.
     Damaged(String),
     /// Something is wrong, but no replica is known to be right. Nothing is changed.
     Disputed(String),
 }
 
-/// The result of the verification of one group. Sent between nodes: frozen.
+/// The result of verifying one group. Sent between nodes, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     pub group: GroupId,
-    /// Every member. `None`: it was not checked, or could not be compared.
+    /// The verdict for each member of the group. `None` means that the replica was not checked, or could not be
+    /// compared.
     pub replicas: BTreeMap<NodeId, Option<Integrity>>,
 }
 
-/// The verdicts of the replicas that were checked. A replica of which the checks prove nothing is left out.
+/// Returns the verdict for each checked replica, omitting those for which the checks are inconclusive.
 ///
-/// A replica is only taken out of service beside an intact voter, so a group always keeps a replica that may lead.
+/// A replica is declared damaged only if an intact voter exists, so a group always keeps a replica that may lead.
 pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Integrity> {
     let consistent = || checks.iter().filter(|(_, check)| check.fault.is_none());
     let voting = || consistent().filter(|(node, _)| voters.contains(node));
@@ -75,7 +78,8 @@ pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> B
                 "the replicas differ at log index {}, and there is no majority among those of the same release",
                 check.index
             ))),
-            // The replica that it has differed from may be the one that is missing now.
+            // Without a majority, require results from all voters: a missing one may be the replica that disagreed
+            // earlier.
             _ => (voters.iter())
                 .all(|voter| checks.get(voter).is_some_and(|other| is_comparable(check, other)))
                 .then_some(Integrity::Intact),
@@ -113,7 +117,7 @@ mod tests {
         }
     }
 
-    /// One letter for each of the nodes 1, 2, ..., of which the first `voters` vote.
+    /// Returns the verdicts for nodes 1, 2, ... as one letter each. The first `voters` nodes are voters.
     fn judged(voters: NodeId, checks: &[Checked]) -> String {
         let checks: BTreeMap<_, _> = (1..).zip(checks.iter().cloned()).collect();
         let verdicts = judge(&checks, &(1..=voters).collect());

@@ -1,7 +1,8 @@
 //! Cron expressions on the business days of a calendar.
 //!
-//! A run is identified by its unmoved date and its time of day. Its due time follows from the calendar's versions in turn: a change
-//! moves it only if neither the old nor the new time has passed. So it has one due time at most, whatever changes.
+//! A run is identified by its original date and its time of day. Its due time is found by applying the calendar's
+//! versions in order: a change moves the run only if neither the old nor the new time has passed. Each run therefore
+//! has at most one due time, however the calendar changes.
 
 use std::collections::BTreeSet;
 use std::iter::successors;
@@ -19,20 +20,22 @@ use crate::zone::LAST_SECOND;
 use crate::{Cron, Excluded, LocalClock, Missed, Mixed, Series, steps};
 use xcron_types::calendars::RunChangeKind;
 
-/// After the last listed date, dates and weekdays repeat within so many days.
+/// How many days to search beyond the calendar's last listed date. Every combination of date and weekday recurs within
+/// this span.
 const SEARCH_DAYS: i64 = 41 * 366;
-/// Steps for one part of a day, and for the look at one day under one version.
+/// The cost in search steps of examining one time interval. `DAY_STEPS` is the cost of one day under one calendar
+/// version.
 const PERIOD_STEPS: u64 = 40;
 const DAY_STEPS: u64 = 4;
 
-/// On which business day a run is due. Stored: append-only.
+/// Selects the business day on which a run is due. Stored, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DayChoice {
-    /// On its own date, or not at all.
+    /// The run is due on its own date if that is a business day, and is dropped otherwise.
     Same,
     Next,
     Previous,
-    /// Of its month: 1 is the first, and -1 the last.
+    /// The run is due on the nth business day of its month: 1 is the first, and -1 the last.
     Nth(i8),
 }
 
@@ -57,30 +60,32 @@ impl DayChoice {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Business {
-    /// Each expression as written, and the same for every day.
+    /// Each cron expression, paired with a copy that has the same times of day but matches every date.
     lines: Vec<(Cron, Cron)>,
     excluded: Vec<Excluded>,
     choice: DayChoice,
     pub calendar: Arc<Calendar>,
-    /// Changes before this instant do not concern the task.
+    /// When the task was created. Calendar versions that were replaced before then are ignored.
     pub created_ms: u64,
 }
 
-/// What a change of the calendar does to the runs of one date: when the first of them is due before and after it.
+/// The effect of a calendar change on one date's runs: the date, the kind of change, and the first run's due time
+/// before and after the change.
 pub type DateChange = (Day, RunChangeKind, Option<u64>, Option<u64>);
 
-/// One expression under the versions that matter around some day.
+/// One cron expression with the sequence of calendar versions that can affect its runs around a given day.
 struct Chain<'b> {
     business: &'b Business,
     line: &'b Cron,
-    /// The index of the first version.
+    /// The index of the oldest relevant calendar version.
     first: usize,
     /// The local day and second at which each version but the last has ended.
     ends: Vec<(Day, i64)>,
 }
 
 impl Business {
-    /// Series other than cron expressions have no dates, and are left out.
+    /// Restricts the cron expressions of `mixed` to business days. Intervals and one-off times are dropped, because
+    /// they do not select dates.
     pub fn new(mixed: Mixed, choice: DayChoice, calendar: Arc<Calendar>, created_ms: u64) -> Result<Self, CronError> {
         let lines = mixed.series.into_iter().filter_map(|series| match series {
             Series::Cron(line) => Some(line.daily().map(|daily| (line, daily))),
@@ -95,7 +100,8 @@ impl Business {
         })
     }
 
-    /// The same as if the present calendar had always held, if that can add runs: a run that is moved is never dropped.
+    /// This schedule as if the current calendar had always applied. `None` if that cannot add runs: the calendar has no
+    /// earlier version, or runs on holidays are moved rather than dropped.
     pub fn in_hindsight(&self) -> Option<Self> {
         (self.choice == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
             created_ms: u64::MAX,
@@ -114,7 +120,7 @@ impl Business {
         periods.find_map(|(due, after_ms, end_ms)| due.next_between(after_ms, end_ms))
     }
 
-    /// Counts like [`Cron::missed`].
+    /// Counts the due times after `due_ms` up to `now_ms`, and finds the latest, like [`Cron::missed`].
     pub(super) fn missed(&self, due_ms: u64, now_ms: u64) -> Missed {
         let mut all = Missed {
             latest_ms: due_ms,
@@ -132,7 +138,8 @@ impl Business {
         all
     }
 
-    /// The periods in which any expression is due at its times of day: those expressions, and the instants around the period.
+    /// Splits the range into intervals in which the calendar enables a fixed set of expressions. Yields those
+    /// expressions with each interval's exclusive start and end, skipping intervals that have none.
     fn periods(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
         let mut from = (after_ms / 1_000).cast_signed() + 1;
         let period = move || {
@@ -154,12 +161,13 @@ impl Business {
         std::iter::from_fn(period).filter(|(due, ..)| !due.series.is_empty())
     }
 
-    /// Whether the times of day of an expression are due at this second, and until when that holds at least.
+    /// Whether the calendar lets `line` run at the Unix second `at`, and a later second before which that result does
+    /// not change.
     fn period_of(&self, line: &Cron, daily: &Cron, at: i64) -> (bool, i64) {
         let stretch = line.zone.stretch(at);
         let (day, second) = local(at + stretch.offset);
         let chain = self.chain(line, Day(day.0 - 1));
-        // A gap that ends at midnight has skipped times of the day before.
+        // If the clocks jump forward to midnight, the skipped times belong to the previous day, so that day decides.
         if second == 0 && daily.is_due_for_gap(&stretch, at) && !daily.pattern.matches(at + stretch.offset) {
             return (chain.is_due(Day(day.0 - 1), DAY - 1), at + 1);
         }
@@ -195,12 +203,13 @@ impl Business {
         }
     }
 
-    /// The latest due time that a run has now, of those that any version has put at this instant.
+    /// Like [`Self::moved_to_ms`], but returns `due_ms` itself if the run was dropped or moved to an earlier time.
     pub fn moved_ms(&self, due_ms: u64) -> u64 {
         self.moved_to_ms(due_ms).map_or(due_ms, |moved_ms| moved_ms.max(due_ms))
     }
 
-    /// The same, also if that is earlier. `None` if they are dropped.
+    /// The current due time of the run that some calendar version scheduled at `due_ms`; the latest, if there are
+    /// several. `None` if all such runs are dropped.
     pub fn moved_to_ms(&self, due_ms: u64) -> Option<u64> {
         let moved = |(line, _): &(Cron, Cron)| {
             let (day, second) = line.local(due_ms);
@@ -211,7 +220,8 @@ impl Business {
         self.lines.iter().filter_map(moved).max()
     }
 
-    /// The latest date, before any move, of the runs that are due at this instant.
+    /// The original date of the run due at `due_ms`, before the calendar moved it; the latest, if there are several.
+    /// `None` unless this schedule moves runs to the next or previous business day.
     pub fn unmoved_date(&self, due_ms: u64) -> Option<Day> {
         let date = |(line, _): &(Cron, Cron)| {
             let (day, second) = line.local(due_ms);
@@ -225,7 +235,8 @@ impl Business {
         self.lines.iter().filter(|_| is_moved).filter_map(date).max()
     }
 
-    /// If an expression matches this instant: its date, and the day on which that run is due.
+    /// If a cron expression matches `at_ms`, returns that local date and the day on which the calendar makes the run
+    /// due. The day is `None` if the run is dropped.
     pub fn fate(&self, at_ms: u64) -> Option<(Day, Option<Day>)> {
         let (line, _) = self
             .lines
@@ -235,7 +246,8 @@ impl Business {
         Some((date, self.chain(line, date).day(date, second)))
     }
 
-    /// How the runs of these dates differ under `new`, as far as they are due after `after_ms` and before `end_ms`.
+    /// Lists how the runs of `dates` change under the schedule `new`, considering only due times after `after_ms` and
+    /// before `end_ms`.
     pub fn changes<'b>(
         &'b self,
         new: &'b Self,
@@ -279,7 +291,8 @@ impl Chain<'_> {
         (self.first..=self.first + self.ends.len()).map(|index| self.business.calendar.version_at(index))
     }
 
-    /// The day on which the run of this date and time of day is due.
+    /// The day on which the run with this original date and time of day is due, after all calendar changes. `None` if
+    /// the run is dropped.
     fn day(&self, date: Day, second: i64) -> Option<Day> {
         steps::count(DAY_STEPS * (1 + self.ends.len() as u64));
         let mut days = self.versions().map(|version| self.business.choice.day(date, version));
@@ -293,7 +306,7 @@ impl Chain<'_> {
         due
     }
 
-    /// The dates of the runs that any version may put on this day.
+    /// The original dates of the runs that some calendar version may schedule on `day`.
     fn dates(&self, day: Day) -> impl Iterator<Item = Day> {
         let (first, direction) = match self.business.choice {
             DayChoice::Same => (day, 0),
@@ -318,7 +331,7 @@ impl Chain<'_> {
 }
 
 impl Cron {
-    /// The same times on every day.
+    /// A copy of this expression that keeps the times of day but matches every date.
     fn daily(&self) -> Result<Self, CronError> {
         let every = |field: Field| Parsed {
             bits: field.full(),

@@ -1,4 +1,5 @@
-//! A calendar of business days, with as much of its earlier versions as still matters. All types in here are stored: frozen.
+//! A calendar of business days, with the parts of its earlier versions that still matter. These types are stored, so
+//! their encoding is frozen.
 //!
 //! A change never alters what was due before it, so a schedule needs the versions that were in force around that time
 //! (doc/decisions/059-calendars.md).
@@ -16,15 +17,16 @@ use crate::zone::timestamp;
 use xcron_types::json::Date;
 use xcron_types::limits::{CALENDAR_RECENT_DAYS, CALENDAR_VERSIONS_MAX};
 
-/// A run moves at most this many days.
+/// Maximum number of days by which a calendar can move a run.
 pub(super) const MOVE_DAYS_MAX: i64 = 366;
 const RECENT_DAYS: i64 = CALENDAR_RECENT_DAYS as i64;
-/// An earlier version has the days within this distance of its end.
+/// A replaced calendar version keeps its business days for this many days before and after its replacement.
 const KEPT_DAYS: i64 = 2 * RECENT_DAYS;
-/// A month, and the difference between any two time zones.
+/// A calendar change within this many days of today may move current runs: a month, plus the largest difference between
+/// time zones.
 const NEAR_DAYS: i64 = 33;
 
-/// A date, counted from 1970-01-01.
+/// A date, as the number of days since 1970-01-01.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Day(pub i64);
 
@@ -33,7 +35,7 @@ impl Day {
         Self(date.duration_since(civil::date(1970, 1, 1)).as_secs() / DAY)
     }
 
-    /// The date in UTC.
+    /// The UTC date of a time in milliseconds since the Unix epoch.
     pub fn at(at_ms: u64) -> Self {
         Self((at_ms / 1_000).cast_signed() / DAY)
     }
@@ -46,12 +48,12 @@ impl Day {
         Date(Offset::UTC.to_datetime(timestamp(self.0 * DAY)).date())
     }
 
-    /// 0 is Sunday.
+    /// The day of the week, from 0 for Sunday to 6 for Saturday.
     pub fn weekday(self) -> i64 {
         (self.0 + 4).rem_euclid(7)
     }
 
-    /// The first day of its month, and that of the next.
+    /// The first day of this date's month, and the first day of the next month.
     pub(super) fn month(self) -> (i64, i64) {
         let date = self.date().0;
         let first = self.0 + 1 - i64::from(date.day());
@@ -65,19 +67,19 @@ impl fmt::Display for Day {
     }
 }
 
-/// What a client sets.
+/// The content of a calendar as a client defines it: the weekend, holidays and extra workdays.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BusinessDays {
-    /// Bit 0 is Sunday.
+    /// The weekend days as a bit mask, with Sunday in bit 0.
     pub weekend: u8,
-    /// Sorted, as are the workdays. No date is in both.
+    /// The holidays, sorted. `workdays` is sorted too, and no date is in both lists.
     pub holidays: Vec<Day>,
     pub workdays: Vec<Day>,
     pub valid_until: Option<Day>,
 }
 
 impl BusinessDays {
-    /// The names of the bits of `weekend`.
+    /// The weekday name for each bit of `weekend`, starting with Sunday.
     pub const WEEKDAYS: [&str; 7] = WEEKDAYS;
 
     pub fn has(&self, day: Day) -> bool {
@@ -109,16 +111,17 @@ impl BusinessDays {
         self.weekend >> day.weekday() & 1 == 1
     }
 
-    /// After it, every week is the same.
+    /// The last date in `holidays` or `workdays`, or 0 if both are empty. After that date only the weekend matters.
     pub(super) fn last_listed(&self) -> i64 {
         self.holidays.last().max(self.workdays.last()).map_or(0, |day| day.0)
     }
 
-    /// The dates whose runs a change to `new` may affect from `today` on, under any rule.
+    /// The dates whose runs may be affected from `today` on if the calendar changes to `new`, whichever way a task
+    /// picks its business day.
     pub fn affected_by(&self, new: &Self, today: Day) -> BTreeSet<Day> {
         let end = self.last_listed().max(new.last_listed()).max(today.0) + MOVE_DAYS_MAX;
         let (mut affected, mut stretch, mut differs) = (BTreeSet::new(), Vec::new(), false);
-        // No run moves across a day that both have.
+        // No run moves across a day that is a business day in both versions, so such days end each affected stretch.
         for day in (today.0 - MOVE_DAYS_MAX..=end).map(Day) {
             let (old, new) = (self.has(day), new.has(day));
             differs |= old != new;
@@ -137,22 +140,22 @@ impl BusinessDays {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calendar {
-    /// The directory raises it with each change.
+    /// The version number, which the directory increases with each change.
     pub version: u64,
-    /// Runs that are due after this instant follow `days`. Each group has an instant of its own.
+    /// Runs due after this time follow `days`. Each group records its own time for a change.
     pub since_ms: u64,
     pub days: BusinessDays,
-    /// The oldest first.
+    /// The replaced versions that still matter, oldest first.
     pub(super) earlier: Vec<Earlier>,
 }
 
-/// A version that was replaced.
+/// A calendar version that was replaced at `until_ms`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Earlier {
     pub(super) until_ms: u64,
-    /// It has no say in the runs after this day.
+    /// The last day whose runs this version can affect.
     pub(super) last_day: i64,
-    /// A bit for each day from [`KEPT_DAYS`] before its end on.
+    /// A bitmap of business days, starting [`KEPT_DAYS`] days before `until_ms`.
     days: Vec<u8>,
 }
 
@@ -172,14 +175,14 @@ impl Calendar {
         }
     }
 
-    /// Whether a change to these days would displace a version that still matters.
+    /// Fails if changing the calendar to `days` would evict an earlier version that is still needed.
     pub fn check_room(&self, days: &BusinessDays, at_ms: u64) -> Result<(), TooManyVersions> {
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(at_ms)).count();
         let is_full = recent >= CALENDAR_VERSIONS_MAX && self.ending(days, at_ms).is_some();
         if is_full { Err(TooManyVersions) } else { Ok(()) }
     }
 
-    /// The calendar with these days for the runs after `at_ms`.
+    /// Returns a new version of the calendar, in which `days` applies to runs due after `at_ms`.
     #[must_use]
     pub fn changed(&self, version: u64, at_ms: u64, days: BusinessDays) -> Self {
         let since_ms = at_ms.max(self.since_ms + 1);
@@ -189,7 +192,8 @@ impl Calendar {
             .filter(|earlier| earlier.is_recent(since_ms))
             .cloned();
         let mut earlier: Vec<Earlier> = recent.chain(self.ending(&days, since_ms)).collect();
-        // A group's instants differ from those of the directory, so it may need a few more.
+        // Allow more versions than the limit: a group applies changes at different times than the directory, and so may
+        // need a few more.
         earlier.drain(..earlier.len().saturating_sub(2 * CALENDAR_VERSIONS_MAX));
         Self {
             version,
@@ -199,7 +203,8 @@ impl Calendar {
         }
     }
 
-    /// What to keep of the present version. `None` if the new one differs only far from its end.
+    /// The part of the current version to keep when `new` replaces it at `until_ms`. `None` if the two differ only on
+    /// dates far from that time.
     fn ending(&self, new: &BusinessDays, until_ms: u64) -> Option<Earlier> {
         let today = Day::at(until_ms).0;
         let differs = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
@@ -211,7 +216,8 @@ impl Calendar {
         let (first_day, last_day) = (common(-1), common(1));
         let moves_runs = (first_day..=last_day).any(differs);
         let bits = |first: i64| (0..8).fold(0, |bits, bit| bits | u8::from(self.days.has(Day(first + bit))) << bit);
-        // Placeholders count business days further than runs move.
+        // Keep the version even if no run moves, because placeholders' business-day offsets reach further than moves
+        // do.
         (moves_runs || (today - RECENT_DAYS..=today + RECENT_DAYS).any(differs)).then(|| Earlier {
             until_ms,
             last_day: if moves_runs { last_day } else { 0 },
@@ -224,7 +230,7 @@ impl Calendar {
         self.version_at(self.earlier.partition_point(|earlier| earlier.until_ms < at_ms))
     }
 
-    /// The present version comes after the earlier ones.
+    /// The calendar version at `index`, oldest first. Any index past the earlier versions gives the current one.
     pub(super) fn version_at(&self, index: usize) -> CalendarVersion<'_> {
         CalendarVersion {
             present: &self.days,
@@ -268,12 +274,13 @@ impl CalendarVersion<'_> {
             .find(|day| self.has(*day))
     }
 
-    /// So many business days after `day`, or before it. Where there is none within a year, any day counts.
+    /// The date `count` business days after `day`, or before it if `count` is negative. Where no business day follows
+    /// within a year, calendar days are counted instead.
     pub fn shifted(self, day: Day, count: i64) -> Day {
         let (direction, mut day, mut left) = (count.signum(), day.0, count.abs());
         while left > 0 {
             let closed = self.closed_days(day + direction, direction, MOVE_DAYS_MAX + left);
-            // These days have no business day within a year, so each of them counts.
+            // Days that are more than a year from the next business day each count as one step.
             let counted = (closed - MOVE_DAYS_MAX).max(0);
             if counted >= left {
                 return Day(day + direction * left);
@@ -283,7 +290,8 @@ impl CalendarVersion<'_> {
         Day(day)
     }
 
-    /// How many days in a row are closed from `from` on. The search takes 64 days at a time, and may stop once it has `enough`.
+    /// Counts consecutive non-business days from `from`, forwards (1) or backwards (-1). Examines 64 days at a time,
+    /// and may stop once the count reaches `enough`.
     fn closed_days(self, from: i64, direction: i64, enough: i64) -> i64 {
         let (mut closed, mut is_found) = (0, self.has(Day(from)));
         while !is_found && closed < enough {

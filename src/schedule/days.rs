@@ -8,19 +8,19 @@ use crate::line::DayRule;
 use crate::times::DAY;
 use crate::{Cron, steps};
 
-/// Multiplied with the bits of a week, it repeats them for five weeks.
+/// Multiplying a week's seven bits by this number repeats them for five weeks.
 const WEEKS: Bits = 0x1020_4081;
-/// Steps for a month in which each day is looked at.
+/// The cost in search steps of a month whose days must be tested one by one.
 const SIGN_STEPS: u64 = 150;
 
 pub(super) struct Month {
     first_day: i64,
     days: i64,
-    /// 1 to 12.
+    /// The month of the year, from 1 to 12.
     number: i8,
 }
 
-/// The months that have a day from `day` to `last_day`. They end with the year 9999.
+/// The months that overlap `day..=last_day`, up to the end of the year 9999.
 pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
     let mut months = Vec::new();
     while day <= last_day
@@ -39,7 +39,8 @@ pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
 }
 
 impl Cron {
-    /// Bit n tells whether the line matches the local day `day + n`. `months` has all of these days.
+    /// A bit mask in which bit n is set if the expression matches the local day `day + n`. `months` must cover all 64
+    /// days.
     pub(super) fn days_from(&self, day: i64, months: &[Month]) -> Bits {
         let mut days = 0;
         for month in months {
@@ -54,7 +55,7 @@ impl Cron {
         days
     }
 
-    /// Bit n stands for the day n + 1 of the month.
+    /// A bit mask of the days in `month` that the expression matches. Bit 0 is the first of the month.
     fn days_of(&self, month: &Month) -> Bits {
         let (dates, weekdays) = (self.fields.day_of_month, self.fields.day_of_week);
         if dates.sign.is_some() || weekdays.sign.is_some() {

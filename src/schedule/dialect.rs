@@ -1,4 +1,5 @@
-//! What one dialect makes of another's expressions, and the forms that name their own: `rate(...)`, `at(...)` and `@every`.
+//! Explains how cron dialects read the same expression differently, and parses the forms `rate(...)`, `at(...)` and
+//! `@every`.
 
 use crate::error::{CronError, Field};
 use crate::field::is_step_on_single;
@@ -16,7 +17,8 @@ const OTHERS: [(Dialect, &str); 3] = [
     (Dialect::Aws, "AWS"),
 ];
 
-/// Like [`line::parse`]. A refusal by Linux says what the expression means elsewhere, and advises no edit, which could change that.
+/// Like [`line::parse`], but if the Linux dialect rejects an expression that other dialects accept, the error says what
+/// it means in those. The error suggests no edit, because an edit could change that meaning.
 pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Line, CronError> {
     line::parse(expression, dialect, seed).map_err(|error| {
         let cause = match &error {
@@ -38,13 +40,14 @@ pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Li
     })
 }
 
-/// In words, without the time zone.
+/// Describes in English when `expression` runs in `dialect`, without the time zone. `None` if the expression is invalid
+/// there.
 fn meaning(expression: &str, dialect: Dialect) -> Option<String> {
     let cron = Cron::of_line(&line::parse(expression, dialect, Seed::default()).ok()?, "UTC").ok()?;
     Some(cron.phrase(Language::English).rsplit_once(" (")?.0.to_owned())
 }
 
-/// Notes on an accepted expression that people often mean otherwise.
+/// Returns warnings for a valid expression that is often misunderstood, or that other schedulers read differently.
 pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
     let text = plain(expression);
@@ -91,7 +94,7 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
             _ => {}
         }
     }
-    // Most expressions have no day of the week, and are not read again.
+    // Most expressions do not restrict the day of the week, so check that before parsing again.
     if fields.len() == 6
         && fields[5] != "*"
         && let Some((linux, spring)) = read(Dialect::Linux).zip(read(Dialect::Spring))
@@ -127,7 +130,8 @@ pub fn is_classic(expression: &str) -> bool {
 }
 
 impl Series {
-    /// Reads what the field `cron` may hold. An interval counts from `created_ms`.
+    /// Parses a task's `cron` field: a cron expression, `rate(...)`, `@every` or `at(...)`. An interval counts from
+    /// `created_ms`.
     pub fn parse(
         expression: &str,
         timezone: &str,
@@ -166,7 +170,7 @@ impl Series {
 }
 
 impl Cron {
-    /// Whether neither day field restricts it.
+    /// Whether the expression allows every day of the month and every day of the week.
     pub fn has_every_day(&self) -> bool {
         let (dates, weekdays) = (self.fields.day_of_month, self.fields.day_of_week);
         dates.bits == Field::DayOfMonth.full() && weekdays.bits == Field::DayOfWeek.full()

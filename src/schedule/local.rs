@@ -1,4 +1,4 @@
-//! The wall clock of a time zone: reads local times, and shifts and writes instants by it.
+//! Wall-clock time in a time zone: converts local times to instants, and shifts and formats instants.
 
 use jiff::fmt::strtime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZoneDatabase};
@@ -11,7 +11,8 @@ use crate::steps;
 use crate::zone::{LAST_SECOND, Zone, timestamp};
 use xcron_types::instant::rfc3339_ms;
 
-/// Such as `2027-01-05 01:00:00 +08:00 (Asia/Shanghai)`. Without a known zone, such as `2027-01-04 17:00:00 UTC`.
+/// Formats a time for people, such as `2027-01-05 01:00:00 +08:00 (Asia/Shanghai)`. Without a known zone, the form is
+/// `2027-01-04 17:00:00 UTC`.
 pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
     let Some(instant) = i64::try_from(ms)
         .ok()
@@ -32,7 +33,7 @@ pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
 #[derive(Clone, Debug)]
 pub struct LocalClock(Zone);
 
-/// A distance in time. Days and months keep the local time of day.
+/// An offset to add to a time. Offsets in days and months keep the local time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shift {
     Seconds(i64),
@@ -50,7 +51,8 @@ impl LocalClock {
         Self(line.zone.clone())
     }
 
-    /// When the clock first shows this time. For a time that it skips: the end of the gap.
+    /// Converts a local time to milliseconds since the Unix epoch. When clocks change, a repeated time gives its first
+    /// occurrence, and a skipped time gives the end of the gap.
     pub fn instant_ms(&self, local_ms: u64) -> u64 {
         let local = (local_ms / 1_000).cast_signed();
         let shown = Offset::UTC.to_datetime(timestamp(local));
@@ -65,7 +67,8 @@ impl LocalClock {
 
     /// Whether the zone has a standing rule that changes its clocks, such as daylight saving time.
     pub fn changes_regularly(&self) -> bool {
-        // 2050-01-01: no single change is announced that far ahead.
+        // Look for a clock change after 2050-01-01. One-off changes are never announced that far ahead, so it must come
+        // from a standing rule.
         self.0.stretch(2_524_608_000).end <= LAST_SECOND
     }
 
@@ -73,7 +76,7 @@ impl LocalClock {
         Day::of(self.zoned(at_ms).date())
     }
 
-    /// Writes the instant after these shifts, by a `strftime` format or as RFC 3339.
+    /// Applies `shifts` to `at_ms`, and formats the local result with the strftime `format`, or by default as RFC 3339.
     pub fn write(
         &self,
         at_ms: u64,
@@ -93,7 +96,8 @@ impl LocalClock {
                     let day = Day::of(at.date());
                     let days = calendar.map_or(count, |calendar| {
                         let days = calendar.shifted(day, count).0 - day.0;
-                        // The search may have looked a year beyond its result. A step covers about four days.
+                        // Charge the search budget one step per four days, including the year that the search may have
+                        // looked beyond its result.
                         steps::count((days.abs() + MOVE_DAYS_MAX).unsigned_abs() / 4);
                         days
                     });

@@ -1,4 +1,4 @@
-//! Days, weeks and months by number, and their labels.
+//! Converts days, weeks and months between dates, period indexes and labels such as `2027-W09`.
 
 use jiff::civil::{Date, ISOWeekDate, Weekday};
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,8 @@ use crate::calendar::Day;
 use xcron_types::instant::read_date;
 use xcron_types::text::plain;
 
-/// Periods are numbered from 1970 on. A business day has the number of its date. Stored: append-only.
+/// The length of a period. Periods are indexed from 1970, and a business day has the same index as its calendar day.
+/// Stored, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unit {
     Day,
@@ -19,11 +20,11 @@ pub enum Unit {
 impl Unit {
     pub const ALL: [Self; 4] = [Self::Day, Self::BusinessDay, Self::Week, Self::Month];
 
-    /// The number of the period that has this date.
+    /// The index of the period that contains `day`.
     pub fn index(self, day: Day) -> u32 {
         let index = match self {
             Self::Day | Self::BusinessDay => day.0,
-            // 1 January 1970 was a Thursday.
+            // Weeks start on Monday, and 1 January 1970 was a Thursday.
             Self::Week => (day.0 + 3) / 7,
             Self::Month => (i64::from(day.date().0.year()) - 1970) * 12 + i64::from(day.date().0.month()) - 1,
         };
@@ -50,7 +51,8 @@ impl Unit {
         }
     }
 
-    /// Reads a [label](Self::label), in any spelling that dates may have. An error completes a sentence about the label.
+    /// Parses a [label](Self::label), in any accepted spelling of dates, into a period index. An error is a phrase such
+    /// as "must be a month such as 2027-03", to follow the field's name.
     pub fn parse(self, label: &str) -> Result<u32, String> {
         let label = plain(label).trim().to_ascii_lowercase();
         let week = |(year, week): (&str, &str)| {

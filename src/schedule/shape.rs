@@ -1,19 +1,23 @@
-//! Finds and counts the seconds that are in one of some shapes and in none of some others, without stepping through them.
+//! Finds and counts due seconds without stepping through them. A *shape* is a set of seconds, and a second is due if it
+//! is in a due shape and in no excluded shape.
 //!
-//! Time has four levels: the days of a window, the hours of a day, the minutes of an hour, the seconds of a minute. The units of a
-//! level are the bits of a word. Units that are excluded whole are removed at once. Units in which the same shapes take part in the
-//! same way have the same content, so only the first of them is looked into. Seconds are counted from the start of the window.
+//! Time has four *levels*: the days of a window, the hours of a day, the minutes of an hour, and the seconds of a
+//! minute. The *units* of a level are the bits of a word. Fully excluded units are removed at once. Units that the same
+//! shapes cover in the same way have the same content, so only the first of them is searched. Seconds are counted from
+//! the start of the window.
 
 use crate::field::Bits;
 use crate::steps;
 use crate::times::{DAY, HOUR, MINUTE};
 
-/// The days of a window. One bit of a word is left for a line whose days begin at another time.
+/// The number of days in a search window. The 64th bit is spare, for an expression whose days begin at a different
+/// time.
 pub(super) const WINDOW_DAYS: i64 = 63;
 
 const LEVELS: usize = 4;
 const SECONDS: usize = LEVELS - 1;
-/// The length of a unit of each level, the number of its units, and all of them as bits.
+/// The length in seconds of one unit at each level. `UNITS` is the number of units per level, and `ALL` is their bit
+/// mask.
 const LENGTH: [i64; LEVELS] = [DAY, HOUR, MINUTE, 1];
 const UNITS: [i64; LEVELS] = [WINDOW_DAYS, 24, 60, 60];
 const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), below(UNITS[3])];
@@ -21,12 +25,13 @@ const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), 
 /// A set of seconds.
 #[derive(Clone, Copy)]
 enum Shape {
-    /// Every combination of some days, hours, minutes and seconds. From the level `whole_from` on, it has its units whole.
+    /// Every combination of the days, hours, minutes and seconds in `bits`. From the level `whole_from` on, each
+    /// selected unit is covered completely.
     Fields {
         bits: [Bits; LEVELS],
         whole_from: usize,
     },
-    /// `phase` and each multiple of `interval` from it. Units that are `periods` apart have the same content.
+    /// The seconds `phase + n * interval`. At each level, units that are `periods[level]` apart have the same content.
     Every {
         interval: i64,
         phase: i64,
@@ -39,7 +44,8 @@ enum Shape {
 }
 
 impl Shape {
-    /// Of the units of a level that begin at `start`: those that have a second of this shape, and some that it has whole.
+    /// Returns two bit masks over the units of `level`, counted from `start`: the units that contain any second of this
+    /// shape, and those known to be covered completely.
     fn units(&self, level: usize, start: i64) -> (Bits, Bits) {
         let length = LENGTH[level];
         match *self {
@@ -69,7 +75,8 @@ impl Shape {
         }
     }
 
-    /// The units from `unit` on in which it has the same seconds as in that one. It has some there.
+    /// A bit mask of the units, from `unit` on, in which this shape has the same seconds as in `unit`. The shape must
+    /// have a second in `unit`.
     fn alike(&self, level: usize, unit: i64) -> Bits {
         match self {
             Self::Fields { bits, .. } => bits[level],
@@ -79,14 +86,14 @@ impl Shape {
     }
 }
 
-/// Whether the seconds of a shape are due.
+/// Whether a shape's seconds are due times or exclusions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Due,
     Excluded,
 }
 
-/// Due times, at least one.
+/// Summarises a non-empty set of due seconds.
 #[derive(Clone, Copy)]
 pub(super) struct Found {
     pub(super) count: u64,
@@ -96,7 +103,7 @@ pub(super) struct Found {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Only [`Found::first`] is right.
+    /// Stop at the first due time. Only [`Found::first`] is valid in the result.
     First,
     All,
 }
@@ -104,7 +111,7 @@ pub(super) enum Wanted {
 #[derive(Default)]
 pub(super) struct Shapes(Vec<(Shape, Role)>);
 
-/// A shape that takes part in the unit that is looked into: its place, and the smaller units that it touches.
+/// A shape that overlaps the unit being searched: the shape's index, and a bit mask of the sub-units that it touches.
 type Taking = (usize, Bits);
 
 impl Shapes {
@@ -124,12 +131,14 @@ impl Shapes {
         self.0.push((every, Role::Due));
     }
 
-    /// Adds the seconds at which a clock that is `ahead` by less than a day shows one of these days, hours, minutes and seconds.
+    /// Adds the seconds that match the days, hours, minutes and seconds in `bits`, on a clock that is `ahead` seconds
+    /// (less than a day) ahead of the window's.
     pub(super) fn add_fields(&mut self, role: Role, bits: [Bits; LEVELS], ahead: i64) {
         self.add_shifted(role, bits, SECONDS, ahead);
     }
 
-    /// Adds `ahead` as in written addition, from the seconds up. The units with a carry and those without are two shapes.
+    /// Adds `bits` shifted by `ahead`, level by level from the seconds up, as in long addition. Units with and without
+    /// a carry become separate shapes.
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
         if level == 0 || ahead == 0 {
             bits[0] = (bits[0] >> ahead) & ALL[0];
@@ -148,13 +157,14 @@ impl Shapes {
         }
     }
 
-    /// `None` if nothing is due, or if the budget of steps is used up.
+    /// Finds the due seconds. `None` if nothing is due, or if the budget of search steps is used up.
     pub(super) fn find(&self, wanted: Wanted) -> Option<Found> {
         let mut stack = (0..self.0.len()).map(|place| (place, 0)).collect();
         self.look(&mut stack, 0, 0, 0, wanted)
     }
 
-    /// Looks into the units of a level that begin at `start`. The shapes that take part are on the stack, from `bottom` on.
+    /// Recursively searches the units of `level`, counted from `start`. `stack[bottom..]` has the shapes that overlap
+    /// them.
     fn look(&self, stack: &mut Vec<Taking>, bottom: usize, level: usize, start: i64, wanted: Wanted) -> Option<Found> {
         let top = stack.len();
         let taking = (top - bottom) as u64;
@@ -204,7 +214,8 @@ impl Found {
         last: 0,
     };
 
-    /// The due times of these units, which all have the content `each`.
+    /// Summarises the due times in `units`, given that every unit is `length` seconds long and contains the due times
+    /// `each`. `None` if `units` is empty.
     fn of(units: Bits, length: i64, each: Self) -> Option<Self> {
         Some(Self {
             last: i64::from(units.checked_ilog2()?) * length + each.last,
@@ -222,12 +233,12 @@ impl Found {
     }
 }
 
-/// The units before `end`, which is at most 63.
+/// A mask of the lowest `end` bits. `end` must be at most 63.
 const fn below(end: i64) -> Bits {
     (1 << end) - 1
 }
 
-/// The unit `first`, and every `period`-th after it.
+/// A mask with bit `first` set, and every `period`-th bit after it.
 fn repeated(first: i64, period: i64) -> Bits {
     let (mut bits, mut width) = (if first < 64 { 1 << first } else { 0 }, period);
     while width < 64 {

@@ -1,7 +1,7 @@
-//! Counts the work of searches in steps, and ends a search when its budget is used up. See doc/decisions/044-searches.md.
+//! Limits the cost of due-time searches with a budget of steps. See doc/decisions/044-searches.md.
 //!
-//! The steps of a search depend only on its input, so they are the same on every node. The count belongs to the thread: a budget
-//! covers every search that its closure makes, however deep, and no function between them can forget to pass it on.
+//! A search's step count depends only on its input, so it is the same on every node. The counter is thread-local: a
+//! budget covers every search that its closure makes, however deeply nested, and no function can forget to pass it on.
 
 use std::cell::Cell;
 
@@ -9,14 +9,15 @@ use xcron_types::limits::QUICK_STEPS_MAX;
 
 thread_local! {
     static SPENT: Cell<u64> = const { Cell::new(0) };
-    /// The value of `SPENT` at which the nearest budget is used up.
+    /// The value of `SPENT` at which the innermost budget is used up.
     static END: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
-/// The result of `work`, if its searches take at most `budget` steps. They also count towards a budget around this one.
+/// Runs `work`, and returns its result if its searches took at most `budget` steps. The steps also count towards any
+/// enclosing budget.
 ///
-/// When the budget is used up, searches find no further due time and stop counting due times. So `work` ends soon, and its result
-/// is dropped. A due time that it has found until then is right.
+/// Once the budget is used up, searches stop finding and counting due times, so `work` ends soon and `None` is
+/// returned. Due times found before that point are correct.
 pub fn within<T>(budget: u64, work: impl FnOnce() -> T) -> Option<T> {
     let outer = Outer(END.get());
     let end = spent().saturating_add(budget).min(outer.0);
@@ -25,7 +26,8 @@ pub fn within<T>(budget: u64, work: impl FnOnce() -> T) -> Option<T> {
     (spent() <= end).then_some(result)
 }
 
-/// The result of `work`, if it is short enough for a thread that others wait for.
+/// Runs `work` with a small step budget, suitable for a thread that must not block. Returns `None` if the budget is
+/// exceeded.
 pub fn quickly<T>(work: impl FnOnce() -> T) -> Option<T> {
     within(QUICK_STEPS_MAX, work)
 }
@@ -40,19 +42,20 @@ fn spent() -> u64 {
     SPENT.get()
 }
 
-/// Counts work that is short and is done in any case.
+/// Charges `steps` to the budget without checking it, for short work that is done in any case.
 pub(super) fn count(steps: u64) {
     SPENT.set(spent().saturating_add(steps));
 }
 
-/// Counts work before it is done. `None`: the budget is used up, and the search must end.
+/// Charges `steps` to the budget before the work is done. `None` means that the budget is used up, and the search must
+/// end.
 #[must_use]
 pub(super) fn spend(steps: u64) -> Option<()> {
     count(steps);
     (spent() <= END.get()).then_some(())
 }
 
-/// Restores the budget around this one, also after a panic: the thread goes on with other work.
+/// A guard that restores the enclosing budget, even after a panic, because the thread is reused for other work.
 struct Outer(u64);
 
 impl Drop for Outer {

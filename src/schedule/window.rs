@@ -1,4 +1,5 @@
-//! Turns series and exclusions into shapes, for up to two months in which no clock changes.
+//! Converts a schedule's series and exclusions into the sets of seconds that `shape.rs` searches, for a window of up to
+//! two months without a clock change.
 
 use crate::days::{Month, months};
 use crate::series::Series;
@@ -7,13 +8,14 @@ use crate::times::DAY;
 use crate::zone::{LAST_SECOND, Stretch};
 use crate::{Cron, OFFSETS_APART_MAX, steps};
 
-/// Steps for the calendar of a window, and for one crontab line in it.
+/// The cost in search steps of setting up a window. `LINE_STEPS` is the cost of adding one cron expression.
 const WINDOW_STEPS: u64 = 60;
 const LINE_STEPS: u64 = 30;
 
-/// All instants are seconds since the Unix epoch.
+/// A span of up to two months without a clock change, in which due times are searched. Times are in seconds since the
+/// Unix epoch.
 pub(super) struct Window {
-    /// The midnight from which the shapes count.
+    /// The local midnight that is second 0 for `shapes`.
     origin: i64,
     from: i64,
     end: i64,
@@ -22,7 +24,8 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Begins at `from`, and ends at `end` or earlier. It has the days of the zone of `line`: lines of that zone need no shift.
+    /// Creates a window from `from` to at most `end`. Its days are aligned to the time zone of `line`, so that
+    /// expressions in that zone need no shifting.
     pub(super) fn new(from: i64, end: i64, line: Option<&Cron>) -> Self {
         steps::count(WINDOW_STEPS);
         let offset = line.map_or(0, |line| line.zone.offset(from));
@@ -58,7 +61,7 @@ impl Window {
         self.add_span(Role::Excluded, second(from_ms), second(end_ms));
     }
 
-    /// The due times, and the first second after the window.
+    /// Searches the window. Returns the due times found, and the first second after the window.
     pub(super) fn find(mut self, wanted: Wanted) -> (Option<Found>, i64) {
         let origin = self.origin;
         self.shapes.add_span(Role::Excluded, 0, self.from - origin);
@@ -83,7 +86,8 @@ impl Window {
         }
     }
 
-    /// Ends the window where the clocks of the line change.
+    /// Returns the span in which the expression's time zone keeps its current UTC offset, and shortens the window to
+    /// end with that span.
     fn stretch_of(&mut self, cron: &Cron) -> Stretch {
         steps::count(LINE_STEPS);
         let stretch = cron.zone.stretch(self.from);
@@ -104,7 +108,7 @@ impl Window {
     }
 }
 
-/// The first whole second at this instant or after it.
+/// Converts milliseconds to seconds, rounding up.
 fn second(ms: u64) -> i64 {
     i64::try_from(ms.div_ceil(1_000)).expect("a thousandth of any u64 fits")
 }

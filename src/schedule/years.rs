@@ -8,12 +8,12 @@ use crate::field::number;
 const FIRST: usize = 1970;
 const LAST: usize = 2199;
 
-/// Sorted, and not empty.
+/// The years that a cron expression matches. Sorted, and never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Years(pub(super) Arc<[i16]>);
 
 impl Years {
-    /// `None` for every year.
+    /// Parses the year field. Returns `None` for `*`, which matches every year.
     pub(super) fn parse(text: &str) -> Result<Option<Self>, CronError> {
         if text == "*" {
             return Ok(None);
@@ -28,7 +28,7 @@ impl Years {
         Ok(Some(Self(years.into())))
     }
 
-    /// The first one from `year` on.
+    /// The first matching year that is `year` or later.
     pub(super) fn first_from(&self, year: i16) -> Option<i16> {
         self.0.get(self.0.partition_point(|earlier| *earlier < year)).copied()
     }

@@ -1,4 +1,4 @@
-//! Suggests the IANA name for a time zone that people know by another. A name is never guessed silently.
+//! Suggests an IANA name in the error for an unknown time zone. The suggestion is never applied silently.
 
 use std::str::FromStr;
 
@@ -7,10 +7,10 @@ use windows_timezones::WindowsTimezone;
 
 use xcron_types::text::plain;
 
-/// From this similarity on, a name counts as a typo.
+/// Minimum Jaro similarity at which an unknown name is treated as a typo of a zone's name.
 const SIMILAR: f64 = 0.9;
 
-/// Places and abbreviations that have no zone of their name.
+/// Common places and abbreviations that are not IANA names, with the zone to suggest.
 const KNOWN: [(&[&str], &str); 8] = [
     (
         &[
@@ -71,7 +71,7 @@ fn suggestion(name: &str) -> Option<String> {
     best.map(|(_, zone)| zone)
 }
 
-/// For `gmt+8`, `utc+08:00` or `+0800`.
+/// Suggests a zone for a UTC offset such as `gmt+8`, `utc+08:00` or `+0800`.
 fn for_offset(name: &str) -> Option<String> {
     let offset = name
         .trim_start_matches("gmt")

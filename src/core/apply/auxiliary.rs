@@ -7,14 +7,15 @@ use bytes::Bytes;
 use crate::apply::{Batch, Changes, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 
-/// A row that this batch has read, with its change.
+/// An auxiliary row that this batch has read, with its value before and after the batch. `None` means that the row is
+/// absent.
 pub(crate) struct TouchedRow {
     before: Option<Bytes>,
     after: Option<Bytes>,
 }
 
 impl<V: View> Batch<'_, V> {
-    /// The row with the changes of this batch.
+    /// Reads and decodes an auxiliary row, including the changes that this batch has made so far.
     pub(crate) fn row<R: AuxRow>(&mut self, key: &AuxKey) -> Result<Option<R>, V::Error> {
         let decoded = self.touch_row(key.clone())?.after.as_deref().map(R::decode);
         decoded
@@ -26,12 +27,12 @@ impl<V: View> Batch<'_, V> {
         self.restore_row(key, row.encode().into())
     }
 
-    /// Returns whether there was such a row.
+    /// Removes an auxiliary row, and returns whether it existed.
     pub(crate) fn remove_row(&mut self, key: AuxKey) -> Result<bool, V::Error> {
         Ok(self.touch_row(key)?.after.take().is_some())
     }
 
-    /// Adds a row of a backup.
+    /// Writes an auxiliary row that is already encoded, such as one from a backup.
     pub fn restore_row(&mut self, key: AuxKey, value: Bytes) -> Result<(), V::Error> {
         self.touch_row(key)?.after = Some(value);
         Ok(())
@@ -49,7 +50,7 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Adds the change of one row to `changes`. Takes the digest of all rows and returns the new one.
+/// Adds one row's change to `changes`, and returns the group's `digest` updated for that change.
 pub(crate) fn collect(key: AuxKey, row: TouchedRow, changes: &mut Changes, digest: u64) -> u64 {
     if row.before == row.after {
         return digest;

@@ -10,7 +10,8 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
 
 impl<V: View> Batch<'_, V> {
-    /// After an operation that found `before` open, and has added the outcomes from `first` on.
+    /// Updates the task's open failures after an operation. `before` lists the failures that were open before it, and
+    /// `first` is the index of the first outcome that it added.
     pub(crate) fn track_failures(&mut self, key: TaskKey, before: &[Outcome], first: usize) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
@@ -34,7 +35,8 @@ impl<V: View> Batch<'_, V> {
         self.close_covered(key, at_ms)
     }
 
-    /// The work of a run is done although the run has failed or was cancelled.
+    /// Records that a failed or cancelled run has succeeded after all: resolves its failure, drops a pending rerun, and
+    /// raises recovery alerts.
     pub(crate) fn late_success(
         &mut self,
         key: TaskKey,
@@ -57,7 +59,7 @@ impl<V: View> Batch<'_, V> {
         if is_known || ended.is_some_and(|ended| ended.verdict == Verdict::Delivered) {
             return Ok(());
         }
-        // It replaces any other resolution, so that a repeated report finds it.
+        // Replace any earlier resolution, so that a repeat of this report is recognised as a duplicate.
         state
             .tracking
             .edit(|tracked| tracked.resolutions.retain(|known| known.run != run));
@@ -118,14 +120,16 @@ impl<V: View> Batch<'_, V> {
 }
 
 fn covered_by(state: &TaskState, run: RunRef, has_window: bool, at_ms: u64) -> Option<ResolvedBy> {
-    // Whoever asks for a second backfill of a due time wants it again.
+    // A failed backfill is resolved only by one that succeeds now. An earlier success does not count, because the
+    // client asked for this due time again.
     let is_backfill_of = |ended: &Outcome| {
         ended.verdict == Verdict::Delivered
             && ended.fire.is_backfill()
             && ended.fire.due_ms == run.due_ms
             && (run.is_scheduled() || (run.is_backfill() && ended.at_ms == at_ms))
     };
-    // A one-shot was scheduled anew. A redrive would send the very request that this has delivered.
+    // If a one-shot task was rescheduled and then delivered, a redrive of its earlier failure would only repeat that
+    // request.
     let is_same_request = |ended: &Outcome| {
         ended.verdict == Verdict::Delivered && ended.run().is_scheduled() && ended.fire.due_ms > run.due_ms
     };
@@ -144,7 +148,7 @@ fn covered_by(state: &TaskState, run: RunRef, has_window: bool, at_ms: u64) -> O
     }
 }
 
-/// Whether a receiver may be working on this fire. One that claims its jobs starts none before it has reported.
+/// Whether a receiver may be working on this run. A receiver that uses claims starts no job before its first report.
 fn has_started(state: &TaskState, live: &LiveFire) -> bool {
     let uses_claims = state
         .tracking
@@ -158,7 +162,8 @@ fn has_started(state: &TaskState, live: &LiveFire) -> bool {
             .is_some_and(|job| job.heard_ms.is_some() || !uses_claims)
 }
 
-/// Replaces the open failures that had to make room by their count.
+/// For a recurring task, replaces the open failures that were evicted from the bounded list with one outcome that
+/// counts them.
 fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
     let is_cut_off = |new: &&Outcome| {
         new.verdict == Verdict::Cancelled
@@ -188,7 +193,7 @@ fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
     }
 }
 
-/// The outcome of a job that fails now.
+/// Builds the outcome of a run that was sent and fails at `at_ms`.
 pub(crate) fn failure(state: &TaskState, fire: FireKey, attempts: u16, (at_ms, reason): (u64, Reason)) -> Outcome {
     Outcome {
         fire,
@@ -204,7 +209,7 @@ pub(crate) fn failure(state: &TaskState, fire: FireKey, attempts: u16, (at_ms, r
     }
 }
 
-/// Gives a live fire this outcome instead of its rerun.
+/// Ends an unfinished run with `outcome` instead of attempting it again.
 pub(crate) fn end_early(state: &mut TaskState, outcome: Outcome, expire_ms: u64, tally: &mut Tally) {
     debug_assert_eq!(state.life, Life::Pending);
     state.live.retain(|live| live.fire != outcome.fire);

@@ -68,7 +68,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Returns whether a task whose retention has passed stays as a deleted one, for its retired ledger.
+    /// Keeps an expiring task as a tombstone if its retired ledger is still needed. Returns true in that case, and the
+    /// caller must not remove the task.
     pub(super) fn outlive_expiry(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         self.upgrade_ledger(key)?;
         let (touched, _) = self.touch(key)?;

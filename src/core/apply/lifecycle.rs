@@ -1,4 +1,5 @@
-//! Deletes that keep a verdict, revivals, and restarts. They wrap the plain operations of `write.rs`.
+//! Applies deletes that record whether the callback was sent, re-creations of deleted tasks, and countdown restarts.
+//! These wrap the basic operations in `write.rs`.
 
 use crate::apply::write::{answered, hold, is_done};
 use crate::apply::{Batch, View};
@@ -61,7 +62,7 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// The state of the task, if the operation with this reply was done.
+    /// The task's state if `reply` says that the operation succeeded, otherwise `None`.
     fn changed(&mut self, key: TaskKey, reply: Reply) -> Option<&mut TaskState> {
         self.state_mut(key).filter(|_| reply == Reply::Done)
     }
@@ -71,7 +72,8 @@ impl<V: View> Batch<'_, V> {
         Ok(state.filter(|state| state.life == Life::Deleted && state.revision == revision))
     }
 
-    /// A revived task is a new one, with an empty history. It inherits only what keeps late requests and reports harmless.
+    /// Creates a task, replacing a tombstone if `start.revives` is set. The new task has an empty history, and inherits
+    /// only the period ledger and the state that keeps late requests and reports harmless.
     fn start(&mut self, start: &Start<'_>) -> Result<Reply, V::Error> {
         let key = start.create.key;
         let mut inherited = None;
@@ -81,7 +83,7 @@ impl<V: View> Batch<'_, V> {
                 return Ok(Reply::Changed);
             };
             inherited = Some(old.clone());
-            // The rows of the ledger must stay.
+            // Detach the ledger before expiring the tombstone, so that its rows survive for the new task.
             (old.ledger, old.retired_ledger, old.expire_ms) = (None, None, Some(0));
             self.expire(key, u64::MAX)?;
         }
@@ -106,7 +108,8 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// It does not name the old due time, so that concurrent restarts of one task do not make each other fail.
+    /// Moves a countdown's due time. `seen` is the expected revision and number of past due times. The old due time is
+    /// not checked, so that concurrent restarts do not make each other fail.
     fn postpone(&mut self, key: TaskKey, seen: (u32, u64), series: Restarts, stamp: Stamp) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let Some(state) = touched.live(seen.0).filter(|state| state.dues_past == seen.1) else {
@@ -125,7 +128,8 @@ impl<V: View> Batch<'_, V> {
         answered(state, stamp);
         if old_ms != series.due_ms {
             note_move(state, old_ms);
-            // Frequent restarts must not keep an earlier run from being sent.
+            // Interrupt the dispatcher only if no run is pending. Otherwise frequent restarts could keep that run from
+            // ever being sent.
             touched.is_cancelled |= state.live.is_empty();
         }
         Ok(Reply::Done)
@@ -148,7 +152,7 @@ impl<V: View> Batch<'_, V> {
                 Some(old_ms) if rearm.keeps_due => hold(state, old_ms, replace.stamp.at_ms, tally),
                 old_ms => moved_from_ms = old_ms.filter(|old_ms| *old_ms != due_ms),
             }
-            // The task has changed, so the replacement must not fail any more.
+            // The state was already modified above, so refresh the precondition: the replacement must not fail now.
             (replace.seen, replace.passed) = (Some(Seen::of(state)), None);
         }
         let reply = self.replace(&replace, rearm.delay_ms)?;

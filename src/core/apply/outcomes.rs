@@ -1,7 +1,8 @@
-//! What follows from a new outcome besides the task's history: its streak of failures, the list of runs, and alerts.
+//! Updates the failure streak, the list of runs and the alerts for each new outcome.
 //!
-//! Release 0.1.0 does none of this, and all replicas must write the same bytes. So a group begins with it at the first operation that
-//! 0.1.0 cannot read ([`crate::op::Op::starts_recording`]), which is proposed only when no such node is left.
+//! Release 0.1.0 does none of this, and all replicas must write the same bytes. A group therefore starts these updates
+//! at the first operation that 0.1.0 cannot read ([`crate::op::Op::starts_recording`]), which is proposed only when no
+//! 0.1.0 node is left.
 
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxRow, Recording};
@@ -25,7 +26,7 @@ impl<V: View> Batch<'_, V> {
         Ok(self.is_recording == Some(true))
     }
 
-    /// The state of a task that this batch has read.
+    /// The task's current state in this batch. `None` if the task does not exist, or this batch has not read it.
     pub(crate) fn state_mut(&mut self, key: TaskKey) -> Option<&mut TaskState> {
         self.touched.get_mut(&key)?.after.as_mut()
     }

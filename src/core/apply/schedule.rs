@@ -1,4 +1,4 @@
-//! What a new schedule, or a touch beyond further due times, does to runs.
+//! Applies schedule changes, and touches that postpone a run past later due times, to a task's runs.
 
 use crate::apply::fire::{cancel, keep_failed, skip};
 use crate::apply::write::{hold, pass};
@@ -59,7 +59,7 @@ impl<V: View> Batch<'_, V> {
             state.begun = 0;
         }
         state.tracking.edit(|tracked| tracked.shared_due = shared_due);
-        // The task has changed, so the replacement must not fail any more.
+        // The state was already modified above, so refresh the precondition: the replacement must not fail now.
         let rest = Replace {
             seen: Some(Seen::of(state)),
             passed: None,

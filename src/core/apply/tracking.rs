@@ -1,7 +1,7 @@
 //! Keeps [`crate::task::tracking`] up to date, by comparing a task before and after each operation.
 //!
-//! Release 0.2.0 does none of this, and all replicas must write the same bytes. So a group begins with it at the first operation that
-//! 0.2.0 cannot read, which is proposed only when no such node is left.
+//! Release 0.2.0 has no tracking, and all replicas must write the same bytes. A group therefore starts tracking at the
+//! first operation that 0.2.0 cannot read, which is proposed only when no 0.2.0 node is left.
 
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, View};
@@ -19,10 +19,12 @@ use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
 
-/// A spent due time is remembered for this long after it has passed, because a calendar may move its run that far.
+/// How long a due time that was skipped or run early is remembered after it has passed. A calendar change can move a
+/// run by this much.
 const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
 
-/// What an operation may change of a task. For a plain one it allocates nothing.
+/// A snapshot of a task before an operation, for comparison afterwards. Taking one allocates nothing for an ordinary
+/// task.
 pub(crate) struct Before {
     key: TaskKey,
     revision: u32,
@@ -129,7 +131,8 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// `None` if nothing is tracked after this operation.
+    /// Takes a snapshot of the task that `op` is about to change. `None` if `op` needs no tracking, or the group has
+    /// not started tracking.
     pub(crate) fn before(&mut self, op: &Op<'_>) -> Result<Option<Before>, V::Error> {
         let key = match (op, op.bare()) {
             (Op::Pause(pause), _) => Some(pause.key),
@@ -163,13 +166,15 @@ impl<V: View> Batch<'_, V> {
         }))
     }
 
-    /// Empties the tracking of a deleted task. After the delete itself, the tombstone keeps what an undelete needs.
+    /// Clears the tracking state of a deleted task. If `op` is the delete itself, first saves in the tombstone what an
+    /// undelete needs.
     fn clear_tracking(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
         let is_needed = before.life != Life::Deleted
             && self
                 .state_mut(before.key)
                 .is_some_and(|state| !was_plain_timer(state, before));
-        // A group keeps ledgers once every replica has the release that also reads this state.
+        // The saved state was introduced in the same release as upgraded ledgers, so that marker shows that every
+        // replica can read it.
         let is_kept = is_needed && self.keeps_ledgers()?;
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
@@ -210,7 +215,7 @@ impl<V: View> Batch<'_, V> {
         }
         track_schedule(state, op.bare(), before);
         track_jobs(state, op, before);
-        // The request of a run was in flight when it was cancelled.
+        // A run that was cancelled while its request was in flight can still succeed, which resolves its failure.
         if let Op::Attempted(settle, _) = op
             && settle.result == AttemptResult::Delivered
         {
@@ -236,7 +241,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Whether the tombstone's last outcome is enough to undo the delete. This holds for nearly all deletes, which thus store nothing more.
+/// Whether the tombstone's last outcome is enough to undo the delete. True for nearly all deletes, which therefore
+/// store no extra state.
 fn was_plain_timer(tombstone: &TaskState, before: &Before) -> bool {
     !tombstone.is_recurring()
         && tombstone.answered.len() <= 1
@@ -248,7 +254,7 @@ fn was_plain_timer(tombstone: &TaskState, before: &Before) -> bool {
         && before.series.is_none()
 }
 
-/// The execution of a running job, before any claim.
+/// Builds the execution record of a running job, without a claim.
 pub(crate) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
     Execution {
         run: state.run(job.fire),
@@ -294,7 +300,7 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
         let goes_on = state.carried > 0;
         state.tracking.edit(|tracked| {
             tracked.id_revision = goes_on.then(|| tracked.id_revision(before.revision));
-            // A pause has skipped a run that was brought forward.
+            // If a pause skipped a run that was brought forward, the run's original due time is used up too.
             let has_passed = match op {
                 Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => {
                     replace.passed.is_some()
@@ -313,7 +319,7 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
     } else if has_advanced && state.is_recurring() {
         let is_early = before.next_due_ms.is_some_and(|due_ms| due_ms < before.moved_from_ms)
             && state.next_due_ms.is_none_or(|due_ms| due_ms > before.moved_from_ms);
-        // A further touch may leave another instant in `moved_from_ms` than the due time that the run replaces.
+        // A second touch can overwrite `moved_from_ms`, so remember the due time that the run originally replaced.
         let displaced = Some(before.moved_from_ms)
             .filter(|from_ms| (1..state.moved_from_ms).contains(from_ms) && Some(*from_ms) != state.next_due_ms);
         let has_fired = state
@@ -324,7 +330,8 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
             .chain(state.jobs.running().iter().map(|job| job.fire))
             .any(|fire| Some(fire) == before.next_due_ms.map(FireKey::scheduled));
         if is_early && has_fired && state.next_due_ms.is_some() && state.pause.is_none() {
-            // The calendar may have added due times before the one that this run replaces. A task that is behind it gets them.
+            // A calendar change may have added due times before the one that this early run replaced. Marking the
+            // task's calendar version as outdated makes the leader look for them.
             state.calendar_ms = state.calendar_ms.saturating_sub(1);
         }
         let skipped = if let Op::SkipNext(skip) = op {
@@ -394,7 +401,8 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &Before) {
     let is_new = |job: &&LongJob| is_exclusive && before.jobs.iter().all(|old| old.fire != job.fire);
     if let Some(job) = state.jobs.running().iter().find(is_new) {
         let (run, at_ms) = (state.run(job.fire), job.accepted_ms);
-        // Its own rerun may go to the same receiver: there the claim decides.
+        // The new job supersedes only executions of other runs. A rerun may go to the same worker, so claims decide
+        // between executions of one run.
         state.tracking.edit_executions(|execution| {
             if execution.run != run {
                 execution.supersede(at_ms);

@@ -59,7 +59,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Takes back the delete's cancellations, and restores the state that it has cleared.
+/// Makes a tombstone a pending task again: removes the delete's cancellations, and restores the state that the delete
+/// cleared.
 fn reopen(state: &mut TaskState, deleted_revision: u32) {
     let cleared = cleared_state(state);
     while state.outcomes.pop_if(|last| is_cancelled_by_delete(last)).is_some() {}

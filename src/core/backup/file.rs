@@ -1,4 +1,4 @@
-//! The file of a part: compressed, and named by its checksum.
+//! Compression and checksums for the files of a backup. Each part is one compressed file, named by its checksum.
 
 use lz4_flex::block::DecompressError;
 use sha2::{Digest, Sha256};
@@ -10,7 +10,8 @@ pub fn compress(part: &[u8]) -> Vec<u8> {
 }
 
 pub fn decompress(file: &[u8]) -> Result<Vec<u8>, DecompressError> {
-    // The buffer is allocated whole, and only the part with the directory can need the large one.
+    // Try the smaller size limit first: the whole buffer is allocated up front, and only the part with the directory
+    // can need the larger one.
     let unpacked = |bytes_max| lz4_flex::block::decompress(file, bytes_max);
     unpacked(PEER_MESSAGE_BYTES_MAX).or_else(|_| unpacked(PEER_PARTS_BYTES_MAX))
 }

@@ -1,6 +1,8 @@
-//! The objects of a continuous backup: the new entries of all groups, chained by checksums. All types in here are stored: frozen.
+//! The log objects of a continuous backup. Each holds the new log entries of all groups, and the checksum of the
+//! previous object.
 //!
-//! See doc/decisions/065-continuous-backup.md. Instants are in milliseconds since the Unix epoch.
+//! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch. See
+//! doc/decisions/065-continuous-backup.md.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,12 +14,12 @@ use crate::stored::{self, RecordError};
 const LOG_V1: u8 = 1;
 const WHAT: &str = "log object";
 
-/// The applied entries of one group that follow the entry `after`.
+/// Consecutive applied log entries of one group, starting after the log index `after`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSlice {
     pub after: u64,
     pub entries: Vec<Bytes>,
-    /// The group's digest after the last of them, if that is its newest.
+    /// The group's digest after the slice's last entry. `None` if the slice does not reach the group's newest entry.
     pub digest: Option<u64>,
 }
 
@@ -27,21 +29,22 @@ impl LogSlice {
     }
 }
 
-/// One read of all groups.
+/// The new log entries of all groups, as fetched by one request of the continuous backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRead {
     pub cluster: String,
-    /// The oldest of its nodes.
+    /// The oldest release that any node of the cluster runs.
     pub release: u16,
-    /// The cluster was followed before, or comes from a backup.
+    /// Whether the cluster has had a continuous backup before, or was restored from a backup.
     pub has_past: bool,
-    /// The fingerprints of its secret.
+    /// The fingerprints of the cluster's secret.
     pub secrets: Vec<String>,
-    /// If it [is whole](Self::is_whole), it reaches every write that was acknowledged before.
+    /// When the read began. If the read [is whole](Self::is_whole), it covers every write acknowledged before this
+    /// time.
     pub began_ms: u64,
-    /// It has no write that began after.
+    /// When the read ended. The read contains no write that began after this time.
     pub ended_ms: u64,
-    /// By the position of their groups.
+    /// One slice per group, in group order.
     pub slices: Vec<LogSlice>,
 }
 
@@ -62,13 +65,13 @@ impl LogRead {
         self.slices.iter().map(LogSlice::last).collect()
     }
 
-    /// Whether no entry is missing between the two.
+    /// Whether this read is from the same cluster as `before`, and starts in every group exactly where `before` ended.
     pub fn continues(&self, before: &Self) -> bool {
         self.cluster == before.cluster && self.slices.iter().map(|slice| slice.after).eq(before.positions())
     }
 }
 
-/// The checksum of an object. The first object follows the default.
+/// The SHA-256 checksum that links a log object to the next one. The first object's predecessor is all zeros.
 pub type ChainLink = [u8; 32];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +82,7 @@ pub struct LogObject {
 }
 
 impl LogObject {
-    /// The checksum and the file of the object after `previous`.
+    /// Encodes `read` as the object that follows `previous`. Returns the new object's checksum and its file content.
     pub fn encode(previous: &ChainLink, read: &LogRead) -> (ChainLink, Vec<u8>) {
         let rest = [&previous[..], &file::compress(&read.encode())].concat();
         let checksum: ChainLink = Sha256::digest(&rest).into();

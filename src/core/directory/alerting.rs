@@ -1,4 +1,4 @@
-//! The channels, alert rules and calendars of the directory: what refers to what, and how much room they have.
+//! Checks the references between the directory's channels, alert rules and calendars, and their size limits.
 
 use crate::directory::resource::Resource;
 use crate::directory::{Directory, Edit};
@@ -11,7 +11,7 @@ use xcron_types::limits::{
     ALERTING_BYTES_MAX, ALERTING_BYTES_PER_NAMESPACE_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX,
 };
 
-/// Namespaces share the bytes in places of this size.
+/// The unit in which a namespace's fair share of a table's bytes is computed.
 const PLACE_BYTES: usize = 1 << 10;
 
 /// Why an edit of a channel, a rule or a calendar cannot be made.
@@ -31,19 +31,20 @@ pub enum Conflict {
     Versions(#[from] TooManyVersions),
 }
 
-/// The size of one table, after an entry was put into it.
+/// The size that one directory table would have after an entry is written.
 struct Usage {
     what: &'static str,
-    /// Whether the entry is new, and whether it is new or larger than before.
+    /// Whether the entry is new. `has_grown` is also true for an existing entry that gets larger.
     is_new: bool,
     has_grown: bool,
-    /// Of the entry's namespace, and of all namespaces.
+    /// The number of entries in the entry's namespace, then in all namespaces. `bytes` has the same layout.
     count: [usize; 2],
     bytes: [usize; 2],
 }
 
 impl Usage {
-    /// An entry counts its stored bytes, and a `surcharge`.
+    /// Computes the table's size after writing `value` under `key`. Each entry counts as its stored bytes plus its
+    /// `surcharge`.
     fn after<R: Resource>(
         all: &Directory,
         what: &'static str,
@@ -106,9 +107,10 @@ impl Directory {
         self.resources_of(namespace)
     }
 
-    /// The calendar as an edit stores it under this key. One that has not changed stays as it is.
+    /// The calendar that results from storing `days` under `key`. If the days are unchanged, the calendar keeps its
+    /// version.
     pub fn calendar_after(&self, key: &str, days: &BusinessDays, at_ms: u64) -> Calendar {
-        // With the time in it, a version exceeds those that groups keep from before the loss of a directory.
+        // Basing the version on the time keeps it above the versions that groups still hold if the directory was lost.
         let version = at_ms.max(self.calendar_version + 1);
         match self.calendars.get(key) {
             Some(old) if old.days == *days => old.clone(),
@@ -124,7 +126,7 @@ impl Directory {
         rules.filter_map(move |(name, rule)| rule.channels.iter().any(|own| own == channel).then_some(name))
     }
 
-    /// Whether an edit of a channel, a rule or a calendar can be made. Other edits pass.
+    /// Checks references and size limits for an edit of a channel, a rule or a calendar. Other edits always pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
         match edit.bare() {
             Edit::RemoveChannel(key) => {
@@ -148,14 +150,15 @@ impl Directory {
         self.usage_after(edit).as_ref().map_or(Ok(()), Usage::check_limits)
     }
 
-    /// What the edit's namespace would have too much of, to leave room for the others.
+    /// If the edit would take its namespace beyond its fair share of a table, returns the table's name, such as
+    /// "channels".
     pub(super) fn beyond_share(&self, edit: &Edit) -> Option<&'static str> {
         let usage = self.usage_after(edit)?;
         (!usage.is_within_share()).then_some(usage.what)
     }
 
     fn usage_after(&self, edit: &Edit) -> Option<Usage> {
-        // All rules go into one log entry of each group, with digests in place of ids and labels.
+        // Also charge for the hashes of ids and labels: all rules must fit into one log entry in that form.
         let digests = |rule: &Rule| 16 * (1 + rule.tasks.len() + rule.labels.len());
         Some(match edit.bare() {
             Edit::PutChannel(key, channel) => Usage::after(self, "channels", key, &**channel, |_| 0),
@@ -167,7 +170,8 @@ impl Directory {
         })
     }
 
-    /// The rule as an edit stores it under this key. One that has not changed stays as it is.
+    /// The rule as it would be stored under `key`. An existing rule keeps its creation time, and gets a new revision
+    /// only if it has changed.
     pub(super) fn as_stored(&self, key: &str, rule: &Rule) -> Rule {
         let old = self.rules.get(key);
         let mut rule = rule.clone();

@@ -1,7 +1,8 @@
-//! What the directory records of backups, restores and freezes.
+//! The *marks* with which the directory records backups, restores and freezes.
 //!
-//! Each mark is the pause of a flow in a namespace that cannot exist. Older releases refuse a directory with a new section, and neither
-//! a backup nor a restore must prevent a downgrade. Instants are in milliseconds since the Unix epoch.
+//! Each mark is encoded as the pause of a flow in a namespace that cannot exist. A new directory section would be
+//! refused by older releases, and a backup or restore must not prevent a downgrade. Times are in milliseconds since the
+//! Unix epoch.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,40 +26,45 @@ const FOLLOWER_PROBLEM: &str = "xcron.internal/follower-problem";
 const LINEAGE_MAX: usize = 64;
 const PROBLEM_CHARS_MAX: usize = 1_000;
 
-/// From this lag on, the continuous backup is a problem in the status.
+/// The cluster's status reports a problem if the continuous backup lags by more than this.
 const LAG_MS_MAX: u64 = 2 * 60_000;
-/// For this long after a restore, another secret is taken for a mistake and not for a rotation.
+/// For this long after a restore, a cluster secret that differs from the backup's is reported as a mistake rather than
+/// accepted as a rotation.
 const SECRET_CHECKED_MS: u64 = 24 * 3_600_000;
 
-/// How far `xcron backup follow` has come.
+/// The progress of the continuous backup (`xcron backup follow`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
-    /// It has every entry that was applied before.
+    /// The backup has saved every log entry applied before this time.
     pub saved_ms: u64,
-    /// The same with a whole base; until the first one, when it began.
+    /// The latest time to which the backup can be restored, which needs a complete base backup as well as the log.
+    /// Until the first base is complete, the time at which the continuous backup began.
     pub restorable_ms: u64,
 }
 
-/// The restore that this cluster comes from.
+/// Describes the restore that created this cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     pub at_ms: u64,
-    /// The time of the backup, and that of the restore, unless nothing can have happened between them.
+    /// The times of the backup and of the restore, between which the old cluster may have sent runs. `None` if nothing
+    /// can have happened in between.
     pub doubt_ms: Option<(u64, u64)>,
-    /// Restored runs that should have started before this fail without a callback.
+    /// Restored runs that should have started before this time are marked as failed without being sent.
     pub fail_before_ms: u64,
     /// The fingerprints of the old cluster's secret, if the backup has them.
     pub secrets: Vec<String>,
 }
 
 impl Restored {
-    /// The time of the backup, if the old cluster may have sent or deleted this run after it.
+    /// Returns the backup's time if the old cluster may have sent or deleted this run after the backup, otherwise
+    /// `None`. `created_ms` is the task's creation time, and `is_once` is true for a one-shot task.
     pub fn marks(&self, created_ms: u64, is_once: bool, due_ms: u64) -> Option<u64> {
         let (from_ms, until_ms) = self.doubt_ms?;
         (created_ms < until_ms && (is_once || due_ms < until_ms)).then_some(from_ms)
     }
 
-    /// What is recorded instead of this attempt. A person who asks for a run after the restore gets it.
+    /// If the restore forbids sending `attempt`, returns the result to record instead. Runs that a person requested
+    /// after the restore are always sent.
     pub fn withholds(&self, created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
         let fire = attempt.fire;
         let since_ms = if fire.trigger.is_replay() {
@@ -81,11 +87,11 @@ impl Restored {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Lineage {
-    /// The id of the cluster that last had a follower on this data. Empty just after a restore.
+    /// The id of the cluster from which this data was last continuously backed up. Empty just after a restore.
     cluster: String,
     /// The ids of the earlier clusters, nearest first.
     pub ancestors: Vec<String>,
-    /// When the data left the nearest ancestor.
+    /// When the data was taken over from the nearest ancestor cluster.
     pub since_ms: u64,
     /// The open-ended series that the restore saw at the backup location: cluster id, start time and number of log objects.
     pub seen: Vec<(String, u64, u64)>,
@@ -95,7 +101,8 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The lineage of `cluster`, which has the data now. A different recorded id becomes an ancestor: a recovery has changed it.
+    /// Updates the lineage for `cluster`, which now holds the data. If another id was recorded, as before a recovery,
+    /// that id becomes the nearest ancestor.
     #[must_use]
     pub fn held_by(mut self, cluster: &str, now_ms: u64) -> Self {
         let previous = std::mem::replace(&mut self.cluster, cluster.to_owned());
@@ -151,7 +158,8 @@ impl Edit {
         Self::mark(RESTORED, Some(mark))
     }
 
-    /// `request` makes each freeze raise the revision.
+    /// The edit that freezes the cluster, or unfreezes it if `request` is `None`. Storing the request's number makes
+    /// every freeze raise the directory revision.
     pub fn frozen(request: Option<u64>) -> Self {
         Self::mark(FROZEN, request)
     }
@@ -161,7 +169,8 @@ impl Edit {
         Self::PauseFlow(key.to_owned(), note.map(|note| FlowPause { at_ms: 0, note }))
     }
 
-    /// Whether a frozen cluster takes it. A leaked token or a dead node cannot wait.
+    /// Whether this edit is allowed while the cluster is frozen. Revoking a leaked token or removing a dead node cannot
+    /// wait.
     pub fn passes_freeze(&self) -> bool {
         matches!(self, Self::RemoveToken(_) | Self::RemoveNode(_))
             || matches!(self, Self::PauseFlow(key, _) if key.starts_with(PREFIX) && key != RESTORED)
@@ -213,7 +222,7 @@ impl Directory {
         serde_json::from_str(&self.flows.get(key)?.pause.as_ref()?.note).ok()
     }
 
-    /// The line in the cluster's status while firing is held.
+    /// The problem to show in the cluster's status while runs are on hold, frozen or in a rehearsal. Otherwise `None`.
     pub fn hold_problem(&self) -> Option<String> {
         if self.is_rehearsal() {
             return Some(
@@ -231,7 +240,8 @@ impl Directory {
         ))
     }
 
-    /// The lines about backups and restores, for a node whose secret has these fingerprints.
+    /// The backup and restore problems to show in the cluster's status. `secrets` are the fingerprints of this node's
+    /// cluster secret.
     pub fn backup_problems(&self, secrets: &[String], now_ms: u64) -> impl Iterator<Item = String> {
         let lag = self
             .followed()

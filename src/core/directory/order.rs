@@ -1,18 +1,18 @@
-//! Which edits are in each other's way.
+//! Detects conflicts between concurrent directory edits.
 //!
-//! An edit names the revision that its sender knew, so that a copy of it that arrives late cannot undo a later edit. If that had to
-//! be the newest revision, whoever edits all the time would keep all others out. So the leader remembers what its latest edits were
-//! about, and takes an older revision if none of them since then was about the same thing.
+//! Each edit carries the directory revision that its sender saw, so that a delayed duplicate cannot undo a later edit.
+//! Requiring the newest revision would let one busy client starve all others. The leader therefore remembers the
+//! subjects of its latest edits, and accepts an older revision if no edit since then had the same subject.
 
 use std::collections::VecDeque;
 
 use crate::directory::Edit;
 use crate::flow::parts_of;
 
-/// Most edits that are remembered.
+/// Maximum number of recent edits that the leader remembers.
 const EDITS_KEPT: usize = 1_024;
 
-/// What an edit changes.
+/// The part of the directory that an edit changes. Edits conflict only if their subjects are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Subject {
     Token(String),
@@ -25,11 +25,11 @@ enum Subject {
 /// The latest edits that one leader has proposed.
 #[derive(Debug, Default)]
 pub struct EditLog {
-    /// That of the leadership; `None` before its first edit.
+    /// The leader generation in which these edits were proposed. `None` before the first edit.
     generation: Option<u64>,
     /// Every edit of this revision or a later one is remembered.
     since: u64,
-    /// Each with the revision that it was made on, the oldest first.
+    /// The subject of each edit, with the directory revision that it was applied to, oldest first.
     edits: VecDeque<(u64, Subject)>,
 }
 
@@ -48,7 +48,7 @@ impl Edit {
         matches!(self, Self::RemoveToken(_))
     }
 
-    /// The namespace of the resource that it changes, or of the token that it adds.
+    /// The namespace of the resource that this edit changes, or of the token that it adds. `None` for other edits.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             Self::AddToken(_, token) => token.namespace.as_deref(),
@@ -58,11 +58,11 @@ impl Edit {
 }
 
 impl EditLog {
-    /// Whether the leader of this `generation` may propose the edit, which it then remembers. The sender knew the revision `seen`,
-    /// and the directory has `revision`.
+    /// Returns whether the leader of `generation` may propose `edit`, and if so remembers it. `seen` is the directory
+    /// revision that the sender saw, and `revision` is the current one.
     pub fn admit(&mut self, edit: &Edit, seen: u64, generation: u64, revision: u64) -> bool {
         if self.generation != Some(generation) {
-            // Another leader may have made edits.
+            // Start afresh, because another leader may have made edits that this log lacks.
             *self = Self {
                 generation: Some(generation),
                 since: revision,
@@ -93,7 +93,7 @@ mod tests {
         Edit::PauseFlow(key.to_owned(), None)
     }
 
-    /// The leader of generation 1 has edited `a/x` on the revisions from 5 to before `revision`.
+    /// A log in which the leader of generation 1 has edited `a/x` at each revision in `5..revision`.
     fn flooded(revision: u64) -> EditLog {
         let mut log = EditLog::default();
         assert!((5..revision).all(|on| log.admit(&resume("a/x"), on, 1, on)));

@@ -1,4 +1,5 @@
-//! Resources: what a namespace has by name besides its tasks. Owners, `apply`, `export` and `import` work for all of [`RESOURCES`].
+//! Resources: a namespace's named objects other than tasks, namely calendars, flows, channels and alert rules. Owners,
+//! `apply`, `export` and `import` work for all of [`RESOURCES`].
 
 use std::collections::BTreeMap;
 
@@ -17,23 +18,24 @@ use xcron_types::json::{self, Invalid, RawJson, must_be};
 
 /// A resource as the directory stores it, under its namespace and name (`flow.rs::flow_key`).
 pub trait Resource: Serialize + Sized + 'static {
-    /// With an `s`, it names its routes and its list in a file.
+    /// The singular name of this kind, such as `calendar`. Its plural names the API routes and the list in a manifest
+    /// file.
     const WORD: &'static str;
-    /// For messages.
+    /// The name of this kind in messages to users.
     const NOUN: &'static str = Self::WORD;
 
-    /// The body of its `PUT`.
+    /// The resource's API form: the body of the `PUT` that creates it.
     type Definition: Serialize + DeserializeOwned;
 
     fn table(directory: &Directory) -> &BTreeMap<String, Self>;
 
-    /// Validates a definition.
+    /// Validates a definition, and converts it to the stored form.
     fn read(given: Self::Definition, now_ms: u64) -> Result<Self, Invalid>;
 
-    /// With its defaults, and without its secrets.
+    /// Converts the resource to its API form, with defaults filled in and secrets hidden.
     fn show(&self) -> Self::Definition;
 
-    /// With its secrets.
+    /// Like [`Self::show`], but includes the secrets.
     fn reveal(&self) -> Self::Definition {
         self.show()
     }
@@ -43,7 +45,7 @@ pub trait Resource: Serialize + Sized + 'static {
     fn remove(key: String) -> Edit;
 }
 
-/// In the order of their writes: each may name those before it.
+/// All kinds of resources, in the order in which they must be written: each kind may refer to earlier ones.
 pub const RESOURCES: &[ResourceKind] = &[
     ResourceKind::of::<Calendar>(),
     ResourceKind::of::<FlowLimits>(),
@@ -59,13 +61,13 @@ pub struct ResourceKind {
     pub noun: &'static str,
     /// Parses a definition as strictly as a node does.
     pub parse: fn(&[u8]) -> Result<RawJson, Invalid>,
-    /// The definition within a response.
+    /// Extracts the definition from an API response, ignoring other fields.
     pub extract: fn(&str) -> serde_json::Result<RawJson>,
-    /// A definition as a node would show it.
+    /// Rewrites a definition as a node would return it, with defaults filled in and secrets hidden.
     pub normalize: fn(&str) -> Result<RawJson, Invalid>,
-    /// The edit that stores a definition under a key.
+    /// Builds the directory edit that stores a definition under a key.
     pub put: fn(String, &str) -> Result<Edit, Invalid>,
-    /// All keys and definitions, with their secrets.
+    /// Lists the key and definition of every resource of this kind, including secrets.
     pub(crate) export: fn(&Directory) -> Vec<(&String, RawJson)>,
 }
 
@@ -93,7 +95,7 @@ fn raw(definition: &impl Serialize) -> RawJson {
 }
 
 impl Edit {
-    /// The [`Resource::WORD`] and the key of the resource that it changes.
+    /// The [`Resource::WORD`] and key of the resource that this edit changes. `None` if it changes no resource.
     pub(super) fn resource(&self) -> Option<(&'static str, &str)> {
         Some(match self.bare() {
             Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => (FlowLimits::WORD, key),
@@ -114,7 +116,7 @@ impl Edit {
         }
     }
 
-    /// Without its owner.
+    /// The edit without its `WithOwner` wrapper, if it has one.
     pub(super) fn bare(&self) -> &Self {
         if let Self::WithOwner(_, edit) = self {
             edit
@@ -130,7 +132,7 @@ impl Directory {
         &'d self,
         namespace: &str,
     ) -> impl Iterator<Item = (&'d str, &'d R)> + use<'d, R> {
-        // '0' follows '/'.
+        // '0' is the character after '/', so this range has exactly the keys that start with `namespace/`.
         let own = R::table(self).range(format!("{namespace}/")..format!("{namespace}0"));
         own.map(|(key, value)| (parts_of(key).1, value))
     }

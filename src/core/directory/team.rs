@@ -1,7 +1,7 @@
-//! Which edits a token of one namespace may make: its share of the directory.
+//! Limits the directory edits of a namespace's token to that namespace, and to its fair share of the space.
 //!
-//! This is checked before an edit is logged, because applying it must give the same result in every release. Only new entries count
-//! against a share, so whatever is stored can be changed and removed.
+//! The check runs before an edit is logged, because applying an edit must give the same result in every release. Only
+//! new entries count against a share, so stored entries can always be changed or removed.
 
 use crate::access::Token;
 use crate::directory::{Directory, Edit};
@@ -21,7 +21,7 @@ pub enum Denied {
     FlowNames,
     #[error("the namespace has reached its limit of {0} tokens: revoke one first")]
     Tokens(usize),
-    /// It is about something of another namespace or of the cluster, or about a token that does not exist.
+    /// The edit concerns another namespace, the whole cluster, or a token that does not exist.
     #[error("not found in this namespace")]
     NotOwn,
     #[error("the namespace has used up its share of the cluster's room for {0}: delete one first")]
@@ -38,7 +38,7 @@ impl Directory {
             Edit::PauseFlow(_, None) => Ok(()),
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.allows_flow(key),
             Edit::AddToken(_, token) if is_own(token) => {
-                // Expired tokens make room when it is needed.
+                // Expired tokens do not count, because they are removed when space is needed.
                 let is_valid = |old: &&Token| old.expire_ms.is_none_or(|expire_ms| expire_ms > token.created_ms);
                 let valid = || self.tokens.values().filter(is_valid);
                 let own = valid().filter(|old| is_own(old)).count();
@@ -98,7 +98,8 @@ mod tests {
         Edit::AddToken(name.to_owned(), token)
     }
 
-    /// Makes edits for the namespace `a` until one is denied. Returns how many were made, too.
+    /// Applies edits for the namespace `a` until one is denied. Returns the directory, the number of edits applied, and
+    /// the denial.
     fn filled(edit: impl Fn(usize) -> Edit) -> (Directory, usize, Denied) {
         let (mut directory, mut made) = (Directory::default(), 0);
         loop {

@@ -1,4 +1,4 @@
-//! Points out what an accepted schedule does that people often mean otherwise.
+//! Warnings for schedules and callbacks that are valid, but often do not do what their author intended.
 
 use crate::task::{BodyForm, Bounds, Callback, Definition, Schedule};
 use crate::template::{formats_year_with, has_placeholder};
@@ -9,7 +9,8 @@ use xcron_types::text::plain;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Every create asks for them, so the usual schedule costs next to nothing.
+/// Returns warnings about surprising behaviour of a valid schedule. Called on every create, so it must be nearly free
+/// for common schedules.
 pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
     for entry in schedule.entries() {
@@ -74,7 +75,8 @@ fn interval_ms(entry: &Schedule) -> Option<u64> {
     }
 }
 
-/// Points out what a task has that will have no effect. `has_limits` tells that of a flow.
+/// Returns warnings about settings of a task that have no effect or look mistaken. `has_limits` says whether the named
+/// flow has any limits.
 pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, language: Language) -> Vec<String> {
     let (callback, mut notes) = (&task.callback, Vec::new());
     let mut texts = callback.headers.iter().map(|(_, value)| value.as_str()).chain([

@@ -10,7 +10,8 @@ use xcron_schedule::{Day, Timetable};
 use xcron_types::language::Language;
 
 const WAITS_TOLD: usize = 3;
-/// Days that are searched for due times that open a period. `period.first` may be a year ahead.
+/// Maximum number of days to search for due times that open a period. More than a year, because `period.first` may be a
+/// year ahead.
 const DAYS_SEARCHED: usize = 2 * 366;
 
 /// The task's next due times that open a period; its other due times send nothing. `None` for a task without `period`.
@@ -20,7 +21,8 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
     let (mut next_ms, mut unreached) = (state.next_due_ms, ledger.next);
     let days = std::iter::from_fn(move || {
         let due_ms = next_ms?;
-        // A rescheduled run stands for the due time that it replaces, or for the last one that it has passed.
+        // A rescheduled run opens the period of the due time that it replaces, or of the last due time that it was
+        // postponed past.
         let scheduled_ms = timetable
             .previous(due_ms.max(state.moved_from_ms) + 1)
             .unwrap_or(due_ms);

@@ -15,17 +15,18 @@ pub struct NamedLine<T> {
     pub definition: T,
 }
 
-/// An export cannot have a channel whose secrets are still encrypted.
+/// Error: a channel cannot be exported because its secrets are still encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the secrets of channel {0} are encrypted")]
 pub struct SealedChannel(String);
 
-/// The lines of all namespaces or of one, each with its end. Channels come first, with their secrets.
+/// The newline-terminated export lines of the channels and alert rules in the namespace `only`, or in all namespaces.
+/// Channels come first, and include their secrets.
 pub fn alerting_lines(directory: &Directory, only: Option<&str>) -> Result<String, SealedChannel> {
     let mut channels = directory.channels.iter().filter(|(key, _)| is_wanted(key, only));
     match channels.find(|(_, channel)| channel.has_sealed()) {
         Some((key, _)) => Err(SealedChannel(key.clone())),
-        // `limit_lines` has calendars and flows.
+        // Skip calendars and flows, which `limit_lines` exports.
         None => Ok(RESOURCES[2..].iter().map(|kind| lines(kind, directory, only)).collect()),
     }
 }

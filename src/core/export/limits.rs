@@ -10,7 +10,7 @@ use crate::quota::FullQuota;
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
-/// One line. It has a flow, a quota, a channel, an alert rule or a calendar.
+/// One export line that holds a flow, a quota, a channel, an alert rule or a calendar.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LimitLine {
     pub v: u32,
@@ -27,8 +27,8 @@ pub struct LimitLine {
 }
 
 impl LimitLine {
-    /// Unlike `serde_json::from_slice`, it is compiled here, so an unoptimised caller is fast too. Boxed, because such a caller
-    /// copies it at every move.
+    /// Parses one line. This wrapper compiles the parser in this crate, so it is fast even if the calling crate is
+    /// unoptimised. The result is boxed, because unoptimised code would copy it on every move.
     pub fn from_json(json: &[u8]) -> serde_json::Result<Box<Self>> {
         serde_json::from_slice(json)
     }
@@ -51,23 +51,24 @@ pub struct FlowPauseLine {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct QuotaLine {
-    /// A name, or [`Self::DEFAULT`].
+    /// The namespace's name, or [`Self::DEFAULT`] for the default quota.
     pub namespace: String,
     #[serde(flatten)]
     pub quota: FullQuota,
 }
 
 impl QuotaLine {
-    /// Stands for the namespace in the line of the default quota.
+    /// The value of `namespace` in the line of the default quota.
     pub const DEFAULT: &str = "*";
 }
 
-/// The lines of all flows, quotas and calendars, each with its end.
+/// The newline-terminated export lines of all flows, quotas and calendars.
 pub fn limit_lines(directory: &Directory) -> String {
     limit_lines_of(directory, None)
 }
 
-/// The same for one namespace, if there is one. The default quota belongs to none.
+/// The newline-terminated export lines of the flows, quotas and calendars in the namespace `only`, or in all
+/// namespaces. A single namespace's export omits the default quota.
 pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
     let flows = directory.user_flows().filter(|(key, _)| is_wanted(parts_of(key).0));

@@ -1,6 +1,7 @@
-//! Decides which requests give an imported task the same future as the exported one, and what they cannot carry over.
+//! Plans the requests that give an imported task the same future runs as the exported one, and lists what cannot be
+//! carried over.
 //!
-//! Pure: the caller passes the time. `cli/import/requests.rs` sends the requests.
+//! The functions are pure: the caller passes the time. `cli/import/requests.rs` sends the requests.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -17,37 +18,38 @@ use xcron_types::json::Timestamp;
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
 use xcron_types::text::escaped_json;
 
-/// What happens to a one-shot whose instant has passed.
+/// How to import a one-shot task whose due time has passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overdue {
-    /// It is not imported.
+    /// The task is not imported.
     #[default]
     Skip,
-    /// It is due at once.
+    /// The task is imported and runs immediately.
     Fire,
 }
 
-/// What the imported task will not do, although the exported one would have.
+/// Work or state of an exported task that the import cannot carry over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
-    /// Retries, manual runs and calls to `on_result` that were open.
+    /// Unfinished retries, manual runs and calls to `on_result` are dropped.
     OpenRuns,
     /// The next due time of a periodic task has passed.
     MissedRun,
-    /// A moved run comes before the next regular one, and does not replace it. A touch can only replace it.
+    /// A rescheduled run was due before the next regular run, in addition to it. The import can only replace the
+    /// regular run with it.
     DisplacedRun,
     /// The schedule ended while the task was paused.
     EndedInPause,
     OpenFailures,
-    /// Its next due time is not the exported one.
+    /// The imported task's next due time differs from the exported one.
     OtherNextRun,
 }
 
 #[derive(Debug)]
 pub struct ImportPlan {
-    /// The id, after its namespace unless that is the default.
+    /// The task's name for messages: `namespace/id`, or just the id in the default namespace.
     pub name: String,
-    /// `None`: the task has no run left.
+    /// The task to create. `None` if the exported task has no run left.
     pub task: Option<PlannedTask>,
     pub losses: Vec<Loss>,
 }
@@ -58,39 +60,42 @@ pub struct PlannedTask {
     pub namespace: String,
     /// A body for `POST /v1/tasks`.
     pub definition: String,
-    /// The body to send if `definition` is refused because its instant has passed. It does not depend on the time, so a repeated import
-    /// finds the same task.
+    /// The body to send if `definition` is refused because its due time has passed. This body does not depend on the
+    /// current time, so repeating the import is idempotent.
     pub when_past: Option<String>,
-    /// A merge patch of `definition` that gives it the original schedule and its progress, for a cluster that accepts these.
+    /// A merge patch for `definition` that restores the task's original schedule and progress, for clusters that
+    /// support this.
     pub original: Option<String>,
-    /// The instants for `/touch`, in this order.
+    /// The times to send to `/touch` after creating the task, in order.
     pub touches: Vec<u64>,
-    /// The body for its `/pause`, if it is paused.
+    /// The body to send to `/pause`, if the task was paused.
     pub pause: Option<String>,
-    /// What its definition cannot tell the new cluster.
+    /// The next due time and restart state to set after creation, if the new cluster cannot derive them from the
+    /// definition.
     pub position: Option<TaskPosition>,
 }
 
 impl PlannedTask {
-    /// The body that creates it with its original schedule.
+    /// The request body that creates the task with its original schedule and progress. `None` if `original` is not set.
     pub fn with_original(&self) -> Option<String> {
         let original = self.original.as_ref()?;
         Some(merge(&merge(&self.definition, r#"{"schedule":null}"#), original))
     }
 
-    /// Whether it exceeds a limit of new tasks. A node takes it only as an import, and not in a batch.
+    /// Whether the task exceeds a size limit for new tasks. A node accepts such a task only as a single import, not in
+    /// a batch.
     pub fn is_oversize(&self) -> bool {
         let read = || {
             let namespace = Namespace::parse(&self.namespace).ok()?;
             read::new_task(self.definition.as_bytes(), &namespace, 0).ok()
         };
-        // Most tasks are shorter than the least of these limits, and need not be read.
+        // Most definitions are shorter than the smallest size limit, and need not be parsed.
         self.definition.len() > CONTENT_TYPE_BYTES_MAX
             && read().is_some_and(|(_, definition)| sizes::check(&definition.callback, None).is_err())
     }
 }
 
-/// The fields of a definition that a plan needs. The node checks all of them.
+/// The fields of a definition that planning needs. The node validates the complete definition later.
 #[derive(Deserialize)]
 struct Outline {
     id: String,
@@ -142,7 +147,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     plan.losses
         .extend((state.open_failures > 0).then_some(Loss::OpenFailures));
     if state.life != "pending" {
-        // The ledger is imported by itself, with the unfinished periods.
+        // A task with a ledger loses nothing: the ledger is imported separately, with its unfinished periods.
         plan.losses.retain(|_| outline.ledger.is_none());
         return Ok(plan);
     }
@@ -163,7 +168,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
         plan.losses.extend(loss);
     }
     if outline.ledger.is_some() {
-        // They become periods in doubt.
+        // With a ledger these runs are not lost, because they become periods in doubt.
         plan.losses.retain(|loss| {
             !matches!(
                 loss,
@@ -175,7 +180,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     Ok(plan)
 }
 
-/// The definition, with the exact text of its body.
+/// The exported task's definition as JSON, with the callback body restored to its exact original text.
 pub(super) fn definition(line: &ReadLine<'_>) -> String {
     let task = line.task.get();
     if let Some(body) = &line.body {
@@ -185,14 +190,16 @@ pub(super) fn definition(line: &ReadLine<'_>) -> String {
     if task.len() <= REQUEST_BYTES_MAX {
         return task.to_owned();
     }
-    // An export has more escapes than JSON needs. Without them, a text fits into a request as it did when the task was created.
+    // An export escapes more characters than JSON requires. Re-encode `body_text` without those escapes, so that the
+    // request fits the size limit again.
     let callback = json::fields(task.as_bytes()).remove("callback");
     let members = json::fields(callback.map_or("", RawValue::get).as_bytes());
     let text = members.get("body_text").and_then(|raw| json::string(raw, "").ok());
     merge(task, &json!({"callback": {"body_text": text}}).to_string())
 }
 
-/// The next run by a calendar depends on when the calendar was changed, which an export does not have.
+/// The position to set explicitly for a task with a calendar or a restarted countdown. With a calendar, the next due
+/// time depends on when the calendar was changed, which an export does not record.
 fn position(outline: &Outline, state: &ReadState<'_>, now_ms: u64) -> Option<TaskPosition> {
     let next_ms = instant(state.next_due_at.as_ref()).filter(|next_ms| *next_ms > now_ms)?;
     let since = instant(state.restarts_since.as_ref()).map(Timestamp::from_millis);
@@ -200,7 +207,7 @@ fn position(outline: &Outline, state: &ReadState<'_>, now_ms: u64) -> Option<Tas
         .then(|| TaskPosition::new(Timestamp::from_millis(next_ms), since))
 }
 
-/// The pause, unless it is over.
+/// The body of the request that pauses the imported task. `None` if the task was not paused, or its pause has ended.
 fn pause(state: &ReadState<'_>, now_ms: u64) -> Option<String> {
     let body = state.paused?.get();
     let until = serde_json::from_str(body).ok().and_then(|PauseOutline { until }| until);
@@ -212,14 +219,15 @@ fn instant(text: Option<&String>) -> Option<u64> {
     instant_ms(text?)
 }
 
-/// A paused one-shot is taken in any case: it fires only when somebody resumes it, as it would have.
+/// Plans what to do if a one-shot task's due time has passed. A paused task is imported even with `Overdue::Skip`,
+/// because it still runs only when somebody resumes it.
 fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, overdue: Overdue, now_ms: u64) {
     if overdue == Overdue::Skip && task.pause.is_none() {
         return;
     }
     let now = || with_schedule(&task.definition, outline, "after", "0s");
     let Some(at_ms) = instant(outline.schedule.at.as_ref()) else {
-        // Release 0.1.0 has written the countdown of a one-shot whose run had begun.
+        // Release 0.1.0 exported the original countdown of a one-shot task whose run had already begun.
         if overdue == Overdue::Fire && state.next_due_at.is_none() {
             task.definition = now();
         }
@@ -232,7 +240,10 @@ fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, o
     task.when_past = (!is_too_late).then(now);
 }
 
-/// A new task is due at the first due time of its schedule. A touch moves that one, and the schedule goes on after both.
+/// Plans the touches that give a recurring task its exported next due time, and returns any loss.
+///
+/// A new task is due at its schedule's first due time. A touch moves that run, and the schedule then continues after
+/// the later of the old and the new time.
 fn plan_periodic(
     task: &mut PlannedTask,
     outline: &Outline,
@@ -245,7 +256,8 @@ fn plan_periodic(
         timetable(task, now_ms),
         touched_ms.or(instant(state.next_due_at.as_ref())),
     ) else {
-        // The node says what is wrong with the definition, or it knows more than this release.
+        // The schedule cannot be evaluated here, so leave it to the node, which either reports the error or is newer
+        // and understands it.
         task.touches
             .extend(touched_ms.filter(|_| task.position.is_none() || state.moved_from.is_some()));
         let is_missed =
@@ -269,7 +281,8 @@ fn plan_periodic(
         return Ok(None);
     };
     if touched_ms.is_none() {
-        // It is later than the first if a run was brought forward. One that is not in the schedule comes from other zone rules.
+        // The exported due time is later than the schedule's first if a run was brought forward. A time that is not on
+        // the schedule at all comes from different time zone rules.
         let is_later = next_ms > first_ms && timetable.next_after(next_ms - 1) == Some(next_ms);
         task.touches.extend(is_later.then_some(next_ms));
         return Ok((!is_later && next_ms != first_ms && task.original.is_none()).then_some(Loss::OtherNextRun));
@@ -289,7 +302,8 @@ fn timetable(task: &PlannedTask, now_ms: u64) -> Option<Timetable> {
     definition.timetable(Seed::of(id?.key()), now_ms).ok()?
 }
 
-/// The same task as a one-shot. `kind` is `at` or `after`.
+/// Replaces the definition's schedule with a one-shot schedule. `kind` is `at` or `after`, and `value` is that field's
+/// value.
 fn with_schedule(definition: &str, outline: &Outline, kind: &str, value: &str) -> String {
     let mut patch = json!({"schedule": {kind: value, "jitter": outline.schedule.jitter}});
     if outline.schedule.at.is_some() || outline.schedule.after.is_some() {

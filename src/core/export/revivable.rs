@@ -52,7 +52,7 @@ struct StateOutline {
 }
 
 impl RevivableTask {
-    /// Returns `None` for a retired ledger, and for a task that had no work left.
+    /// Parses a task's export line. Returns `None` for a retired ledger, and for a task that had no work left.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
         let (line, Outline { task, state }) = (ReadLine::from_json(text)?, serde_json::from_slice(text)?);
         let has_open_work = line.state.open_runs > usize::from(line.state.retrying) || line.state.open_failures > 0;

@@ -1,4 +1,5 @@
-//! The latest turns of slow flows, in the group that is their home. A new leader cannot simply wait out an interval of an hour.
+//! Stores the latest rate-limit slot of each slow flow, in the flow's home group. Without this record a new leader
+//! would have to wait a whole interval, which can be an hour or more.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,16 +8,17 @@ use crate::target::Target;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FLOWS_MAX;
 
-/// Logs contain it: frozen. Instants are in milliseconds since the Unix epoch.
+/// A rate-limit slot that a flow used at `at_ms`. Stored in the log, so the encoding is frozen. Times are in
+/// milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowTurn {
     pub flow: Target,
     pub at_ms: u64,
-    /// The end of its interval.
+    /// When the rate-limit interval that began with this slot ends.
     pub until_ms: u64,
 }
 
-/// The oldest first. Stored: frozen.
+/// The latest rate-limit slot of each slow flow, oldest first. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowTurns(Vec<FlowTurn>);
 

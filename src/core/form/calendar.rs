@@ -1,4 +1,4 @@
-//! Checks and shows a calendar.
+//! Validates calendars, and converts them between their API and stored forms.
 
 use xcron_schedule::{BusinessDays, Day};
 use xcron_types::calendars::CalendarDefinition;
@@ -66,7 +66,7 @@ fn sorted(field: &str, dates: &[Date]) -> Result<Vec<Day>, Invalid> {
 
 pub fn show(days: &BusinessDays) -> CalendarDefinition {
     let dates = |days: &[Day]| days.iter().map(|day| day.date()).collect();
-    // From Monday on.
+    // List the days starting with Monday, although bit 0 is Sunday.
     let weekend = (1..=7).map(|day| day % 7).filter(|day| days.weekend >> day & 1 == 1);
     CalendarDefinition {
         weekend: Some(weekend.map(|day| BusinessDays::WEEKDAYS[day].to_owned()).collect()),

@@ -1,4 +1,4 @@
-//! Checks the callback of a task in a request, and converts it.
+//! Validates the callback of a task in a request, and converts it to its stored form.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use xcron_types::json::{Fault, Invalid, malformed, must_be};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
 use xcron_types::task::{self as api, StatusPattern};
 
-/// Checks everything but the URL, whose errors come after those of the schedule.
+/// Validates a callback and converts it to its stored form. The URL is checked separately, so that schedule errors are
+/// reported before URL errors.
 pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
     let api::Callback {
         url,
@@ -139,7 +140,8 @@ fn headers(given: BTreeMap<String, String>) -> Result<Vec<(String, String)>, Inv
     Ok(headers)
 }
 
-/// Each name must be that of a header: a misspelt one would leave a secret in plain sight.
+/// Normalises `callback.secret_headers`. Each name must be in `headers`, because a misspelt name would leave the secret
+/// visible.
 fn secret_headers(mut names: Vec<String>, headers: &[(String, String)]) -> Result<Vec<String>, Invalid> {
     for name in &mut names {
         name.make_ascii_lowercase();
@@ -168,7 +170,7 @@ fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
         .ok_or_else(|| must_be("callback.success", what))?;
     statuses.sort_unstable();
     statuses.dedup();
-    // The default has one form, so that equal tasks are equal.
+    // Store an explicit "2xx" like the default, so that equivalent tasks compare equal.
     Ok(Success(if statuses == [2] { Vec::new() } else { statuses }))
 }
 
@@ -190,8 +192,10 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
     url::check(url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.url` {error}")))
 }
 
-/// Replaces each `***` by the value that the `old` callback has, if it goes to the same target: who may not read a value may not send it
-/// elsewhere either. Refuses one without such a value, and a callback that is too large with the values.
+/// Replaces each `***` with the secret stored in the `old` callback.
+///
+/// The target must be unchanged, so that a client cannot send a secret that it may not read to another host. Fails if
+/// there is no such stored value, or if the callback becomes too large.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
     let missing = |field: &str, name: &str, hint: &str| {
         malformed(format!(

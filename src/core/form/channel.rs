@@ -1,4 +1,4 @@
-//! Checks the definition of a channel, and shows a stored one.
+//! Validates alert channels, and converts them between their API and stored forms.
 
 use url::{Host, Url};
 
@@ -14,10 +14,11 @@ use xcron_types::limits::{CHANNEL_SECRET_BYTES_MAX, MAIL_RECIPIENTS_MAX};
 const ADDRESS_BYTES_MAX: usize = 254;
 const LOCAL_PART_BYTES_MAX: usize = 64;
 
-/// Reads a channel that replaces `old`, whose secrets are kept where the request has `***`. They may be encrypted.
+/// Validates a channel and converts it to its stored form. Where the request has `***`, the possibly encrypted secret
+/// of `old` is kept.
 ///
-/// Who may not read a secret may not send it elsewhere either, so it is kept only for the same kind and target. No error quotes a
-/// secret.
+/// A secret is kept only for the same kind and target, so that a client cannot send a secret that it may not read to
+/// another host. No error message quotes a secret.
 pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
     refuse_foreign_fields(&given)?;
     let kind = given.kind;
@@ -57,12 +58,12 @@ pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, 
     })
 }
 
-/// The channel with `***` for its secrets.
+/// Converts a channel to its API form, with `***` in place of its secrets.
 pub fn show(channel: &Channel) -> ChannelDefinition {
     with_secrets(channel, |_| HIDDEN.to_owned())
 }
 
-/// The channel with its secrets, which must be in plain text.
+/// Converts a channel to its API form including its secrets, which must already be decrypted.
 pub fn reveal(channel: &Channel) -> ChannelDefinition {
     with_secrets(channel, |secret| secret.0.clone())
 }
@@ -136,7 +137,7 @@ fn target_of(kind: ChannelKind, url: &str) -> Result<String, Invalid> {
         "smtps" if !rest.is_empty() => 465,
         _ => return Err(form()),
     };
-    // Only hosts of the special schemes are normalized.
+    // Parse the address as an HTTP URL, because the URL parser does not normalise the host for `smtp`.
     let server = parse(&format!("http://{rest}"), ": use `username` and `password`")?;
     if server.path() != "/" || server.query().is_some() || server.fragment().is_some() {
         return Err(form());

@@ -9,7 +9,7 @@ use xcron_types::fires::{Attempt, AttemptError, AttemptReport, AttemptResponse, 
 use xcron_types::id::NodeHex;
 use xcron_types::json::Timestamp;
 
-/// With [`Sight::Masked`] it has no text that a target or a job has written.
+/// Converts an attempt to its API form. With [`Sight::Masked`], all text written by the target or the job is omitted.
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Sight) -> Attempt {
     let is_whole = sight == Sight::Whole;
     let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, is_whole));
@@ -31,7 +31,8 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Si
     }
 }
 
-/// The response or else the error, and why the response's body was rejected.
+/// Converts an attempt's captured result to its API form: the response, the error if there was no response, and why the
+/// body was rejected if it was.
 pub fn captured(
     kept: Option<&Captured>,
     sight: Sight,

@@ -1,4 +1,5 @@
-//! The newest feature that a merge patch uses (`release.rs`). The patterns name every field; those of release 0.1.0 are ignored.
+//! Finds the newest feature (`release.rs`) that a merge patch uses. The patterns list every field so that a new one
+//! cannot be overlooked; fields from release 0.1.0 are ignored.
 
 use crate::form::{json, schedule};
 use crate::release::Feature;
@@ -7,7 +8,8 @@ use xcron_types::json::parse;
 use xcron_types::periods::PeriodFields;
 use xcron_types::task::{CallbackPatch, DefinitionPatch};
 
-/// The fields of a malformed patch do not count: a leader of any release refuses those that it cannot store.
+/// The newest feature that `patch` uses. The fields of a malformed patch are ignored, because a leader of any release
+/// rejects what it cannot store.
 pub(crate) fn of_patch(patch: &str) -> Feature {
     let DefinitionPatch {
         schedule,
@@ -68,7 +70,8 @@ fn of_callback(patch: &CallbackPatch) -> Feature {
     ])
 }
 
-/// Release 0.1.0 would store `***` in place of the secret, so this counts whatever else the patch has.
+/// Whether a URL in the patch has `***` for a secret. Checked even in a malformed patch, because release 0.1.0 would
+/// overwrite the secret with the asterisks.
 fn has_hidden_url(patch: &str) -> bool {
     fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
         json::fields(object.as_bytes()).get(name).map(|raw| raw.get())

@@ -1,4 +1,5 @@
-//! Checks and shows `callback.success_if`, `callback.completion` and `callback.batch`.
+//! Validates `callback.success_if`, `callback.completion` and `callback.batch`, and converts them between their API and
+//! stored forms.
 
 use serde_json::Value;
 
@@ -69,7 +70,7 @@ pub(super) fn batch_max(given: &api::Batching) -> Result<u16, Invalid> {
         .ok_or_else(|| must_be("callback.batch.max", format_args!("from 1 to {BATCHED_RUNS_MAX}")))
 }
 
-/// Rejects what cannot share a request and its response with other runs.
+/// Rejects `callback.batch` in combination with settings that need a separate request or response for each run.
 pub(super) fn check_batch(callback: &Callback, delivery: Option<api::Delivery>) -> Result<(), Invalid> {
     let conflict = if callback.batch_max().is_none() {
         return Ok(());

@@ -11,13 +11,14 @@ struct Paused {
     paused: PauseRequest,
 }
 
-/// `None` for a task that begins as usual.
+/// Converts `paused` and `progress` to a new task's initial state. `None` if the task starts unpaused and without
+/// progress.
 pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Result<Option<Box<Outset>>, Invalid> {
     let request = match paused.map(RawJson::as_str) {
         None | Some("false") if progress.is_none() => return Ok(None),
         None | Some("false") => None,
         Some("true") => Some(PauseRequest::default()),
-        // Inside its field, so that an error has the whole path.
+        // Parse the object under its field name, so that errors show the full path.
         Some(object) => Some(parse::<Paused>(format!(r#"{{"paused":{object}}}"#).as_bytes())?.paused),
     };
     let Progress {
@@ -33,7 +34,8 @@ pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Resu
     })))
 }
 
-/// The end and the note of a pause.
+/// Validates a pause request, and returns its optional end time and its note. `note_field` is the field name for
+/// errors.
 pub fn pause(PauseRequest { until, note }: PauseRequest, note_field: &str) -> Result<(Option<u64>, String), Invalid> {
     let note = note.unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use xcron_types::instant::duration;
 use xcron_types::json::{Duration, Invalid, must_be};
 
-/// Returns the duration in milliseconds.
+/// Checks that an optional duration is within `range_ms`, and returns it in milliseconds.
 pub fn duration_within(
     field: impl Display,
     given: Option<Duration>,

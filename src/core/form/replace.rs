@@ -19,8 +19,9 @@ pub fn excludes_period(definition: &Definition) -> bool {
         || (callback.is_template() && uses_last_success(callback))
 }
 
-/// Like [`read::whole`] for a body without `period`, which gets that of the `stored` definition. The body also gets the stored
-/// `needs`, unless it has its own or sets it to null. Returns the definition, and a note for the response.
+/// Like [`read::whole`], for a body that omits `period`: the task keeps the `period` of the `stored` definition. The
+/// task also keeps `needs`, unless the body sets it or makes it null. Returns the definition, and a note for the
+/// response.
 pub fn keeping_period(
     body: &[u8],
     stored: &Definition,

@@ -1,4 +1,4 @@
-//! Checks the definition of an alert rule, and shows a stored one.
+//! Validates alert rules, and converts them between their API and stored forms.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +15,12 @@ use xcron_types::limits::{
 const SECOND_MS: u64 = 1_000;
 const DIGEST_MS: u64 = 60_000;
 
-/// Reads a rule that is made at `now_ms`.
+/// Like [`read_rule`], for the older API type that lacks the conditions `lost` and `overdue`.
 pub fn read(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
     read_rule(given.convert(), now_ms)
 }
 
-/// The same with every condition.
+/// Validates an alert rule and converts it to its stored form, with `now_ms` as its creation time.
 pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {
     let AlertMatch { labels: wanted, tasks } = given.matches;
     if tasks.is_some() && !wanted.is_empty() {
@@ -49,7 +49,7 @@ pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
     shown
 }
 
-/// Without `lost` and `overdue`.
+/// Converts a rule to the older API type, which lacks the conditions `lost` and `overdue`.
 pub fn show(rule: &Rule) -> AlertDefinition {
     let when = rule.when;
     AlertDefinition {
@@ -71,7 +71,7 @@ pub fn show(rule: &Rule) -> AlertDefinition {
     }
 }
 
-/// Sorted, and each once.
+/// Validates a list of 1 to `most` names, and returns it sorted and without duplicates.
 fn names(field: &str, given: Vec<String>, most: usize) -> Result<Vec<String>, Invalid> {
     if !(1..=most).contains(&given.len()) {
         return Err(must_be(field, format_args!("a list of 1 to {most} names")));

@@ -5,7 +5,8 @@ use crate::task::{Bounds, Task};
 use xcron_schedule::{Rhythm, Timetable, steps};
 use xcron_types::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
 
-/// [`first_due`] of a schedule that is not stored yet. Its checks and the search for its second due time have one budget.
+/// Like [`first_due`], for a schedule that is not stored yet. Rejects the schedule if validating it and finding its
+/// first two due times exceeds one budget of search steps.
 pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
     let checked = steps::within(SCHEDULE_STEPS_MAX, || {
         let due_ms = first_due(timetable, bounds, after_ms)?;
@@ -22,7 +23,8 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
     })
 }
 
-/// The due times of a backfill, and one more than it takes.
+/// The due times that a backfill of this range would run. Returns up to one more than the limit, so that the caller can
+/// detect an oversized range.
 pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64>, String> {
     let dues = steps::within(REQUEST_STEPS_MAX, || {
         task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1).map(|mut dues| {
@@ -37,7 +39,8 @@ pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64
     dues.map_err(|error| error.to_string())
 }
 
-/// The due times by the present calendar. A holiday that was withdrawn too late has had no run, and a backfill is how it gets one.
+/// The due times in the range as if the current calendar had always applied. This lets a backfill run a day whose
+/// holiday was removed too late. `None` if that cannot add any run.
 fn in_hindsight(task: &Task, from_ms: u64, to_ms: u64) -> Option<Vec<u64>> {
     let mut table = task.timetable().ok()??;
     table.rhythm = Rhythm::Business(Box::new(table.business()?.in_hindsight()?));
@@ -47,7 +50,7 @@ fn in_hindsight(task: &Task, from_ms: u64, to_ms: u64) -> Option<Vec<u64>> {
     Some(dues.take(REPLAYS_MAX + 1).collect())
 }
 
-/// The text for a request that has used up [`REQUEST_STEPS_MAX`].
+/// The error message for a request whose schedule searches exceed [`REQUEST_STEPS_MAX`].
 pub fn too_many_steps(advice: &str) -> String {
     format!("finding these runs takes more than {REQUEST_STEPS_MAX} steps: {advice}")
 }

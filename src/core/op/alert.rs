@@ -1,4 +1,4 @@
-//! The operations on alerts. Each may be applied any number of times.
+//! The logged operations on alerts. Each is safe to apply more than once.
 
 use std::collections::BTreeMap;
 
@@ -15,23 +15,25 @@ use crate::task::RuleId;
 use crate::task::overdue::OverdueMarks;
 use xcron_types::id::{FireId, TaskKey};
 
-/// Logs contain it: append-only. Times are in milliseconds since the Unix epoch.
+/// An operation on a group's alert state. Stored in the log, so add variants only at the end. Times are in milliseconds
+/// since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlertOp {
-    /// Sets the group's copy of the rules, if theirs is a higher version or the copy has the version that it `replaces`.
+    /// Replaces the group's copy of the rules, if `rules` has a higher version or the copy's version equals `replaces`.
     SetRules {
         rules: RuleSet,
         replaces: Option<u64>,
     },
     /// Raises the events of the time-based conditions that a task meets.
     Inspect(TaskKey, Look),
-    /// Makes a batch of an outbox's open events, unless it has one.
+    /// Turns an outbox's new events into a numbered batch, unless an earlier batch is still unacknowledged.
     Seal(OutboxId),
-    /// Adds a batch to the mailboxes of its rule, unless they have it. Only in the home of the rule's namespace.
+    /// Adds a batch to its rule's mailboxes, ignoring duplicates. Applied only in the home group of the rule's
+    /// namespace.
     Collect(OutboxId, EventBatch),
-    /// Removes a batch that was collected.
+    /// Removes a batch from its outbox after the home group has collected it.
     Acknowledge(OutboxId, BatchNumber),
-    /// Makes a message of a mailbox's pending events, if one is due.
+    /// Turns a mailbox's pending events into a message, if a message is due.
     Compose {
         mailbox: MailboxId,
         at_ms: u64,
@@ -46,19 +48,21 @@ pub enum AlertOp {
         message: FireId,
         failure: SendFailure,
     },
-    /// Removes a row that the rules of this version do not need.
+    /// Removes a row that no rule needs any more, provided that the group's rules still have this `version`.
     Discard {
         row: AuxKey,
         version: u64,
     },
     Shared(SharedOp),
-    /// [`Self::SetRules`] as the difference from the copy with the version `base`. `changed` has the new version.
+    /// Like [`Self::SetRules`], but carries only the differences from version `base`. `changed` has the new version
+    /// number.
     EditRules {
         base: u64,
         changed: RuleSet,
         removed: Vec<RuleId>,
     },
-    /// Ends a message that has not plainly been sent, or without one, the failure that such a message has left.
+    /// Removes a message that was not fully delivered from its mailbox. If `message` is `None`, clears the failure that
+    /// such a message left behind.
     Close {
         mailbox: MailboxId,
         message: Option<FireId>,
@@ -66,14 +70,14 @@ pub enum AlertOp {
         ending: MessageEnd,
     },
     ReportOverdue(OverdueReport),
-    /// Closes this many of the expired failures that the row counts.
+    /// Resolves this many open failures of expired tasks, by subtracting them from the row's count.
     ResolveExpired(AuxKey, u64),
 }
 
 /// The overdue work of many tasks. One digest for each rule keeps the log entry small when a receiver with a million timers is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverdueReport {
-    /// The new marks of each task, with the version that the leader has read.
+    /// Each task's updated record of reported work, carrying the version that the leader read.
     pub(crate) marks: Vec<(TaskKey, OverdueMarks)>,
     pub(crate) events: BTreeMap<RuleId, EventDigest>,
 }
@@ -83,7 +87,7 @@ impl OverdueReport {
         self.marks.is_empty()
     }
 
-    /// Whether the report should be proposed before it grows further. A digest can have 12 KiB.
+    /// Whether the report is large enough that it should be proposed now. One digest alone can take 12 KiB.
     pub fn is_full(&self) -> bool {
         self.marks.len() >= 128 || self.events.values().map(|digest| digest.samples.len()).sum::<usize>() >= 128
     }
@@ -108,7 +112,7 @@ impl AlertOp {
         }
     }
 
-    /// The task of which this operation may end fires: none does.
+    /// The task whose runs this operation may end. Always `None` for alert operations.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         None
     }

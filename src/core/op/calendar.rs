@@ -1,5 +1,5 @@
-//! The operations on a group's calendars. Logs contain all types in here: append-only. Instants are in milliseconds since the Unix
-//! epoch.
+//! The operations on a group's calendars. These types are stored in the log, so they may only gain variants at the end.
+//! Times are in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,12 @@ use xcron_types::id::TaskKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CalendarOp {
-    /// Changes the group's copy for the runs after `at_ms`, unless it has this version or a higher one.
+    /// Updates the group's copy of a calendar, effective for runs after `at_ms`. Ignored if the copy already has this
+    /// version or a higher one.
     Set { update: CalendarUpdate, at_ms: u64 },
-    /// Removes a deleted copy that no task names.
+    /// Removes the group's copy of a deleted calendar that no task uses any more.
     Remove { id: CalendarId, version: u64 },
-    /// Brings tasks up to date, unless the calendar has changed again.
+    /// Updates tasks' next due times after a calendar change. Ignored if the calendar has changed again.
     Move { seen: SeenCalendar, moves: Vec<Move> },
     /// Tells each alert rule that matches one of these tasks that the calendar expires.
     Warn {
@@ -35,11 +36,11 @@ pub enum CalendarOp {
 pub struct CalendarUpdate {
     pub key: String,
     pub version: u64,
-    /// `None`: it was deleted.
+    /// The calendar's new content. `None` means that the calendar was deleted.
     pub days: Option<BusinessDays>,
 }
 
-/// The state of a group's copy for which an operation was decided.
+/// Identifies the version of a group's calendar that the leader used for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenCalendar {
     pub id: CalendarId,
@@ -49,7 +50,8 @@ pub struct SeenCalendar {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub key: TaskKey,
-    /// The revision and the next due time for which this was decided.
+    /// The task revision that the leader saw. The move applies only if this and the next due time, `expected_ms`, still
+    /// match.
     pub revision: u32,
     pub expected_ms: Option<u64>,
     pub next_due_ms: Option<u64>,
@@ -58,12 +60,13 @@ pub struct Move {
     pub expire_ms: u64,
 }
 
-/// What goes with an operation on one task.
+/// A calendar precondition and an initial state that accompany an operation on one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     pub key: TaskKey,
-    /// The operation has a due time by this calendar, and is not done if that has changed.
+    /// The calendar version from which the operation's due time was computed. The operation is rejected if the calendar
+    /// has changed.
     pub calendar: Option<SeenCalendar>,
-    /// For an operation that creates the task, with the time of the request.
+    /// The task's initial state and the time of the request, if the operation creates the task.
     pub outset: Option<(Outset, u64)>,
 }

@@ -1,4 +1,4 @@
-//! The feature of each operation (`release.rs`).
+//! Maps each operation to the feature (`release.rs`) that a node must support to read it.
 
 use crate::op::alert::AlertOp;
 use crate::op::calendar::CalendarOp;

@@ -1,6 +1,7 @@
-//! The operations on long jobs. `core/features/jobs.rs` decides them, and `core/features/jobs/apply.rs` has their effect.
+//! The operations on long jobs. `core/features/jobs.rs` decides them, and `core/features/jobs/apply.rs` applies them.
 //!
-//! Logs contain all types in here: append-only. Instants are in milliseconds since the Unix epoch.
+//! These types are stored in the log, so they may only gain variants at the end. Times are in milliseconds since the
+//! Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,21 +13,21 @@ use xcron_types::id::{FireId, TaskKey};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobOp {
-    /// Records an attempt that was answered with 202.
+    /// Records an attempt that got a 202 response, and marks its job as running.
     Accept {
         settle: Settle,
         captured: Option<Box<Captured>>,
         terms: JobTerms,
     },
-    /// Stores a heartbeat. It accepts the job if its 202 is not recorded.
+    /// Stores a heartbeat. Also marks the job as running if its 202 has not been recorded.
     Heartbeat { ticket: JobTicket, report: StoredReport },
-    /// Ends a job with its final report. It accepts the job first, likewise.
+    /// Ends a job with its final report, even if its 202 has not been recorded.
     Finish {
         ticket: JobTicket,
         report: StoredReport,
         ending: Ending,
     },
-    /// Keeps a report of a job that has ended.
+    /// Stores a report that arrived after its job had ended.
     Late {
         key: TaskKey,
         attempt: AttemptKey,
@@ -34,17 +35,17 @@ pub enum JobOp {
     },
     /// Gives an overdue job more time, because its reports could not reach a leader.
     Extend { job: OverdueJob, until_ms: u64 },
-    /// Ends an overdue job.
+    /// Ends a job that has exceeded its timeout or lost its heartbeat.
     TimeOut {
         job: OverdueJob,
         reason: Reason,
         at_ms: u64,
         ending: Ending,
     },
-    /// Cancels live fires, as a client asked.
+    /// Cancels unfinished runs at a client's request.
     Cancel {
         key: TaskKey,
-        /// The revision for which this was decided.
+        /// The task revision that the leader saw. The operation is rejected if the revision has changed.
         revision: u32,
         fires: Vec<FireKey>,
         stamp: Stamp,
@@ -53,9 +54,10 @@ pub enum JobOp {
     },
 }
 
-/// The attempt that a report is about. The report URL contains it.
+/// Identifies the attempt that a job's report is about. The ticket is encoded in the report URL.
 ///
-/// It has all that [`crate::op::FireRef`] has, because the leader that made the attempt may die without recording it.
+/// The ticket repeats the data of [`crate::op::FireRef`], because the leader that made the attempt may die without
+/// recording it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredTicket", into = "StoredTicket")]
 pub struct JobTicket {
@@ -68,13 +70,14 @@ pub struct JobTicket {
     pub skipped: Skipped,
     pub next_due_ms: Option<u64>,
     pub terms: JobTerms,
-    /// When the URL stops being valid.
+    /// When the report URL expires.
     pub expire_ms: u64,
-    /// How far the revision in the run's id is behind `revision`.
+    /// `revision` minus the revision from which the run's id is derived. Non-zero after edits that keep run ids.
     pub edits: u32,
 }
 
-/// Frozen. Release 0.2.0 has a `u32` for the widened revision.
+/// The frozen encoding of [`JobTicket`]. Release 0.2.0 stores `revision` as a `u32`; the upper half of that field now
+/// holds `edits`.
 type StoredTicket = (TaskKey, u64, FireKey, u16, u64, Skipped, Option<u64>, JobTerms, u64);
 
 impl From<JobTicket> for StoredTicket {
@@ -112,30 +115,30 @@ impl From<StoredTicket> for JobTicket {
     }
 }
 
-/// What follows from the end of a job.
+/// The leader's decision on what happens to a run after its job ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ending {
-    /// The number of attempts for which this was decided.
+    /// The run's number of attempts as the leader saw it. The operation is rejected if that number has changed.
     pub attempts: u16,
-    /// When the fire is attempted again. `None`: it has its outcome.
+    /// When to attempt the run again. `None` means that the run ends with this job.
     pub retry_ms: Option<u64>,
     /// When the task expires, if nothing is due any more.
     pub expire_ms: u64,
 }
 
-/// A job whose time has come.
+/// A running job that is past its timeout or heartbeat deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverdueJob {
     pub key: TaskKey,
-    /// Generation of the leader that found it.
+    /// The generation of the leader that found the job overdue.
     pub generation: u64,
     pub fire: FireKey,
-    /// The instant in its phase. A report that came first has changed it.
+    /// The deadline that the leader saw. If a report has moved the deadline since, the operation is rejected.
     pub expected_ms: u64,
 }
 
 impl JobTicket {
-    /// The revision of a test call, which no task has.
+    /// The revision that marks a ticket as belonging to a test call. No real task has this revision.
     pub const TEST_REVISION: u32 = 0;
 
     /// The `webhook-id` of the attempt.
@@ -154,7 +157,7 @@ impl JobTicket {
 }
 
 impl JobOp {
-    /// The task of which this operation may end fires.
+    /// The task whose runs this operation may end, if any.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Accept { settle, .. } => Some(settle.of.key),

@@ -1,4 +1,5 @@
-//! The operations of [`crate::release::Feature::Ledgers`]. Logs contain all types in here: append-only.
+//! The operations of [`crate::release::Feature::Ledgers`]. These types are stored in the log, so they may only gain
+//! variants at the end.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,10 +8,11 @@ use crate::op::{Op, Stamp};
 use crate::task::{FireKey, LiveFire};
 use xcron_types::id::{TaskId, TaskKey};
 
-/// The first such operation in a group's log also writes [`crate::auxiliary::LedgersKept`].
+/// An operation on a task's period ledger or on a run that waits for a retry. The first one in a group's log also
+/// writes the marker [`crate::auxiliary::LedgersKept`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerOp {
-    /// `None` if the operation only writes the group's marker.
+    /// The task to change. `None` if the operation only writes the group's `LedgersKept` marker.
     pub(crate) key: Option<TaskKey>,
     pub(crate) stamp: Stamp,
     pub(crate) action: Action,
@@ -22,7 +24,7 @@ pub(crate) enum Action {
     Upgrade,
     /// Brings the next attempt of a run forward, unless the run has changed.
     RetryNow(LiveFire),
-    /// Ends a run without a period between two attempts, unless the run has changed.
+    /// Resolves a run that has no period and is waiting for a retry, unless the run has changed.
     ResolveWaiting {
         run: LiveFire,
         note: String,
@@ -32,7 +34,7 @@ pub(crate) enum Action {
     ResolveRetired(u32, String),
     /// Records the result of a job that was running when its ledger was retired.
     Report { fire: FireKey, has_succeeded: bool },
-    /// Fills an unused ledger, or adds a retired one.
+    /// Imports a ledger into the task's unused one. If the id has no ledger, stores the import as a retired ledger.
     Import(TaskId, Box<PackedLedger>),
     /// Removes a retired ledger.
     Purge,
@@ -49,7 +51,7 @@ impl Action {
 }
 
 impl LedgerOp {
-    /// Writes the group's marker, and does nothing else.
+    /// The operation that only writes the group's `LedgersKept` marker, which enables ledger upgrades.
     pub fn start() -> Op<'static> {
         Op::Ledger(Box::new(Self {
             key: None,

@@ -1,4 +1,5 @@
-//! The operations that delete a task with a verdict, revive it, and restart its countdown.
+//! The operations that delete a task and record whether its callback was sent, bring a deleted task back, and restart a
+//! countdown.
 
 use std::borrow::Cow;
 
@@ -12,30 +13,32 @@ use crate::task::{Outcome, PauseState};
 use xcron_types::id::TaskKey;
 use xcron_types::tasks::Fired;
 
-/// In the log: append-only.
+/// An operation that deletes, re-creates or restarts a task. Stored in the log, so add variants only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LifecycleOp<'a> {
-    /// Deletes a task, and keeps what the leader has found.
+    /// Deletes a task, and stores the leader's verdict on whether its callback was sent.
     Delete {
         delete: Delete,
-        /// The request's key.
+        /// The idempotency key of the delete request.
         request: u128,
         fired: Fired,
-        /// The leadership that has barred the task's sends. Under any other one, `fired` proves nothing.
+        /// The generation of the leader that fenced the task's sends. Under any other leader `fired` proves nothing, so
+        /// the operation is rejected.
         generation: u64,
     },
-    /// Remembers a delete that found the task deleted, so that a repetition does not delete a revived one.
+    /// Records a delete of an already deleted task, so that a retry of that request cannot delete a re-created task.
     DeleteAgain { key: TaskKey, deletion: Deletion },
-    /// Remembers a write that changed nothing, so that a repetition does not revive the task after a delete.
+    /// Records a write that changed nothing, so that a retry of that request cannot re-create the task after a delete.
     Confirm { key: TaskKey, revision: u32, stamp: Stamp },
     #[serde(borrow)]
     Start(Start<'a>),
     /// Moves the due time of a countdown that has not run out.
     Postpone {
         key: TaskKey,
-        /// The revision for which this was decided.
+        /// The task revision that the leader saw. The operation is rejected if the revision has changed.
         revision: u32,
-        /// How many due times had an outcome or a live fire then.
+        /// The number of the task's due times that had started or ended when the leader decided. The operation is
+        /// rejected if that number has changed.
         dues_past: u64,
         series: Restarts,
         stamp: Stamp,
@@ -76,14 +79,14 @@ pub(crate) struct Continuation {
     pub(crate) outcomes: Vec<Outcome>,
 }
 
-/// Stores a new task, in the place of a deleted one if there is one.
+/// Creates a task, replacing the tombstone of a deleted task with the same id if there is one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start<'a> {
     #[serde(borrow)]
     pub create: Create<'a>,
-    /// How long after their due times its fires start, in milliseconds.
+    /// The task's jitter: how long after their due times its runs start, in milliseconds.
     pub delay_ms: u64,
-    /// The revision of the deleted task. The new one has the next.
+    /// The revision of the deleted task to replace, if any. The new task gets the next revision.
     pub revives: Option<u32>,
     pub series: Option<Restarts>,
 }
@@ -91,12 +94,13 @@ pub struct Start<'a> {
 /// Restarts a countdown with a new revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rearm<'a> {
-    /// With `seen`, the task's live fires go on, and its next due time is moved. Without, all of them are cancelled.
+    /// The new definition and due time. If its `seen` is set, unfinished runs continue and the next due time is moved.
+    /// Otherwise all are cancelled.
     #[serde(borrow)]
     pub replace: Replace<'a>,
-    /// How long after their due times its fires start, in milliseconds.
+    /// The task's jitter: how long after their due times its runs start, in milliseconds.
     pub delay_ms: u64,
-    /// The next due time is not moved, but becomes a live fire.
+    /// Whether the old next due time still gets its run, instead of being moved.
     pub keeps_due: bool,
     /// When the series of restarts began, in milliseconds since the Unix epoch.
     pub since_ms: u64,
@@ -150,7 +154,7 @@ mod tests {
         fired: Some(Fired::Yes),
     };
 
-    /// `K` stands for the key, `T` for the target; blanks are ignored.
+    /// Decodes hexadecimal text. `K` stands for the task key and `T` for the target; spaces are ignored.
     fn bytes(text: &str) -> Vec<u8> {
         let text = text.replace('K', &"ab".repeat(16)).replace('T', &"cd".repeat(16));
         let digits: Vec<u8> = text

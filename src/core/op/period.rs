@@ -1,4 +1,5 @@
-//! The operation on a task's ledger. Logs contain all types in here: append-only. Instants are in milliseconds since the Unix epoch.
+//! The operation on a task's period ledger. These types are stored in the log, so they may only gain variants at the
+//! end. Times are in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +10,7 @@ use xcron_types::id::TaskKey;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeriodOp {
     pub(crate) key: TaskKey,
-    /// The task's revision and the ledger's version for which this was decided.
+    /// The task revision and ledger version that the leader saw. The operation is rejected if either has changed.
     pub(crate) seen: (u32, u32),
     pub(crate) stamp: Stamp,
     pub(crate) change: Change,
@@ -17,14 +18,14 @@ pub struct PeriodOp {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
-    /// What due times, or a change of the calendar, have opened.
+    /// Opens periods, or marks them as missed, because due times have come or the calendar has changed.
     Open(Opened, Option<Tick>),
     /// Puts these periods and all unfinished ones in doubt, after a restore or an import.
     Doubt(Opened),
     /// Starts periods because a client asked.
     Start(Vec<Entry>),
     Resolve(u32, String),
-    /// What the parents have said about these periods.
+    /// Updates the status of the parent tasks for each listed period index.
     Parents(Vec<(u32, Parents)>),
     /// Like [`Self::Open`], with the entries packed.
     OpenRanges(Ranges, Opened, Option<Tick>),
@@ -34,7 +35,7 @@ pub(crate) enum Change {
 /// The changes to an upgraded ledger after an edit, a resume, a calendar change or the end of the schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Review {
-    /// The periods that a later `first` closes.
+    /// The periods to mark as resolved because a later `period.first` skips them.
     pub(crate) skipped: Vec<u32>,
     /// The periods that the task may have done while it had no `period`.
     pub(crate) in_doubt: Vec<Entry>,
@@ -49,14 +50,15 @@ pub(crate) struct Review {
 pub(crate) struct Opened {
     pub(crate) entries: Vec<Entry>,
     pub(crate) missed: Vec<u32>,
-    /// The ledger's new `next` and `end_ms`.
+    /// The new values of the ledger's `next` and `end_ms`. `None` leaves them unchanged.
     pub(crate) reached: Option<(u32, u64)>,
 }
 
-/// Due times that have come.
+/// The due times, starting with `due_ms`, that are consumed when periods are opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tick {
     pub(crate) due_ms: u64,
-    /// Their number, and the next one. `None` for a due time that a pause or an edit has made a live fire.
+    /// The number of due times consumed, and the schedule's next due time. `None` if a pause or an edit has already
+    /// turned `due_ms` into a live fire.
     pub(crate) advance: Option<(u64, Option<u64>)>,
 }

@@ -7,10 +7,10 @@ use crate::task::AttemptKey;
 use crate::task::Verdict;
 use xcron_types::id::TaskKey;
 
-/// Logs contain it: append-only.
+/// An operation that maintains the list of runs. Stored in the log, so add variants only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunsOp {
-    /// Makes the group start recording, and does nothing else.
+    /// Makes the group start listing and counting outcomes, and does nothing else.
     Start,
     RemoveRuns(Box<RemoveRuns>),
     RemoveCounts(Box<RemoveCounts>),
@@ -26,7 +26,7 @@ pub struct RemoveRuns {
     /// [`crate::features::runs::ListUsage::removals`] before the leader's scan. Nothing is done if there was another removal since.
     pub removals: u64,
     pub keys: Vec<AuxKey>,
-    /// The scan has found no other run that ended before this instant, in milliseconds since the Unix epoch.
+    /// The leader's scan found no run besides `keys` that ended before this time, in milliseconds since the Unix epoch.
     pub before_ms: u64,
 }
 
@@ -35,12 +35,12 @@ pub struct RemoveRuns {
 pub struct RemoveCounts {
     pub namespace: String,
     pub keys: Vec<AuxKey>,
-    /// The scan has found no other counts before this hour.
+    /// The leader's scan found no counts besides `keys` before this hour.
     pub first_hour: u64,
 }
 
 impl RunsOp {
-    /// The task of which this operation may end fires.
+    /// The task whose runs this operation may end. Always `None` for these operations.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Start | Self::RemoveRuns(_) | Self::RemoveCounts(_) | Self::DropOutput(_) => None,

@@ -1,5 +1,5 @@
-//! The operations that need [`crate::task::tracking`]. Logs contain all types in here: append-only. Instants are in milliseconds since
-//! the Unix epoch.
+//! The operations that need [`crate::task::tracking`]. These types are stored in the log, so they may only gain
+//! variants at the end. Times are in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,10 +12,11 @@ use xcron_types::id::TaskKey;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TrackingOp {
-    /// Makes the group start tracking, and does nothing else.
+    /// Turns on run tracking in the group, and does nothing else.
     Start,
     Report(Box<RuledReport>),
-    /// Ends the holds of executions that are silent at `at_ms`, but none before `not_before_ms`.
+    /// Stops executions that have not reported in time, as of `at_ms`, from blocking other runs. Each gets at least
+    /// until `not_before_ms`.
     Release {
         key: TaskKey,
         at_ms: u64,
@@ -28,21 +29,23 @@ pub enum TrackingOp {
         note: String,
         stamp: Stamp,
     },
-    /// Indexes a task as recurring that an older release has taken for a one-shot.
+    /// Indexes a task as recurring, after an older release wrongly indexed it as a one-shot task.
     Reindex {
         key: TaskKey,
         revision: u32,
     },
-    /// Gives the next leadership at least this generation, because tasks are imported whose receivers may have seen higher ones.
+    /// Sets a lower bound on the next leader's generation, because receivers of imported tasks may have seen higher
+    /// generations from the old cluster.
     RaiseGeneration(u64),
-    /// Gives an imported task the position of the exported one, unless its next due time is no longer `expected_ms`.
+    /// Sets an imported task's next due time and restart state to the exported values, unless its next due time is no
+    /// longer `expected_ms`.
     Position {
         key: TaskKey,
         expected_ms: Option<u64>,
         due_ms: u64,
         restarts_since_ms: Option<u64>,
     },
-    /// A touch that passes over `count` due times from `from_ms` on. They are skipped.
+    /// Postpones the next run past `count` later due times, starting at `from_ms`, and records those as skipped.
     Postpone {
         touch: Touch,
         from_ms: u64,
@@ -51,75 +54,78 @@ pub enum TrackingOp {
     Freeze(crate::auxiliary::Freeze),
 }
 
-/// Who sends a report. Also sent between nodes.
+/// Describes the worker that sent a job's report. Also sent between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportSender {
-    /// The hash of its `claimant`.
+    /// The hash of the report's `claimant`. `None` if the worker does not use claims.
     pub claimant: Option<u128>,
     pub is_in_doubt: bool,
-    /// Its URL is from the cluster that this one was restored from.
+    /// Whether the report URL was issued by the cluster from which this one was restored.
     pub is_from_before_restore: bool,
 }
 
-/// A report with the leader's ruling. Nothing is done if the state now leads to another.
+/// A job's report with the leader's classification. The operation is rejected if the task's current state gives a
+/// different classification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuledReport {
     pub(crate) ticket: JobTicket,
     pub(crate) sender: ReportSender,
-    /// `None` for a heartbeat.
+    /// Whether the job succeeded. `None` for a heartbeat.
     pub(crate) has_succeeded: Option<bool>,
     pub(crate) at_ms: u64,
     /// When the task expires, if nothing is due any more.
     pub(crate) expire_ms: u64,
     pub(crate) ruling: Ruling,
-    /// What stores its content.
+    /// The operation that stores the report's content, if there is anything to store.
     pub job: Option<JobOp>,
 }
 
-/// What a report is.
+/// The classification of a job's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ruling {
-    /// Of an open job, by its winner or without a claim.
+    /// The report is for an unfinished job, and comes from the worker that claimed it or involves no claim.
     Current,
-    /// The first claim of an open job.
+    /// The report is the first to claim an unfinished job, so its sender gets the job.
     Claim,
-    /// Of a job that began after the backup.
+    /// The report is for a job that the old cluster started after the backup. The restored cluster takes the job over.
     Adopted,
-    /// Of a job that has ended. If its execution is known: the place of that, and its new status.
+    /// The report is for a job that has ended. If the execution is known, holds its index in `executions` and its new
+    /// status.
     Late(Option<(usize, ExecutionStatus)>),
-    /// By a claimant that has not won.
+    /// The report comes from a worker that did not get the claim, and is ignored.
     Refused,
 }
 
-/// What a new schedule does to the runs of the old one.
+/// The effect of a schedule change on the runs of the old schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleChange {
-    /// How long after their due times its fires start.
+    /// The task's jitter: how long after their due times its runs start.
     pub(crate) delay_ms: u64,
     pub(crate) next: NextDue,
-    /// The live fires that end. All others go on.
+    /// The unfinished runs to cancel. All others continue.
     pub(crate) cancelled: Vec<FireKey>,
-    /// `max_runs` counts from 0 again.
+    /// Whether the count of runs toward `max_runs` restarts at 0.
     pub(crate) resets_runs: bool,
     pub(crate) notes: Vec<String>,
 }
 
-/// What becomes of the old schedule's next due time.
+/// How a schedule change treats the old schedule's next due time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum NextDue {
-    /// There is none, or the new schedule comes to it later.
+    /// No outcome is recorded: there was no next due time, or the new schedule reaches it later.
     #[default]
     Forgotten,
-    /// It is the next one of the new schedule too.
+    /// The due time is also the new schedule's next one. `following_ms` is the new schedule's due time after it.
     Shared { following_ms: Option<u64> },
-    /// It is ahead, and the new schedule lacks it.
+    /// The due time is in the future and not on the new schedule, so its run is cancelled.
     Cancelled,
-    /// It has come, and becomes a live fire. `missed` more have come since, from `missed_from_ms` on.
+    /// The due time has come, so its run is queued. `missed` further due times have passed since, starting at
+    /// `missed_from_ms`.
     Opened { missed_from_ms: u64, missed: u64 },
 }
 
 impl TrackingOp {
-    /// The task of which this operation may end fires.
+    /// The task whose runs this operation may end, if any.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Report(report) => Some(report.ticket.key),

@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 use crate::plan::{Candidate, most};
 use xcron_types::id::NodeId;
 
-/// With fewer named zones, one of them always has a majority.
+/// Minimum number of named zones for surviving the loss of one. With fewer, one zone always holds a majority of a
+/// group's replicas.
 pub const ZONES_MIN: usize = 3;
 
-/// The most replicas of each node, by rising id. `None` if even shares are safe already, or if no shares would be.
+/// The maximum number of replicas for each node, in order of node id, such that no zone needs a group's majority.
+/// `None` if even shares already achieve this, or if no shares can.
 pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> Option<Vec<usize>> {
     let zone_of: BTreeMap<NodeId, &str> = candidates.iter().map(|one| (one.node, one.zone.as_str())).collect();
     let mut sizes = BTreeMap::<&str, usize>::new();
@@ -27,7 +29,7 @@ pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> 
     if !(has_zones && is_possible && is_needed) {
         return None;
     }
-    // The largest zones come first, because the smaller ones share what those must not take.
+    // Handle the largest zones first, because the smaller zones must absorb the replicas that those may not take.
     let mut sizes = Vec::from_iter(sizes);
     sizes.sort_by_key(|(_, size)| Reverse(*size));
     let (mut replicas_left, mut nodes_left) = (groups * replicas, zone_of.len());

@@ -1,4 +1,4 @@
-//! A group moves between two zone-safe sets of voters.
+//! Tests that no zone gets a majority of a group's voters while the group moves to other nodes.
 
 use proptest::prelude::*;
 

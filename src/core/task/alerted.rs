@@ -1,4 +1,4 @@
-//! What a task remembers for the alert rules that match it. All types in here are stored: frozen.
+//! A task's record of which alert rules have alerted on it. These types are stored, so their encoding is frozen.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::task::fire::FireKey;
 
-/// Identifies a rule. A change keeps it; a new rule with the name of a deleted one has another.
+/// Identifies an alert rule. The id survives edits, but a rule that is deleted and created again gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RuleId(pub [u8; 8]);
 
-/// A condition that lasts, and is reported only once.
+/// A time-based alert condition, which is reported only once however long it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lasting {
     Late(FireKey),
@@ -29,13 +29,15 @@ impl Lasting {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertMarks {
-    /// The rules that owe a recovery, each with the lasting conditions that it has reported.
+    /// The rules that have alerted and must still report a recovery, each with the time-based conditions that it has
+    /// reported.
     pub rules: BTreeMap<RuleId, Vec<Lasting>>,
-    /// The time of the last success, kept when a run ends without one: the state has only a few outcomes.
+    /// The time of the task's last success. Saved when a run does not succeed, because the state keeps only a few
+    /// outcomes.
     pub no_success_since_ms: Option<u64>,
 }
 
-/// Empty for a task in good health.
+/// A task's record of the alerts raised for it. Empty for a healthy task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alerted(Option<Box<AlertMarks>>);
 
@@ -44,7 +46,8 @@ impl Alerted {
         self.0.is_none()
     }
 
-    /// The lasting conditions that the rule has reported. `None` if it owes no recovery.
+    /// The time-based conditions that `rule` has reported for this task. `None` if the rule has not alerted since the
+    /// last recovery.
     pub fn by(&self, rule: RuleId) -> Option<&[Lasting]> {
         self.0.as_ref()?.rules.get(&rule).map(Vec::as_slice)
     }

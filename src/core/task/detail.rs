@@ -1,7 +1,8 @@
-//! What a task keeps of its newest attempts besides their [`crate::task::AttemptRecord`]: the response, or why there was none, and the
-//! reports of a long job.
+//! The details kept for a task's newest attempts in addition to their [`crate::task::AttemptRecord`]: the response or
+//! error, and the reports of a long job.
 //!
-//! Each detail is an auxiliary row, so that a task's state stays small. All types in here are stored: frozen.
+//! Each detail is an auxiliary row, so that a task's state stays small. These types are stored, so their encoding is
+//! frozen.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ pub struct AttemptKey {
 }
 
 impl AttemptKey {
-    /// The key of its [`AttemptDetail`].
+    /// The key of the row that stores this attempt's [`AttemptDetail`].
     pub fn row(self, task: TaskKey) -> AuxKey {
         let order = postcard::to_extend(&self, task.0.to_vec());
         AttemptDetail::key(order.expect("plain structs encode into memory"), task)
@@ -42,7 +43,7 @@ impl AuxRow for AttemptDetail {
 }
 
 impl AttemptDetail {
-    /// Bytes of the texts in it: how much of a page it fills.
+    /// The total size of the detail's texts in bytes, used to limit the size of a page of results.
     pub fn bytes(&self) -> usize {
         let captured = match &self.captured {
             Some(Captured::Response { body, .. }) => body.len(),
@@ -71,7 +72,7 @@ impl AttemptDetail {
     }
 }
 
-/// How a request ended. Secrets are already replaced.
+/// The response to a callback request, or the error if there was none. Secrets are already redacted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Captured {
     Response {
@@ -84,7 +85,7 @@ pub enum Captured {
         rejection: Option<BodyFault>,
     },
     Error {
-        /// The cause, in words.
+        /// A human-readable description of the error.
         message: String,
         /// The address that was tried, if the host name was resolved.
         address: Option<String>,
@@ -94,11 +95,11 @@ pub enum Captured {
 /// A report of a long job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredReport {
-    /// When it arrived, in milliseconds since the Unix epoch.
+    /// When the report arrived, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// `None` for a heartbeat.
+    /// Whether the job succeeded. `None` for a heartbeat.
     pub has_succeeded: Option<bool>,
-    /// In millionths.
+    /// The job's progress in millionths: 1,000,000 means complete.
     pub progress: Option<u32>,
     pub message: String,
     pub output: String,

@@ -9,7 +9,7 @@ use xcron_types::limits::FAILED_KEPT;
 use xcron_types::task::Verdict;
 
 impl TaskState {
-    /// Those that can be redriven or resolved, then those that are being redriven.
+    /// The task's open failures: first those that can be redriven or resolved, then those whose redrive is under way.
     pub fn listed_failures(&self) -> impl Iterator<Item = &Outcome> {
         self.failed.iter().chain(&self.tracking.redriven)
     }
@@ -31,7 +31,7 @@ impl TaskState {
         self.failed.iter().map(|failed| failed.count).sum::<u64>() + redriven.count() as u64
     }
 
-    /// Whether this outcome is of an open failure.
+    /// Whether `outcome` belongs to a failure that is still open.
     pub fn is_open_failure(&self, outcome: &Outcome) -> bool {
         let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
         let mut open = self
@@ -41,7 +41,7 @@ impl TaskState {
         outcome.is_undone() && open.any(|run| run == outcome.run())
     }
 
-    /// Closes the failure of this run, now and if it fails again.
+    /// Closes the failure of `run`, and records the resolution so that a later failure of the same run is closed too.
     pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
         self.failed
             .retain(|failed| failed.run() != run || (failed.is_count() && by != ResolvedBy::Person));
@@ -62,7 +62,7 @@ impl TaskState {
 }
 
 impl Outcome {
-    /// Whether its due time has come, and it was not delivered.
+    /// Whether the run was attempted or came due, but was not delivered.
     pub fn is_undone(&self) -> bool {
         self.verdict != Verdict::Delivered && (self.attempts > 0 || self.fire.due_ms <= self.at_ms)
     }

@@ -1,10 +1,11 @@
-//! Fixes the values of a run's placeholders at its first attempt.
+//! Pins the values of a run's placeholders at its first attempt, so that all retries use the same values.
 
 use crate::task::templated::{Fixed, RunKey};
 use crate::task::{FireKey, Outcome, Phase, TaskState, Trigger, Verdict};
 
 impl Outcome {
-    /// Its due time, if everything up to that is delivered. A backfill covers only its own period.
+    /// The run's due time if this outcome advances `last_success`, otherwise `None`. A backfill does not advance it,
+    /// because a backfill covers only its own interval.
     pub(crate) fn success_ms(&self) -> Option<u64> {
         let counts = self.fire.trigger != Trigger::Result && !self.fire.is_backfill();
         (counts && self.verdict == Verdict::Delivered).then_some(self.fire.due_ms)
@@ -12,13 +13,15 @@ impl Outcome {
 }
 
 impl TaskState {
-    /// The due time of the latest delivered run. The outcomes have it if the task has only just got its placeholders.
+    /// The due time of the latest delivered run. Also looks at recent outcomes, in case the task has only just become a
+    /// template.
     pub fn last_success_ms(&self) -> Option<u64> {
         let known_ms = self.templated.0.as_ref().and_then(|known| known.last_success_ms);
         known_ms.max(self.outcomes.iter().filter_map(Outcome::success_ms).max())
     }
 
-    /// The values of a run: those of its first attempt, which may be the one that begins now.
+    /// The placeholder inputs of a run: those pinned at its first attempt, or the current ones if it has had no
+    /// attempt.
     pub fn fixed(&self, fire: FireKey) -> Fixed {
         let mut known = self.templated.0.iter().flat_map(|known| &known.runs);
         let queued_ms = self.live.iter().find_map(|live| match live.phase {
@@ -35,7 +38,8 @@ impl TaskState {
             .map_or(new, |(_, fixed)| *fixed)
     }
 
-    /// Keeps the values of a run that this revision has attempted, and forgets those of runs that are over.
+    /// Pins the placeholder inputs of a run attempted under `revision`, and drops those of runs that can no longer be
+    /// retried.
     pub(crate) fn fix(&mut self, fire: FireKey, revision: u32) {
         if !self.extract.is_template || fire.trigger == Trigger::Result {
             return;

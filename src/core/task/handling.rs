@@ -1,5 +1,5 @@
-//! How a task handles responses beyond their status: what is kept of them, what their body must say, whether a 202 starts a long job,
-//! and whether several runs share one.
+//! A task's options for handling responses: which ones are stored, what the body must contain, whether a 202 starts a
+//! long job, and whether several runs share one request.
 
 use std::collections::BTreeMap;
 
@@ -13,55 +13,56 @@ use xcron_types::text_file::BYTE_ORDER_MARK;
 /// The fields of a callback that few tasks set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Handling {
-    /// `None`: the setting `fire.capture`.
+    /// Which responses to store. `None` uses the node's setting `fire.capture`.
     pub capture: Option<Capture>,
     pub success_if: Option<SuccessIf>,
     pub completion: Option<Completion>,
-    /// The most runs in one request, if they are sent in batches.
+    /// Maximum number of runs in one request. `None` if runs are not sent in batches.
     pub batch_max: Option<u16>,
-    /// Its placeholders are replaced (`core/template.rs`).
+    /// Whether placeholders in the callback are replaced (`core/template.rs`).
     pub is_template: bool,
 }
 
 impl Handling {
-    /// `None` for the default, so that equal tasks are equal.
+    /// Boxes the options, or returns `None` if all have their defaults, so that equivalent tasks compare equal.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
     }
 }
 
-/// The limits of a long job. Stored: frozen.
+/// The settings of a long job (`callback.completion`). Stored, so the encoding is frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Completion {
     pub timeout_ms: u64,
-    /// The longest time between two reports.
+    /// The longest allowed time between two reports. `None` if heartbeats are not required.
     pub heartbeat_ms: Option<u64>,
     /// Whether an accepted job that has failed is retried.
     pub rerun: bool,
 }
 
-/// A condition on the JSON body of a response. Stored: frozen.
+/// A condition that the JSON body of a response must meet to count as a success. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuccessIf {
-    /// RFC 6901.
+    /// The JSON Pointer (RFC 6901) to the value to check.
     pub pointer: String,
-    /// JSON texts, none of an array or an object.
+    /// The accepted values, each as the JSON text of a scalar.
     pub values: Vec<String>,
 }
 
-/// Why a body does not meet a [`SuccessIf`], or does not confirm a run of a batch. Stored: append-only.
+/// Why a response body does not meet a [`SuccessIf`], or does not confirm a run of a batch. Stored, so add variants
+/// only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BodyFault {
     OtherValue,
     NoValue,
     NotJson,
     TooLarge,
-    /// The connection or the attempt's time ended before the body did.
+    /// The connection closed, or the attempt timed out, before the whole body arrived.
     Incomplete,
     Compressed,
     /// The response to a batch lists the run in `failed`.
     Listed,
-    /// That `failed` is not an array of ids from the request.
+    /// The `failed` field of a batch response is not an array of run ids from the request.
     BadList,
 }
 
@@ -82,11 +83,11 @@ impl BodyFault {
 }
 
 impl SuccessIf {
-    /// Checks a whole body.
+    /// Checks that a complete response body has one of the accepted values at `pointer`.
     pub fn check(&self, body: &[u8]) -> Result<(), BodyFault> {
-        // Some frameworks begin JSON with it, and RFC 8259 lets a parser ignore it.
+        // Some frameworks begin JSON with a byte order mark, and RFC 8259 lets a parser ignore it.
         let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
-        // A message in a legacy encoding must not hide the code beside it.
+        // Decode lossily, so that a non-UTF-8 message elsewhere in the body does not fail the check.
         let text = String::from_utf8_lossy(body);
         let json: &RawValue = serde_json::from_str(&text).map_err(|_| BodyFault::NotJson)?;
         let found = self
@@ -108,7 +109,8 @@ impl SuccessIf {
     }
 }
 
-/// One step of a pointer. Other values are not decoded, so half a surrogate pair or a huge number in them does no harm.
+/// Follows one segment of a JSON Pointer. Sibling values are not decoded, so a lone surrogate or a huge number in them
+/// does no harm.
 fn member<'j>(json: &'j RawValue, step: &str) -> Option<&'j RawValue> {
     if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get()) {
         return items
@@ -119,7 +121,8 @@ fn member<'j>(json: &'j RawValue, step: &str) -> Option<&'j RawValue> {
     members.get(&step.replace("~1", "/").replace("~0", "~")).copied()
 }
 
-/// Two integers are compared exactly: beyond 2^53, different ones share a float.
+/// Compares JSON numbers by value. Two integers are compared exactly, because beyond 2^53 different integers round to
+/// the same float.
 fn is_same_number(one: &Number, other: &Number) -> bool {
     match (one.as_i128(), other.as_i128()) {
         (Some(one), Some(other)) => one == other,

@@ -7,8 +7,8 @@ use xcron_types::limits::{HISTORY_FIRES_MIN, HISTORY_MS};
 use xcron_types::tasks::Health;
 
 impl TaskState {
-    /// If several values apply, the first of running, paused, failing and retrying wins. A task that fails every time thus stays
-    /// failing while its next run is retried.
+    /// The task's health status. If several apply, the precedence is running, paused, failing, retrying. A task that
+    /// fails every time therefore stays failing while its next run is retried.
     pub fn health(&self) -> Health {
         if self.life != Life::Pending {
             self.final_health()
@@ -26,14 +26,15 @@ impl TaskState {
     }
 
     fn final_health(&self) -> Health {
-        // When a target ends its task, the other runs are cancelled after the one that has decided it.
+        // Ignore runs that were cancelled because the target ended the task. They are recorded after the run that
+        // determines the health.
         let is_cut_off = |run: &Outcome| run.verdict == Verdict::Cancelled && run.reason == Reason::Gone;
         let mut runs = self.outcomes.iter().rev();
         let last = runs.find(|run| run.fire.trigger != Trigger::Result && !is_cut_off(run));
         match last.map(|run| run.verdict) {
             Some(Verdict::Delivered) => Health::Succeeded,
             Some(Verdict::Failed) => Health::Failed,
-            // The last run has moved into the history.
+            // The last run's outcome has moved to the history pages, so use the counters instead.
             None if self.consecutive_failures() > 0 => Health::Failed,
             None if self.counts.delivered > 0 => Health::Succeeded,
             Some(Verdict::Skipped | Verdict::Cancelled) | None => Health::Skipped,
@@ -44,7 +45,7 @@ impl TaskState {
         self.extract.labels.contains(&secondary_index::periodic())
     }
 
-    /// How many outcomes it keeps however old they are.
+    /// Minimum number of outcomes kept in the task's history, regardless of age.
     pub fn history_min(&self) -> usize {
         if self.is_recurring() && self.extract.history.ms == HISTORY_MS {
             HISTORY_FIRES_MIN
@@ -59,8 +60,8 @@ impl TaskState {
         (self.live.iter().filter(is_retrying)).filter(|live| live.fire.trigger != Trigger::Result)
     }
 
-    /// Gives the task [`secondary_index::Facet::Retrying`] for as long as it applies. Release 0.1.0 has no such index, so it cannot
-    /// follow from the live fires alone.
+    /// Sets whether the task is indexed under [`secondary_index::Facet::Retrying`]. This needs a stored flag, because
+    /// release 0.1.0 wrote retrying tasks without that index entry.
     pub(crate) fn index_retries(&mut self) {
         let is_retrying = self.retrying().next().is_some();
         self.is_retry_indexed = is_retrying;
@@ -71,10 +72,11 @@ impl TaskState {
         self.failure_streak.max(trailing_failures(&self.outcomes))
     }
 
-    /// Updates the streak for the outcome at this index.
+    /// Updates the count of consecutive failures for `self.outcomes[index]`.
     pub(crate) fn count_streak(&mut self, index: usize) {
         let outcome = &self.outcomes[index];
-        // Failures from before the upgrade are only in the outcomes, which later ones push out.
+        // Failures from before the upgrade that added this counter are only in the outcomes. Count them before newer
+        // outcomes evict them.
         let before = || self.failure_streak.max(trailing_failures(&self.outcomes[..index]));
         self.failure_streak = match outcome.verdict {
             _ if outcome.fire.trigger == Trigger::Result => before(),

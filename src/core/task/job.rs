@@ -1,6 +1,7 @@
 //! The long jobs of a task: those that are running, and how the latest ones ended.
 //!
-//! A running job is a live fire in [`Phase::Running`] together with a [`LongJob`]. All types in here are stored: frozen.
+//! A running job is a live fire in [`Phase::Running`] together with a [`LongJob`]. These types are stored, so their
+//! encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +10,19 @@ use crate::task::fire::{FireKey, LiveFire, Phase};
 use crate::task::handling::Completion;
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOBS_ENDED_KEPT};
 
-/// `None` for a task that has never had a job.
+/// A task's running and recently ended long jobs. Holds `None` if the task has never had a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskJobs(Option<Box<Jobs>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Jobs {
     running: Vec<LongJob>,
-    /// Oldest first. The outcomes cannot replace it: they leave the state soon, and a job that is run again has none.
+    /// Recently ended jobs, oldest first. Outcomes cannot serve instead: they soon move to the history, and a job that
+    /// is rerun has none.
     ended: Vec<EndedJob>,
 }
 
-/// The limits that the receiver was told of. An update of the task does not change them.
+/// The time limits that were sent to the receiver with a job. Editing the task does not change them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTerms {
     pub timeout_ms: u64,
@@ -37,9 +39,9 @@ pub struct LongJob {
     pub accepted_ms: u64,
     /// When the last stored heartbeat arrived.
     pub heard_ms: Option<u64>,
-    /// In millionths.
+    /// The job's progress in millionths: 1,000,000 means complete.
     pub progress: Option<u32>,
-    /// The start of the last message.
+    /// The job's latest status message, truncated.
     pub message: String,
 }
 
@@ -68,9 +70,11 @@ impl LongJob {
         self.accepted_ms.saturating_add(self.terms.timeout_ms)
     }
 
-    /// When the job is lost without another heartbeat.
+    /// The time at which the job counts as lost unless another heartbeat arrives. `None` if the job needs no
+    /// heartbeats.
     pub fn silent_ms(&self) -> Option<u64> {
-        // Heartbeats that came shortly after the stored one were dropped, and must count too.
+        // Heartbeats that closely followed the stored one were not stored, so assume the latest time at which one could
+        // have come.
         let heard_ms = self
             .heard_ms
             .map(|at_ms| at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS));
@@ -78,7 +82,8 @@ impl LongJob {
         Some(since_ms.saturating_add(self.terms.heartbeat_ms?))
     }
 
-    /// The phase of its fire, which says when the leader must look at the job.
+    /// The phase for the job's fire, with the earlier of the timeout and the heartbeat deadline. The leader checks the
+    /// job at that time.
     pub fn phase(&self) -> Phase {
         let at_ms = self.deadline_ms().min(self.silent_ms().unwrap_or(u64::MAX));
         Phase::Running { at_ms }
@@ -86,12 +91,12 @@ impl LongJob {
 }
 
 impl TaskJobs {
-    /// In the order in which they were accepted.
+    /// The running jobs, in the order in which they were accepted.
     pub fn running(&self) -> &[LongJob] {
         self.0.as_ref().map_or(&[], |jobs| &jobs.running)
     }
 
-    /// Oldest first.
+    /// The recently ended jobs, oldest first.
     pub fn ended(&self) -> &[EndedJob] {
         self.0.as_ref().map_or(&[], |jobs| &jobs.ended)
     }
@@ -104,7 +109,7 @@ impl TaskJobs {
         self.0.as_mut()?.running.iter_mut().find(|job| job.fire == fire)
     }
 
-    /// Adds a job. Its fire must be live, in the job's phase.
+    /// Adds a running job. The caller must keep its fire live, in the phase that [`LongJob::phase`] returns.
     pub fn begin(&mut self, job: LongJob) {
         self.0.get_or_insert_default().running.push(job);
     }
@@ -113,7 +118,8 @@ impl TaskJobs {
     pub fn end(&mut self, ended: EndedJob, live: &[LiveFire]) -> Option<LongJob> {
         let jobs = self.0.as_mut()?;
         let place = jobs.running.iter().position(|job| job.fire == ended.fire)?;
-        // A fire that is run again must remember its last job, or a report of that one would end the next.
+        // Never evict the last job of a run that is being rerun. Otherwise a late report from that job would end the
+        // new one.
         let is_needed = |place: usize, old: &EndedJob| {
             let is_last = jobs.ended[place + 1..].iter().all(|later| later.fire != old.fire);
             is_last && old.fire != ended.fire && live.iter().any(|open| open.fire == old.fire)

@@ -1,4 +1,4 @@
-//! What a task remembers of its deletes and of its restarts. All types in here are stored: frozen.
+//! A task's record of its deletes and countdown restarts. These types are stored, so their encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,16 +8,18 @@ use crate::task::tracking::Tracking;
 use xcron_types::limits::ANSWERED_KEPT;
 use xcron_types::tasks::Fired;
 
-/// `None` for a task that was never deleted or restarted.
+/// A task's record of its deletes and countdown restarts. Holds `None` if it has had neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lifecycle(Option<Box<Remembered>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Remembered {
-    /// Oldest first; at most `ANSWERED_KEPT`. They are apart from the task's other answers, so that restarts do not displace them.
+    /// Recent delete requests, oldest first; at most `ANSWERED_KEPT`. Kept apart from the task's other request keys, so
+    /// that frequent restarts do not evict them.
     deletions: Vec<Deletion>,
     series: Option<Restarts>,
-    /// Stored in a section of its own, because this struct is frozen.
+    /// The state needed to undo the latest delete. Stored in a separate section, because this struct's encoding is
+    /// frozen.
     #[serde(skip)]
     cleared: Option<Box<ClearedState>>,
 }
@@ -33,7 +35,7 @@ pub(crate) struct ClearedState {
     pub(crate) series: Option<Restarts>,
 }
 
-/// The state for which an undelete was checked.
+/// Identifies the tombstone against which an undelete request was validated, so that a later write can be detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedDelete {
     /// The revision of the exported definition.
@@ -44,23 +46,23 @@ pub struct CheckedDelete {
     pub(crate) exported_due_ms: Option<u64>,
 }
 
-/// A delete that was answered.
+/// A completed delete request, remembered so that a retry gets the same response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    /// The request's key; 0 if it had none.
+    /// The request's idempotency key, or 0 if it had none.
     pub request: u128,
     /// The revision that was deleted.
     pub revision: u32,
-    /// `None` if the task was deleted by an operation of release 0.1.0.
+    /// Whether the callback was sent before the delete. `None` if an operation of release 0.1.0 deleted the task.
     pub fired: Option<Fired>,
 }
 
-/// A series of restarts without a run between them. Instants are in milliseconds since the Unix epoch.
+/// A series of countdown restarts with no run in between. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restarts {
-    /// When the first one was made.
+    /// The time of the series' first restart, from which `max_wait` counts.
     pub since_ms: u64,
-    /// The due time that the last one has set. The series is over as soon as the task has another one.
+    /// The due time set by the latest restart. The series ends as soon as the task's next due time differs from this.
     pub due_ms: u64,
 }
 
@@ -69,13 +71,14 @@ impl Lifecycle {
         self.0.as_ref().map_or(&[], |remembered| &remembered.deletions)
     }
 
-    /// The answer to the delete with this key, if it was given.
+    /// The remembered result of the delete request with this idempotency key, if any.
     pub fn deletion_by(&self, request: u128) -> Option<Deletion> {
         let mut deletions = self.deletions().iter().copied();
         deletions.find(|deletion| request != 0 && deletion.request == request)
     }
 
-    /// What the delete of this revision has found.
+    /// Whether the callback was sent before `revision` was deleted. `None` if the latest delete has no verdict for this
+    /// revision.
     pub fn fired(&self, revision: u32) -> Option<Fired> {
         self.deletions().last().filter(|last| last.revision == revision)?.fired
     }
@@ -110,7 +113,7 @@ impl Lifecycle {
     pub fn add(&mut self, deletion: Deletion) {
         let deletions = &mut self.0.get_or_insert_default().deletions;
         if deletions.len() >= ANSWERED_KEPT {
-            // A request that found the task deleted already makes room before one that deleted it.
+            // Prefer to evict a request that found the task already deleted, rather than the one that deleted it.
             let mut pairs = deletions.array_windows();
             let repeat = pairs.position(|[first, second]| first.revision == second.revision);
             deletions.remove(repeat.map_or(0, |first| first + 1));
@@ -118,7 +121,7 @@ impl Lifecycle {
         deletions.push(deletion);
     }
 
-    /// When the series began that has set the task's next due time.
+    /// When the current series of restarts began. `None` if `next_due_ms` was not set by a restart.
     pub fn series_since_ms(&self, next_due_ms: Option<u64>) -> Option<u64> {
         let series = self.series()?;
         (Some(series.due_ms) == next_due_ms).then_some(series.since_ms)

@@ -7,18 +7,20 @@ use serde::{Deserialize, Serialize};
 use crate::task::alerted::RuleId;
 use crate::task::fire::FireKey;
 
-/// Instants are in milliseconds since the Unix epoch.
+/// Records which of a task's overdue runs and periods have been reported. Times are in milliseconds since the Unix
+/// epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverdueMarks {
     /// Raised by each report, so that a proposal that is repeated after a timeout has no second effect.
     pub(crate) version: u32,
-    /// The rules that know of all reported items. A rule that is added later is told about them once.
+    /// The alert rules that have been notified of all reported items. A rule that is added later is notified of them
+    /// once.
     pub(crate) rules: Vec<RuleId>,
     /// The [`item_number`] of each reported item. Ranges keep a year of missed periods at a few bytes.
     reported: Vec<RangeInclusive<u64>>,
-    /// When the day until the next reminder began.
+    /// When the latest reminder, or else the first alert, was raised. The next reminder is due one day later.
     pub(crate) reminded_ms: u64,
-    /// When the latest pause with an end was over. Work that the pause has held counts from then.
+    /// When the latest time-limited pause ended. The overdue deadline of work that the pause held counts from then.
     pub(crate) resumed_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The pause of a task. Stored: frozen.
+//! The pause of a task. Stored, so the encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,8 @@ use crate::task::fire::FireKey;
 use crate::task::state::TaskState;
 
 impl TaskState {
-    /// Whether the id has the form `timer-TOKEN-COUNT`. Replicas decide about alerts by this, so the form is frozen.
+    /// Whether this is a one-shot task with an id of the form `timer-TOKEN-COUNT`. Replicas use the result when raising
+    /// alerts, so the form must never change.
     fn is_sdk_timer(&self) -> bool {
         let parts = self
             .extract
@@ -23,7 +24,8 @@ impl TaskState {
         Some(definition.name.as_str()).filter(|key| !key.is_empty() && self.is_sdk_timer())
     }
 
-    /// Whether this run repeats a failed timer. An SDK does that until the handler succeeds, so a rule needs to hear of it only once.
+    /// Whether this run retries a failed SDK timer. SDKs retry until the handler succeeds, so a rule should alert on
+    /// only the first failure.
     pub(crate) fn is_timer_redrive(&self, fire: FireKey) -> bool {
         fire.trigger.is_redrive() && self.is_sdk_timer()
     }

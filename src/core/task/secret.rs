@@ -1,33 +1,33 @@
-//! Which headers and which parameters of a URL are secret by their names, and how a URL is shown without its secrets.
+//! Recognises secret headers and URL parameters by name, and masks them in URLs.
 //!
-//! A URL is handled as text, so every other byte of it stays as its client wrote it. It has no user name or password: those are
-//! refused. See doc/decisions/045-secrets-in-tasks.md.
+//! URLs are edited as text, so all other bytes stay as the client wrote them. URLs with a user name or password are
+//! rejected earlier. See doc/decisions/045-secrets-in-tasks.md.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use url::form_urlencoded;
 
-/// A header or a parameter whose name has one of these parts, or ends like this, has a secret value.
+/// A header or URL parameter is secret if its name contains one of these strings, or ends with `SECRET_END`.
 const SECRET_PARTS: [&str; 7] = ["auth", "cookie", "credential", "passw", "secret", "session", "token"];
 const SECRET_END: &str = "key";
-/// A parameter with one of these names is secret too, and so is one whose name has this part.
+/// A URL parameter is also secret if it has exactly one of these names, or its name contains `SECRET_PARAMETER_PART`.
 const SECRET_PARAMETERS: [&str; 7] = ["code", "hmac", "jwt", "pass", "pwd", "sig", "sign"];
 const SECRET_PARAMETER_PART: &str = "signature";
 
-/// Stands for a secret value in answers.
+/// Shown in place of a secret value in API responses.
 pub const HIDDEN: &str = "***";
-/// What many URL libraries make of [`HIDDEN`].
+/// [`HIDDEN`] in percent-encoded form, as many URL libraries send it back.
 const HIDDEN_ENCODED: &str = "%2A%2A%2A";
-/// Three asterisks in a URL that stand for themselves.
+/// How to write three literal asterisks in a URL, so that they are not taken for a hidden secret.
 pub const ASTERISKS: &str = "**%2A";
 
-/// Whether the value of a header is secret by its name, which is in lower case.
+/// Whether a header's name marks its value as secret. `header` must be in lower case.
 pub fn is_secret(header: &str) -> bool {
     header.ends_with(SECRET_END) || SECRET_PARTS.iter().any(|part| header.contains(part))
 }
 
-/// How much somebody sees of a task's URLs.
+/// Whether a caller sees a task's URLs in full, or with their secrets masked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sight {
     Whole,
@@ -46,9 +46,9 @@ impl Sight {
 
 /// A secret parameter of a URL that has a value.
 struct Secret {
-    /// Decoded, and in lower case.
+    /// The parameter's name, percent-decoded and in lower case.
     name: String,
-    /// Where its value is in the URL.
+    /// The byte range of the parameter's value in the URL.
     value: Range<usize>,
 }
 
@@ -82,7 +82,8 @@ fn is_hidden(value: &str) -> bool {
     value == HIDDEN || value.eq_ignore_ascii_case(HIDDEN_ENCODED)
 }
 
-/// The URL with other values for its secrets. `value` gets the name and the value of each.
+/// Replaces the value of each secret parameter in `url` with the result of `value`, which gets the parameter's name and
+/// current value.
 fn with_values<'v>(url: &'v str, mut value: impl FnMut(String, &'v str) -> &'v str) -> String {
     let (mut new, mut done) = (String::with_capacity(url.len()), 0);
     for secret in secrets(url) {
@@ -98,12 +99,13 @@ pub fn masked(url: &str) -> String {
     with_values(url, |_, _| HIDDEN)
 }
 
-/// Whether a secret of the URL stands for a stored one.
+/// Whether any secret parameter of the URL is `***`, which means "keep the stored value".
 pub fn has_hidden(url: &str) -> bool {
     secrets(url).into_iter().any(|secret| is_hidden(&url[secret.value]))
 }
 
-/// A stored URL as a client must write it to create the same task: nothing in it stands for another value.
+/// Escapes literal `***` values in a stored URL, so that a client can send the URL back without them being taken for
+/// hidden secrets.
 pub fn literal(url: &str) -> String {
     with_values(url, |_, value| if is_hidden(value) { ASTERISKS } else { value })
 }

@@ -7,13 +7,13 @@ use crate::task::state::TaskState;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     Start,
-    /// It waits for the end of the pause.
+    /// The run waits until the task's pause ends.
     Paused,
-    /// It waits for a job that is running or stopping.
+    /// The run waits for a job that is running or stopping.
     BehindJob,
-    /// It waits for an earlier run of the schedule.
+    /// The run waits for an earlier scheduled run.
     BehindRun,
-    /// The next due time meets an open run. With `overlap: skip` it is skipped, and otherwise it starts.
+    /// The next due time overlaps an unfinished run. With `overlap: skip` it is skipped, and otherwise it starts.
     Overlaps,
 }
 
@@ -24,7 +24,8 @@ impl Admission {
 }
 
 impl TaskState {
-    /// What becomes of a run when its time comes. `None` stands for the schedule's next due time.
+    /// Decides whether `run` may start when its time comes, or why it must wait. Pass `None` to ask about the
+    /// schedule's next due time.
     pub(crate) fn admission(&self, run: Option<&LiveFire>) -> Admission {
         let trigger = run.map_or(Trigger::Schedule, |live| live.fire.trigger);
         if let Some(ledger) = self.ledger.as_ref().filter(|_| trigger != Trigger::Result) {
@@ -54,7 +55,8 @@ impl TaskState {
         }
     }
 
-    /// A due time only opens periods, so nothing but a pause holds it.
+    /// Like [`Self::admission`], for a task with `period`. A due time of such a task only opens periods, so nothing but
+    /// a pause delays it.
     fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
         let is_behind = |own: PeriodRun| {
             self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != own.index)
@@ -70,7 +72,7 @@ impl TaskState {
         }
     }
 
-    /// Whether a pause, an earlier fire or a job holds this one.
+    /// Whether this run must wait because of a pause, an earlier run or a job.
     pub fn must_stay(&self, live: &LiveFire) -> bool {
         self.admission(Some(live)).waits()
     }
@@ -80,19 +82,21 @@ impl TaskState {
         self.admission(Some(live)) == Admission::Paused
     }
 
-    /// The fire of the schedule for which all later ones wait, if they do.
+    /// With `overlap: queue_one`, the unfinished scheduled run that all later ones wait for. Otherwise `None`.
     pub fn first_in_line(&self) -> Option<FireKey> {
         self.scheduled().next().filter(|_| self.extract.is_queued)
     }
 
-    /// Whether the schedule's next due time waits for a job. It is never skipped for a backfill or a redrive.
+    /// Whether the schedule's next due time must wait for a job. Even with `overlap: skip`, a due time waits for the
+    /// job of a backfill or redrive instead of being skipped.
     pub fn waits_for_job(&self) -> bool {
         let is_exclusive = self.extract.has_exclusive_jobs && self.tracking.holds_all;
         self.at_work()
             .any(|fire| self.extract.is_queued || (is_exclusive && fire.trigger.is_replay()))
     }
 
-    /// Whether this fire waits for a job: for any if `overlap` allows only one, and always for an earlier execution of itself.
+    /// Whether this run must wait for a job: for any job if `overlap` allows only one at a time, and always for an
+    /// earlier execution of the same run.
     pub fn is_behind_job(&self, live: &LiveFire) -> bool {
         if live.is_running() || live.is_claimed() || live.fire.trigger == Trigger::Result {
             return false;
@@ -103,7 +107,8 @@ impl TaskState {
             || self.tracking.holders().any(|holder| holder.run == self.run(live.fire))
     }
 
-    /// The fires whose jobs count for `overlap` and for their flow.
+    /// The runs that a receiver is still working on as long jobs. These count toward `overlap` and their flow's
+    /// concurrency.
     pub(crate) fn at_work(&self) -> impl Iterator<Item = FireKey> {
         let running = self.jobs.running().iter().map(|job| job.fire);
         running.chain(self.tracking.holders().map(|holder| holder.fire))
@@ -185,8 +190,9 @@ mod tests {
 
     #[test]
     fn every_trigger_and_phase_under_every_pause_and_overlap() {
-        // For `allow`, `skip` and `queue_one`, one letter each for: the next due time, then an open run of each trigger.
-        // Start, Overlaps, behind a Job, behind a Run.
+        // Each row has one string each for `allow`, `skip` and `queue_one`. The letters are the results for the next
+        // due time, then for an unfinished run of each trigger: S = starts, O = overlaps, J = behind a job, R = behind
+        // a run.
         let table = [
             (None, ["SSSSSS", "SSSSSS", "SSSSSS"]),
             (Some((Trigger::Schedule, RETRYING)), ["OSSSSS", "OSSSSS", "RRSSSS"]),

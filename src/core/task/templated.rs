@@ -1,30 +1,31 @@
-//! What a task with placeholders remembers, so that a run has the same values in all of its attempts. All types in here are stored:
-//! frozen. Instants are in milliseconds since the Unix epoch.
+//! The state that gives a run's placeholders the same values in all of its attempts. These types are stored, so their
+//! encoding is frozen. Times are in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
-/// Empty for other tasks.
+/// A task's stored inputs for placeholders. Empty for a task without placeholders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Templated(pub(super) Option<Box<Remembered>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Remembered {
     pub(super) last_success_ms: Option<u64>,
-    /// The runs that are open or can be redriven.
+    /// The pinned placeholder inputs of each run that is unfinished or can be redriven.
     pub(super) runs: Vec<(RunKey, Fixed)>,
 }
 
-/// The same for a run and its redrives, under any revision.
+/// Identifies a run together with its redrives, under any revision: the due time, plus the trigger and number of an
+/// unscheduled run.
 pub(super) type RunKey = (u64, Option<(u8, u32)>);
 
-/// What the placeholders of a run depend on, besides its due time.
+/// The inputs of a run's placeholders other than its due time, pinned at the run's first attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fixed {
-    /// That of its first attempt.
+    /// The task revision at the run's first attempt, from which the run's id is derived.
     pub revision: u32,
-    /// `None` before the first success.
+    /// The due time of the task's last successful run. `None` before the first success.
     pub last_success_ms: Option<u64>,
-    /// Business days count by the version of the calendar at this instant.
+    /// Business-day offsets use the calendar version that was in force at this time.
     pub calendar_ms: u64,
 }
 

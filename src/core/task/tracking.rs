@@ -1,6 +1,22 @@
-//! What a task remembers so that each run is done once, or someone is told (doc/decisions/060-run-tracking.md).
+//! The state that ensures that each run is done once, or that someone is notified (doc/decisions/060-run-tracking.md).
 //!
-//! All types in here are stored: frozen. Instants are in milliseconds since the Unix epoch.
+//! An [`Execution`] is one worker's work on a long job, which can continue after xcron has ended the job. Its main
+//! transitions are:
+//!
+//! | From | Event | To |
+//! |---|---|---|
+//! | `Running`, `Resumed` | heartbeats stop | `Silent` |
+//! | `Running`, `Resumed` | the job times out or is cancelled | `Stopping` |
+//! | `Silent` | a heartbeat arrives, and the work is still wanted | `Resumed` |
+//! | `Silent` | another execution starts in its place | `Superseded` |
+//! | `Superseded` | a heartbeat arrives | `Stopping` |
+//! | `Stopping` | heartbeats stop, or the time to stop runs out | `Ended` |
+//! | any | a final report arrives | `Ended` |
+//!
+//! For example, a worker loses its network, so its run fails and the execution is `Silent`. The worker reconnects
+//! (`Resumed`) and reports success (`Ended`), which resolves the failure.
+//!
+//! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch.
 
 use std::ops::Deref;
 
@@ -11,27 +27,30 @@ use crate::task::outcome::Outcome;
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::{EXECUTIONS_KEPT, HOLDERS_MAX, STOPPING_MS_MAX};
 
-/// Takes no bytes for a task that was never edited, and has had no job and no failure.
+/// A task's run-tracking state. Takes no storage for a task that has had no edit, job or failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tracking(Option<Box<Tracked>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Tracked {
-    /// Runs of this and of all later revisions derive their ids from it. `None`: each from its own.
+    /// The revision from which this and all later revisions derive run ids, so that ids survive edits. `None` means
+    /// that each revision uses its own number.
     pub(crate) id_revision: Option<u32>,
     pub(crate) shared_due: Option<SharedDue>,
-    /// Due times that were skipped or run before they came. Each due time that passes cuts them to `SPENT_DUES_MAX`.
+    /// Due times that were skipped or run ahead of time, and must not run again. Trimmed to `SPENT_DUES_MAX` whenever a
+    /// due time passes.
     pub(crate) spent_ms: Vec<u64>,
-    /// A pause or a job holds runs that it did not hold in release 0.2.0. Due indexes of that release still have them.
+    /// Whether a pause or a job also blocks the runs that release 0.2.0 let through. A stored flag, because due indexes
+    /// written by that release still contain those runs.
     pub(crate) holds_all: bool,
     /// The keys of the latest requests for a manual run, each with the number of its fire; at most `ANSWERED_KEPT`.
     pub manual_runs: Vec<(u128, u32)>,
-    /// Oldest first.
+    /// The current and recent executions of the task's long jobs, oldest first.
     pub executions: Vec<Execution>,
-    /// Oldest first; at most `FAILED_KEPT`.
+    /// How recent failures were resolved, oldest first; at most `FAILED_KEPT`.
     pub resolutions: Vec<Resolution>,
-    /// What the edit that made the present revision has done to runs.
+    /// Notes for the client on how the edit that created the current revision affected the task's runs.
     pub notes: Vec<String>,
     /// The open failures whose redrive has no outcome yet.
     pub redriven: Vec<Outcome>,
@@ -49,7 +68,8 @@ static EMPTY: Tracked = Tracked {
     redriven: Vec::new(),
 };
 
-/// The next due time has survived a change of the schedule. An attempt that was in flight knows only the old schedule.
+/// Records that the next due time survived a schedule change. Needed because an attempt already in flight would
+/// otherwise set the following due time from the old schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SharedDue {
     /// The first revision with the new schedule.
@@ -64,33 +84,35 @@ pub(crate) struct SharedDue {
 pub struct Execution {
     pub run: RunRef,
     pub fire: FireKey,
-    /// The last attempt of its job, once that has ended.
+    /// The number of the job's last attempt once the job has ended, and 0 until then.
     pub(crate) attempt: u16,
-    /// The hash of the claimant, and the fence that it was given.
+    /// The hash of the worker's `claimant`, and the fencing token that it was given. `None` if the worker made no
+    /// claim.
     pub(crate) claim: Option<(u128, u64)>,
-    /// How long each report extends its hold.
+    /// How long after each report the worker is assumed to be still working, and so blocks other runs.
     pub(crate) silence_ms: u64,
     pub(crate) deadline_ms: u64,
-    /// It has lost its heartbeat, and has sent no final report.
+    /// Whether the execution lost its heartbeat and has sent no final report, so that its result is unknown.
     pub(crate) is_in_doubt: bool,
     pub status: ExecutionStatus,
 }
 
-/// Append-only.
+/// The state of one worker's execution of a job. Stored, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ExecutionStatus {
-    /// It has the claim of a running job.
+    /// The worker holds the claim on a running job.
     Running,
-    /// It has lost its heartbeat, and may go on if it reports again.
+    /// The worker's heartbeats have stopped. It may continue if it reports again.
     Silent,
-    /// It has reported again.
+    /// The worker has reported again after being silent, and is assumed to be working until `until_ms`.
     Resumed {
         until_ms: u64,
     },
-    /// It was silent when a run began that it would have held back.
+    /// The worker was silent when a conflicting run started, so it must stop if it reports again.
     Superseded,
-    /// It must stop, and may not have yet.
+    /// The worker must stop, but is assumed to be working until `until_ms`. Heartbeats extend that time up to
+    /// `limit_ms`.
     Stopping {
         until_ms: u64,
         limit_ms: u64,
@@ -132,12 +154,13 @@ impl Tracking {
 }
 
 impl Tracked {
-    /// The revision in the ids of the runs that `revision` starts.
+    /// The revision from which to derive the ids of runs started under `revision`.
     pub fn id_revision(&self, revision: u32) -> u32 {
         self.id_revision.map_or(revision, |first| first.min(revision))
     }
 
-    /// The executions that count for `overlap` and their flow although their job has ended.
+    /// The executions whose workers may still be working although their job has ended. These count toward `overlap` and
+    /// their flow's concurrency.
     pub fn holders(&self) -> impl Iterator<Item = &Execution> {
         self.executions
             .iter()
@@ -148,7 +171,8 @@ impl Tracked {
         self.resolutions.iter().rfind(|resolution| resolution.run == run)
     }
 
-    /// Forgets the oldest executions that hold nothing, those in doubt last.
+    /// Adds an execution, and evicts the oldest inactive ones if there are too many. Executions in doubt are evicted
+    /// last.
     pub(crate) fn add(&mut self, execution: Execution) {
         self.executions.push(execution);
         if self.holders().count() > HOLDERS_MAX
@@ -189,7 +213,7 @@ impl Execution {
         self.claim.map(|(claimant, _)| claimant)
     }
 
-    /// Its status if it must stop, and was at work at `at_ms`.
+    /// The `Stopping` status for this execution, given that its worker was still working at `at_ms`.
     pub(crate) fn stopping(&self, at_ms: u64) -> ExecutionStatus {
         let limit_ms = match self.status {
             ExecutionStatus::Stopping { limit_ms, .. } => limit_ms,
@@ -199,7 +223,7 @@ impl Execution {
         ExecutionStatus::Stopping { until_ms, limit_ms }
     }
 
-    /// Another execution has begun in its place.
+    /// Updates this execution's status because another execution has started in its place.
     pub(crate) fn supersede(&mut self, at_ms: u64) {
         self.status = match self.status {
             ExecutionStatus::Silent => ExecutionStatus::Superseded,

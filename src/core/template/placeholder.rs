@@ -8,7 +8,8 @@ const BAD_OFFSET: &str = "has an invalid offset: write + or -, a number below 10
 
 pub(super) enum Piece<'t> {
     Text(&'t str),
-    /// As it was written, and what that means. An error completes a sentence about it.
+    /// A placeholder's source text and its parsed form. An error is a phrase that follows "the placeholder ..." in a
+    /// message.
     Placeholder(&'t str, Result<Placeholder<'t>, String>),
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Placeholder<'t> {
     pub(super) format: Option<&'t str>,
 }
 
-/// What the placeholders of one run stand for.
+/// The values from which one run's placeholders are computed.
 pub(super) struct Values<'v> {
     pub(super) task: &'v str,
     pub(super) run: String,
@@ -46,7 +47,7 @@ pub(super) fn pieces(mut text: &str) -> impl Iterator<Item = Piece<'_>> {
         let (piece, length) = match text.find("{{") {
             _ if text.is_empty() => return None,
             _ if text.starts_with("{{{{") => (Piece::Text("{{"), 4),
-            // The brace of a JSON object, before a placeholder.
+            // Of three braces, the first is literal text, such as the start of a JSON object.
             _ if text.starts_with("{{{") => (Piece::Text("{"), 1),
             Some(0) => match text.find("}}") {
                 Some(end) => (

@@ -12,7 +12,8 @@ use xcron_types::json::malformed;
 use xcron_types::limits::TOUCH_BEFORE_MS;
 
 impl<V: View> Decider<'_, V> {
-    /// For an id that is free, or that a task with the revision `deleted` has had.
+    /// Decides a `PUT` that creates a task. `deleted` is the revision of the id's deleted task, or `None` if the id is
+    /// unused.
     pub(super) fn start(&self, definition: &Definition, arming: Arming, deleted: Option<u32>) -> Decided<V> {
         let definition = without_hidden(definition, None)?.into_owned();
         let created_ms = self.created_ms()?;
@@ -47,7 +48,7 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), made))
     }
 
-    /// For a task that exists.
+    /// Decides a `PUT` on an existing task, restarting its countdown if `arming` asks for that.
     pub(super) fn arm(
         &self,
         definition: &Definition,
@@ -76,14 +77,15 @@ impl<V: View> Decider<'_, V> {
     fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
         let definition = &without_hidden(definition, Some(&old.definition))?;
-        // An import makes an instant of a countdown.
+        // An import turns a countdown into a fixed time, so a recorded series of restarts also identifies a countdown.
         let was_countdown = matches!(old.definition.schedule, Schedule::After { .. })
             || state.lifecycle.series_since_ms(state.next_due_ms).is_some();
-        // What is due within a moment would be sent before this is committed.
+        // Treat a run that is about to be due as due: it would be sent before this restart is committed.
         let is_due = |start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none();
         let is_waiting = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
         let mut series = self.series(definition, arming, is_waiting.then_some(state))?;
-        // Otherwise calls that never stop would cancel each run that `max_wait` has forced.
+        // With `max_wait`, keep the runs that are due. Otherwise continuous restarts would cancel every run that
+        // `max_wait` forces.
         let keeps_runs = was_countdown && arming.max_wait_ms.is_some() && state.life == Life::Pending;
         let kept_ms = state.next_due_ms.filter(|_| keeps_runs && !is_waiting);
         let has_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
@@ -114,7 +116,8 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), written))
     }
 
-    /// The series after this restart. It continues that of a task which is still `waiting` for its due time.
+    /// Computes the due time after this restart, capped by `max_wait` from the first restart of the series. `waiting`
+    /// is the task's state if its countdown is still running, in which case its series continues.
     fn series(
         &self,
         definition: &Definition,
@@ -130,7 +133,7 @@ impl<V: View> Decider<'_, V> {
         let since_ms = waiting.and_then(|state| state.lifecycle.series_since_ms(old_ms));
         let since_ms = since_ms.unwrap_or(now_ms);
         let last_ms = since_ms.saturating_add(arming.max_wait_ms.unwrap_or(u64::MAX));
-        // A limit that has passed makes the task due now, unless it is due already.
+        // If `max_wait` has already elapsed, the task is due now, or keeps its earlier due time.
         let last_ms = last_ms.max(now_ms.min(old_ms.unwrap_or(now_ms)));
         let due_ms = now_ms.saturating_add(after_ms).min(last_ms);
         Ok(Restarts { since_ms, due_ms })

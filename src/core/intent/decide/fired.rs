@@ -1,6 +1,7 @@
-//! Finds out whether a delete comes before the callback (doc/decisions/053-delete-verdict.md).
+//! Determines whether a task's callback was sent before its delete (doc/decisions/053-delete-verdict.md).
 //!
-//! `no` must be true. So whatever the state and the leader's memory cannot rule out is `maybe`.
+//! Clients rely on the verdict `no`. The verdict is therefore `maybe` whenever the stored state and the leader's memory
+//! cannot rule out a send.
 
 use crate::apply::View;
 use crate::reason::Reason;
@@ -9,20 +10,22 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::DELETE_PAGES_MAX;
 use xcron_types::tasks::Fired;
 
-/// A due time that a client has moved or cancelled less than this before it came may have been sent before that was committed.
+/// If a client moves or cancels a run less than this long before its due time, the run may have been sent before the
+/// change was committed.
 const NEAR_MS: u64 = 60_000;
 
-/// What a leader knows of a task's requests besides its state. It has barred further ones before it read the state.
+/// The leader's knowledge of a task's requests that the stored state may lack. The leader fences off further sends
+/// before it reads the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sends {
-    /// The leadership.
+    /// The generation of the leader that set the fence.
     pub generation: u64,
-    /// Fires that were due until this instant may have an attempt that the state lacks, in milliseconds since the Unix epoch.
+    /// Runs due up to this time may have been sent without being recorded, in milliseconds since the Unix epoch.
     pub unrecorded_to_ms: u64,
 }
 
 impl Sends {
-    /// Nothing is barred, so nothing is ruled out.
+    /// The value to use without a fence: any run may have been sent without being recorded.
     pub fn unknown(generation: u64) -> Self {
         Self {
             generation,
@@ -31,8 +34,8 @@ impl Sends {
     }
 }
 
-/// The verdict on the latest due time that has come, and on the runs that clients have started since. If there are none, it is about
-/// the next due time.
+/// Whether a callback was sent for the latest due time that has come, or for a run that a client has started since. If
+/// there are no such runs, the verdict is about the next due time.
 pub(super) fn fired<V: View>(
     view: &V,
     key: TaskKey,
@@ -57,7 +60,8 @@ pub(super) fn fired<V: View>(
     let mut unread = state.pages.end;
     loop {
         let fired = past.verdict();
-        // Older outcomes were final before the latest due time came, so none of them is about it.
+        // Stop reading history at an outcome from before the latest due time, because older outcomes cannot concern
+        // that run.
         let has_all = unread == 0 || (past.outcomes.first()).is_some_and(|oldest| oldest.at_ms < past.latest_due_ms());
         if has_all || fired == Fired::Yes {
             return Ok(fired);
@@ -77,7 +81,7 @@ struct Past<'s> {
     state: &'s TaskState,
     sends: Sends,
     now_ms: u64,
-    /// Oldest first.
+    /// The outcomes read so far, oldest first.
     outcomes: Vec<Outcome>,
     attempts: Vec<AttemptRecord>,
 }
@@ -117,13 +121,13 @@ impl Past<'_> {
         }
     }
 
-    /// A due time that a client has moved leaves no outcome, even if it was sent meanwhile.
+    /// Whether a run was sent at its original due time before a client moved it. Such a send leaves no outcome.
     fn of_moved(&self, latest_ms: u64) -> Fired {
         let state = self.state;
         let written_ms = state.answered.last().map_or(u64::MAX, |write| write.at_ms);
         match state.moved_from_ms {
             0 => Fired::No,
-            // The report of an attempt has found no fire.
+            // An attempt was reported that matched no pending run, so it may have been for the original due time.
             _ if state.repeated > 0 => Fired::Maybe,
             due_ms if due_ms < latest_ms || due_ms > written_ms.saturating_add(NEAR_MS) => Fired::No,
             due_ms => self.of_unattempted(due_ms),
@@ -131,7 +135,7 @@ impl Past<'_> {
     }
 
     fn of_live(&self, live: &LiveFire) -> Fired {
-        // This leader knows whether the attempt of its own claim has begun.
+        // If this leader made the at-most-once claim, `sends` already shows whether the attempt began.
         let is_own = matches!(live.phase, Phase::Claimed { generation, .. } if generation == self.sends.generation);
         let is_unsent = !live.is_sent() || is_own;
         self.of_attempts(live.fire, is_unsent.then_some(live.attempts))
@@ -147,7 +151,8 @@ impl Past<'_> {
         self.of_attempts(outcome.fire, (!outcome.is_sent).then_some(outcome.attempts))
     }
 
-    /// `attempts`: how many the fire has had, if the last one has sent no byte.
+    /// Whether `fire` was sent, judging by its attempt records. `attempts` is the run's number of attempts if the last
+    /// one is known to have sent nothing, otherwise `None`.
     fn of_attempts(&self, fire: FireKey, attempts: Option<u16>) -> Fired {
         let records = || self.attempts.iter().filter(move |record| record.fire == fire);
         if self.state.was_job(fire) || records().any(|record| !matches!(record.reason, Reason::None(_))) {
@@ -163,7 +168,7 @@ impl Past<'_> {
     }
 }
 
-/// A client can cancel or skip a due time that is still ahead.
+/// Whether the run was attempted or due by the time it ended. False if a client cancelled or skipped it in advance.
 fn has_come(outcome: &Outcome) -> bool {
     outcome.attempts > 0 || outcome.fire.due_ms <= outcome.at_ms
 }

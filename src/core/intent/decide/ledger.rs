@@ -1,4 +1,5 @@
-//! The writes that need no definition: an import of a ledger, and a resolve or a purge of a retired one.
+//! Decides ledger writes that need no task definition: importing a ledger, and purging a retired ledger or resolving
+//! its periods.
 
 use crate::apply::View;
 use crate::features::periods::ledger::{Mark, PeriodLedger};
@@ -11,7 +12,8 @@ use crate::task::{Life, TaskState};
 use xcron_types::json::malformed;
 
 impl<V: View> Decider<'_, V> {
-    /// `None` if the request is not such a write.
+    /// Decides a ledger import, a ledger purge, or the resolution of a retired ledger's period. `None` for any other
+    /// request.
     pub(super) fn on_whole_ledger(&self, state: Option<&TaskState>) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_in_use = state.is_some_and(|state| state.ledger.is_some() && state.life != Life::Deleted);
         let conflict = |why: String| Err(Rejection::PeriodConflict(why).into());
@@ -53,7 +55,8 @@ impl<V: View> Decider<'_, V> {
             .filter(|ledger| ledger.is_imported)
     }
 
-    /// A ledger that is in use stays as it is. The import then succeeds only if it has nothing to add, as when it is repeated.
+    /// Decides the import of a ledger. An existing ledger that has opened periods is never changed, so the import then
+    /// succeeds only if it adds nothing, as when it is repeated.
     pub(super) fn import_ledger(&self, imported: &PeriodLedger, state: Option<&TaskState>) -> Decided<V> {
         let written = written(state.map_or(1, |state| state.revision));
         let conflict = |why: String| {
@@ -75,7 +78,8 @@ impl<V: View> Decider<'_, V> {
     }
 }
 
-/// The labels of the periods that `own` would repeat or forget, given what `imported` knows.
+/// The labels of the periods on which the ledgers disagree: keeping `own` would repeat work that `imported` has closed,
+/// or drop work that it has not.
 fn conflicts(own: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
     let differs = |index: &u32| match imported.mark(*index) {
         Mark::Unopened => (imported.next..own.first).contains(index),

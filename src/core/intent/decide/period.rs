@@ -1,4 +1,4 @@
-//! The writes on a task with `period`. `features/periods/` has their meaning.
+//! Decides client writes to a task with `period`. `features/periods.rs` explains periods.
 
 use crate::apply::View;
 use crate::features::periods::dates::Dates;
@@ -34,8 +34,10 @@ impl<V: View> Decider<'_, V> {
         }))
     }
 
-    /// Checks a new definition against the task's ledger, and gives it one to begin with. If `op` retires the ledger, it may be replaced
-    /// by an operation that must come first, after which the request is decided again.
+    /// Checks the definition in `op` against the task's ledger, and adds an initial ledger to it if needed.
+    ///
+    /// If `op` would retire the ledger, it may be replaced by a preparatory operation, after which the request is
+    /// decided again.
     pub(super) fn fit_ledger(&self, op: &mut Op<'_>, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
         let (intent, ledger) = (self.request.intent.bare(), stored.and_then(TaskState::any_ledger));
         if ledger.is_none() && intent.period().is_none() && !matches!(intent, Intent::Patch(..)) {
@@ -94,7 +96,8 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
-    /// For a write that sets no `period` on a task that has one.
+    /// Checks a delete, or an edit that removes `period`. If the ledger must be brought up to date first, replaces `op`
+    /// with that operation.
     fn check_retiring(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
         let is_edit = op.task().is_some();
         if !is_edit
@@ -120,7 +123,8 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
-    /// For a write that adds `period` to a task. `knows_first`: the request or a retired ledger says which periods are done.
+    /// Checks that `period` can be added to an existing task. `knows_first` means that `period.first` or a retired
+    /// ledger says which periods are already done.
     fn check_adding(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
         let conflict = |why: &str| Err(Rejection::PeriodConflict(why.to_owned()));
         if !knows_first && (old.counts.total() > old.counts.cancelled || old.manual_fires > 0) {
@@ -140,7 +144,8 @@ impl<V: View> Decider<'_, V> {
         }
     }
 
-    /// An empty ledger that begins with the task's `first`.
+    /// Builds an empty ledger that starts at `period.first`, or by default at the period of the next due time. Rejects
+    /// a `first` too far in the past or future.
     fn initial_ledger(&self, mut task: Task) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
         task.definition = self.with_calendar(&task.definition)?.into_owned();
         let own = Dates::of(&task).map(|dates| dates.first_after(self.received_ms));
@@ -151,7 +156,8 @@ impl<V: View> Decider<'_, V> {
         if rule.unit.first_day(first + 1).0 + PERIOD_FIRST_DAYS_MAX < Day::at(self.at.now_ms).0 {
             return Err(Rejection::Invalid(must_be("period.first", "at most ten years back")).into());
         }
-        // A mistyped year would silently skip every run, and count as done for its children.
+        // A mistyped future year would silently skip every run, and child tasks would treat the skipped periods as
+        // done.
         if rule.unit.first_day(first).0 > rule.unit.first_day(own).0 + 366 {
             return Err(Rejection::Invalid(must_be("period.first", "at most a year after the first due time")).into());
         }

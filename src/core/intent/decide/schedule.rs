@@ -16,13 +16,13 @@ use xcron_types::failures::OpenRuns;
 const HOUR_MS: u64 = 3_600_000;
 /// The shortest day, when the clocks go forward.
 const DAY_MS_MIN: u64 = 23 * HOUR_MS;
-/// Two schedules with `max_runs` are the same if so many of their next due times are.
+/// Two schedules with `max_runs` are treated as equal if this many of their next due times match.
 const DUES_COMPARED: usize = 64;
-/// Cancelled runs that a note names.
+/// Maximum number of cancelled runs that a note lists.
 const RUNS_NAMED: usize = 5;
 
 impl<V: View> Decider<'_, V> {
-    /// Whether the schedule stays, however it is spelled.
+    /// Whether `new` has the same schedule as `old`, even if it is written differently.
     pub(super) fn is_same_schedule(&self, new: &Definition, old: &Task) -> Result<bool, Undecided<V::Error>> {
         let Definition { schedule, bounds, .. } = &old.definition;
         if (&new.schedule, &new.bounds) == (schedule, bounds) {
@@ -44,7 +44,8 @@ impl<V: View> Decider<'_, V> {
         Ok(new == old || (bounds.runs_max != 0 && dues(&new).eq(dues(&old))))
     }
 
-    /// Whether [`Self::change_schedule`] decides this edit. A one-shot that is due at another time starts anew instead.
+    /// Whether this edit must go through [`Self::change_schedule`], which decides which unfinished runs to keep. A
+    /// one-shot task that gets a different due time starts afresh instead.
     pub(super) fn keeps_runs(
         &self,
         old: &Task,
@@ -61,7 +62,8 @@ impl<V: View> Decider<'_, V> {
         Ok(applies && self.is_tracking()?)
     }
 
-    /// `first_ms` is the new schedule's first due time.
+    /// Decides an edit of the schedule: which runs are cancelled, what is due next, and which warnings to return.
+    /// `first_ms` is the new schedule's first due time, and `stays` is `Some` if the schedule itself is unchanged.
     pub(super) fn change_schedule(
         &self,
         old: Task,
@@ -70,7 +72,7 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         let passed = self.passed(&old, state)?;
-        // A run that was brought forward into the pause is spent.
+        // If a run was brought forward and then skipped by the pause, its original due time must not run either.
         let mut after_pause = state.clone();
         after_pause.tracking.edit(|tracked| {
             tracked.spent_ms.extend(
@@ -94,7 +96,7 @@ impl<V: View> Decider<'_, V> {
         let (next, due_ms) = edit
             .next_due(stays.map_or(0, |_| state.begun))
             .ok_or(Rejection::Finished)?;
-        // One from before a pause becomes a live fire too.
+        // A due time that came before the pause began also becomes a pending run.
         let held_ms = state
             .next_due_ms
             .filter(|next_ms| passed.is_some_and(|passed| *next_ms < passed.from_ms));
@@ -148,14 +150,14 @@ impl<V: View> Decider<'_, V> {
     }
 }
 
-/// Instants are in milliseconds since the Unix epoch.
+/// The inputs for deciding how a schedule change affects a task's runs. Times are in milliseconds since the Unix epoch.
 struct ScheduleEdit<'e> {
-    /// `None` for a one-shot.
+    /// The timetable before the edit. Like `new`, it is `None` for a one-shot task.
     old: Option<Timetable>,
     new: Option<Timetable>,
     first_ms: u64,
     state: &'e TaskState,
-    /// Those of the state, after the due times that have passed during a pause.
+    /// The task's next due time, after skipping those that passed during a pause. `moved_from_ms` is adjusted likewise.
     next_ms: Option<u64>,
     moved_from_ms: u64,
     choice: Option<OpenRuns>,
@@ -165,7 +167,8 @@ struct ScheduleEdit<'e> {
 }
 
 impl ScheduleEdit<'_> {
-    /// Whether the edit leaves a due time alone: the new schedule has it, or it was a client's choice and not the old schedule's.
+    /// Whether a run at `due_ms` survives the edit: the new schedule contains that time, or a client rather than the
+    /// old schedule chose it.
     fn leaves(&self, due_ms: u64) -> bool {
         let has = |table: &Timetable| table.has(due_ms);
         due_ms == self.first_ms
@@ -178,7 +181,7 @@ impl ScheduleEdit<'_> {
     fn keeps(&self, live: &LiveFire) -> bool {
         let may_be_in_flight = self.has_jobs && live.at_ms() <= self.now_ms && !self.state.must_stay(live);
         match self.choice {
-            // The only attempt of a claimed fire cannot be taken back.
+            // Always keep calls to `on_result`, and claimed at-most-once attempts, which cannot be taken back.
             _ if live.fire.trigger == Trigger::Result || live.is_claimed() => true,
             Some(choice) => choice == OpenRuns::Keep,
             None => {
@@ -191,7 +194,8 @@ impl ScheduleEdit<'_> {
         }
     }
 
-    /// What becomes of the next due time, and the one after the edit. `None` if all of the new schedule's are spent.
+    /// Returns how to treat the old next due time, and the next due time after the edit. `None` if the new schedule has
+    /// no unused due time left.
     fn next_due(&self, begun: u64) -> Option<(NextDue, u64)> {
         let unspent = |due_ms| self.new.as_ref().map_or(due_ms, |new| unspent(new, self.state, due_ms));
         let Some(next_ms) = self.next_ms else {
@@ -260,7 +264,7 @@ impl ScheduleEdit<'_> {
     }
 
     fn note_twice(&self, due_ms: u64, opened_ms: Option<u64>) -> Option<String> {
-        // Newer outcomes may have displaced that of the last due time.
+        // Also get the last due time from the old schedule, because newer outcomes may have evicted its outcome.
         let passed_ms = self
             .old
             .as_ref()
@@ -301,7 +305,7 @@ impl ScheduleEdit<'_> {
             self.date(next_ms),
             self.now_ms.max(next_ms.saturating_sub(25 * HOUR_MS)),
         );
-        // One look for each hour finds every date, however frequent the new schedule is.
+        // Sampling one due time per hour finds every date that has a run, however frequent the new schedule is.
         let near = (0..50).filter_map(|hour| {
             self.new
                 .as_ref()?

@@ -1,4 +1,4 @@
-//! What a decision depends on besides the task: its calendar, and the state in which a new task begins.
+//! Adds a task's calendar, and the initial state of a new task, to the leader's decisions.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::op::tracking::TrackingOp;
 use crate::task::{Definition, Outset, TaskState};
 
 impl<V: View> Decider<'_, V> {
-    /// The operation that must come first, if the write depends on a next due time that is behind the task's calendar.
+    /// If the write depends on a next due time that predates a calendar change, returns the operation that must update
+    /// that time first.
     pub(super) fn catch_up(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_independent = matches!(
             self.request.intent,
@@ -48,7 +49,7 @@ impl<V: View> Decider<'_, V> {
         )
     }
 
-    /// The definition with its calendar attached. Only a task that names a deleted calendar already may go on using it.
+    /// The definition with its calendar attached. A deleted calendar is accepted only for a task that already uses it.
     pub(super) fn with_calendar<'d>(
         &self,
         definition: &'d Definition,
@@ -81,7 +82,8 @@ impl<V: View> Decider<'_, V> {
         }
     }
 
-    /// The creation time of a new task. Checks its outset.
+    /// The creation time of a new task: that of the request, or an earlier one from `progress`. Fails if `paused.until`
+    /// is in the past.
     pub(super) fn created_ms(&self) -> Result<u64, Rejection> {
         let Some(outset) = self.outset() else {
             return Ok(self.received_ms);
@@ -92,7 +94,8 @@ impl<V: View> Decider<'_, V> {
         Ok(outset.created_ms.unwrap_or(u64::MAX).min(self.received_ms))
     }
 
-    /// A `PUT` does not pause a task that exists, and must not seem to.
+    /// Rejects an initial state such as `paused` in a `PUT` on an existing, unpaused task. Ignoring it would let the
+    /// client believe that the task was paused.
     pub(super) fn check_outset(&self, state: &TaskState) -> Result<(), Rejection> {
         if self.outset().is_some() && state.pause.is_none() {
             let message = "`paused` applies only to a new task, and this one exists: call POST /v1/tasks/{id}/pause";

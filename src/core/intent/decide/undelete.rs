@@ -87,7 +87,8 @@ impl<V: View> Decider<'_, V> {
     }
 }
 
-/// Stands in for an expired tombstone. The task counts as deleted just now, so that every run since the export is in doubt.
+/// Builds a substitute for a tombstone that has expired. The task is treated as deleted just now, so that every run
+/// since the export is in doubt.
 fn assumed_tombstone(
     task: &Task,
     timetable: Option<&Timetable>,
@@ -96,7 +97,7 @@ fn assumed_tombstone(
     now_ms: u64,
 ) -> TaskState {
     let due_ms = checked.exported_due_ms.or(match task.definition.schedule {
-        // The only run had begun before the export.
+        // A one-shot task without an exported due time had begun its only run before the export.
         Schedule::Once { at_ms } => Some(at_ms.min(now_ms)),
         Schedule::After { after_ms } => Some(task.created_ms.saturating_add(after_ms).min(now_ms)),
         _ => None,
@@ -109,10 +110,11 @@ fn assumed_tombstone(
     state
 }
 
-/// Moves a copy of the tombstone from the delete to the present.
+/// Computes the state with which an undeleted task continues, by advancing a copy of its tombstone from the delete to
+/// the present.
 struct Planner<'t> {
     state: TaskState,
-    /// `None` for a one-shot.
+    /// The task's timetable. `None` for a one-shot task.
     timetable: Option<&'t Timetable>,
     outcomes: Vec<Outcome>,
     now_ms: u64,
@@ -142,7 +144,8 @@ impl Planner<'_> {
             }
         }
         if self.state.lifecycle.cleared().is_none() {
-            // Only the export knows of a pause. The pause must begin before the next due time, or that run would not be skipped.
+            // The tombstone has no saved pause, so use the export's. The pause must begin before the next due time, or
+            // that run would not be skipped.
             let at_ms = self
                 .state
                 .next_due_ms
@@ -165,20 +168,21 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether a request of this cancelled run may have left before the delete.
+    /// Whether this run, which the delete cancelled, may have been sent before the delete.
     fn may_have_run(&self, run: &Outcome) -> bool {
         let stopped_ms = self.state.pause.as_ref().map_or(run.at_ms, |pause| pause.at_ms);
         let sendable_to_ms = match self.state.lifecycle.fired(self.state.revision) {
             Some(Fired::No) => 0,
             Some(Fired::Yes) => stopped_ms,
-            // The clock of an earlier leader may have been ahead.
+            // Allow for clock skew: an earlier leader's clock may have been ahead.
             Some(Fired::Maybe) | None => stopped_ms.saturating_add(CLOCK_OFFSET_MS_MAX),
         };
         run.attempts > 0 || self.state.start_ms(run.fire) <= sendable_to_ms
     }
 
     fn put_in_doubt(&mut self, run: Outcome, count: u64) {
-        // A failure without attempts only counts runs, and cannot be retried.
+        // Give a single run at least one attempt. A failure with none is treated as a mere count of runs, and cannot be
+        // retried.
         let attempts = if count == 1 { run.attempts.max(1) } else { 0 };
         let failed = failure(&self.state, run.fire, attempts, (self.now_ms, Reason::Restored));
         self.outcomes.push(Outcome {
@@ -190,7 +194,8 @@ impl Planner<'_> {
 
     /// Puts the next run in doubt, together with any further due times up to the delete.
     fn pass_in_doubt(&mut self, next: Outcome) {
-        // A run with attempts is the only one: the schedule is over, or the run was in flight.
+        // If the run had attempts, no later due time is in doubt: either the schedule was over, or this run was in
+        // flight.
         let until_ms = if next.attempts == 0 { next.at_ms } else { 0 };
         let (further, latest_ms) = self.dues_after(next.fire.due_ms, until_ms);
         self.put_in_doubt(next, further + 1);
@@ -211,7 +216,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Applies `misfire` to the due times that passed while the task was deleted. The dispatcher would take them for overlaps.
+    /// Applies the `misfire` policy to the due times that passed while the task was deleted. The dispatcher would
+    /// otherwise treat them as overlaps.
     fn pass_missed(&mut self, policy: MisfirePolicy) {
         let Some(due_ms) = self.state.next_due_ms.filter(|_| self.timetable.is_some()) else {
             return;
@@ -237,7 +243,8 @@ impl Planner<'_> {
         self.advance(count, self.following(latest_ms - u64::from(!skips_latest)));
     }
 
-    /// The number of due times after the next one whose run could start by `until_ms`, and the latest due time of all these.
+    /// Counts the due times after `next_ms` whose runs could start by `until_ms`. Returns the count and the latest due
+    /// time reached.
     fn dues_after(&self, next_ms: u64, until_ms: u64) -> (u64, u64) {
         // A run that was brought forward stands for the due time that it replaces.
         let from_ms = next_ms.max(self.state.moved_from_ms);

@@ -1,4 +1,5 @@
-//! The newest feature that a definition uses (`release.rs`). The patterns name every field; those of release 0.1.0 are ignored.
+//! Finds the newest feature (`release.rs`) that a definition uses. The patterns list every field so that a new one
+//! cannot be overlooked; fields from release 0.1.0 are ignored.
 
 use crate::release::Feature;
 use crate::task::callback::Callback;
@@ -84,7 +85,7 @@ impl Callback {
             on_result: _,
             sign_with: _,
         } = self;
-        // Release 0.1.0 takes `***` in a URL for the value.
+        // Release 0.1.0 would treat `***` in a URL as the literal value rather than as the stored secret.
         let has_marks = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
         let handling = handling.as_deref().map_or(Feature::Base, Handling::feature);
         handling.max(Feature::SecretMarks.used_if(has_marks))
