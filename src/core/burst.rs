@@ -154,11 +154,11 @@ fn in_words(burst: &Burst, is_one_second: bool, capacity: &Capacity, language: L
     };
     let run_ns = capacity.run_ns().map_or(0, |(ns, _)| ns);
     let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
-    let told = language
+    let sentence = language
         .t("{} At {} ({}), they end at {}.")
         .with(due)
         .with(rate(run_ns));
-    told.with(limit).with(second(end_ms.saturating_add(500))).into()
+    sentence.with(limit).with(second(end_ms.saturating_add(500))).into()
 }
 
 /// Formats the rate of one run per `run_ns`, such as `90/m`. Uses the shortest time unit that has at least ten runs, or

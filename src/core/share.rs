@@ -1,7 +1,7 @@
 //! Divides a fixed capacity fairly among namespaces.
 //!
 //! With fixed shares, a few namespaces could take everything. Here a share shrinks as the capacity runs out, so some
-//! always stays free for others.
+//! stays free for others.
 
 use std::collections::BTreeMap;
 

@@ -112,7 +112,7 @@ pub(super) enum Wanted {
 pub(super) struct Shapes(Vec<(Shape, Role)>);
 
 /// A shape that overlaps the unit being searched: the shape's index, and a bit mask of the sub-units that it touches.
-type Taking = (usize, Bits);
+type ActiveShape = (usize, Bits);
 
 impl Shapes {
     pub(super) fn add_span(&mut self, role: Role, from: i64, end: i64) {
@@ -160,12 +160,19 @@ impl Shapes {
     /// Finds the due seconds. `None` if nothing is due, or if the budget of search steps is used up.
     pub(super) fn find(&self, wanted: Wanted) -> Option<Found> {
         let mut stack = (0..self.0.len()).map(|place| (place, 0)).collect();
-        self.look(&mut stack, 0, 0, 0, wanted)
+        self.search(&mut stack, 0, 0, 0, wanted)
     }
 
     /// Recursively searches the units of `level`, counted from `start`. `stack[bottom..]` has the shapes that overlap
     /// them.
-    fn look(&self, stack: &mut Vec<Taking>, bottom: usize, level: usize, start: i64, wanted: Wanted) -> Option<Found> {
+    fn search(
+        &self,
+        stack: &mut Vec<ActiveShape>,
+        bottom: usize,
+        level: usize,
+        start: i64,
+        wanted: Wanted,
+    ) -> Option<Found> {
         let top = stack.len();
         let taking = (top - bottom) as u64;
         steps::spend(taking)?;
@@ -196,7 +203,7 @@ impl Shapes {
                     alike &= !touched;
                 }
             }
-            if let Some(each) = self.look(stack, top, level + 1, start + unit * LENGTH[level], wanted) {
+            if let Some(each) = self.search(stack, top, level + 1, start + unit * LENGTH[level], wanted) {
                 let more = Found::of(alike, LENGTH[level], each)?;
                 found = Some(found.map_or(more, |found| found.and(more)));
             }

@@ -12,7 +12,7 @@ use xcron_types::limits::{
 };
 
 /// The unit in which a namespace's fair share of a table's bytes is computed.
-const PLACE_BYTES: usize = 1 << 10;
+const SHARE_UNIT_BYTES: usize = 1 << 10;
 
 /// Why an edit of a channel, a rule or a calendar cannot be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,9 +85,9 @@ impl Usage {
     }
 
     fn is_within_share(&self) -> bool {
-        let [own, all] = self.bytes.map(|bytes| bytes / PLACE_BYTES);
+        let [own, all] = self.bytes.map(|bytes| bytes / SHARE_UNIT_BYTES);
         (!self.is_new || has_room(self.count[0] - 1, self.count[1] - 1, ALERTING_ENTRIES_MAX))
-            && (!self.has_grown || has_room(own, all, ALERTING_BYTES_MAX / PLACE_BYTES))
+            && (!self.has_grown || has_room(own, all, ALERTING_BYTES_MAX / SHARE_UNIT_BYTES))
     }
 }
 

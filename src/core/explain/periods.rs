@@ -9,7 +9,7 @@ use xcron_schedule::period::Unit;
 use xcron_schedule::{Day, Timetable};
 use xcron_types::language::Language;
 
-const WAITS_TOLD: usize = 3;
+const WAITS_SHOWN: usize = 3;
 /// Maximum number of days to search for due times that open a period. More than a year, because `period.first` may be a
 /// year ahead.
 const DAYS_SEARCHED: usize = 2 * 366;
@@ -26,7 +26,7 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
         let scheduled_ms = timetable
             .previous(due_ms.max(state.moved_from_ms) + 1)
             .unwrap_or(due_ms);
-        let own = dates.own(scheduled_ms);
+        let own = dates.period_at(scheduled_ms);
         let opens = (unreached..=own).any(|index| ledger.mark(index) == Mark::Unopened);
         unreached = unreached.max(own + 1);
         // All due times of one day belong to the same period.
@@ -40,30 +40,30 @@ pub(super) fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<S
     let Some(rule) = &view.task.definition.period else {
         return Vec::new();
     };
-    let mut told = vec![match rule.unit {
+    let mut sentences = vec![match rule.unit {
         Unit::Day => language.t("It runs once for each day."),
         Unit::BusinessDay => language.t("It runs once for each business day."),
         Unit::Week => language.t("It runs once for each week."),
         Unit::Month => language.t("It runs once for each month."),
     }];
-    told.extend(view.state.ledger.iter().map(|ledger| {
+    sentences.extend(view.state.ledger.iter().map(|ledger| {
         language
             .t("The first period is {}.")
             .with(ledger.unit.label(ledger.first))
     }));
     if !rule.needs.is_empty() {
-        told.push(
+        sentences.push(
             language
                 .t("A period starts once these tasks have closed its dates: {}.")
                 .with(rule.needs.join(", ")),
         );
     }
-    let waiting = waits(&view.state, now_ms).take(WAITS_TOLD);
-    told.extend(waiting.map(|(label, wait)| {
+    let waiting = waits(&view.state, now_ms).take(WAITS_SHOWN);
+    sentences.extend(waiting.map(|(label, wait)| {
         language
             .t("Period {} is waiting for {}.")
             .with(label)
             .with(wait.phrase(language))
     }));
-    told.into_iter().map(String::from).collect()
+    sentences.into_iter().map(String::from).collect()
 }

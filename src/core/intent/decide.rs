@@ -371,7 +371,7 @@ impl<V: View> Decider<'_, V> {
         let search = if is_stored { first_due } else { first_due_of_new };
         // The gaps between runs change over time, so an import must not check its accepted jitter against them again.
         let mut bounds = std::borrow::Cow::Borrowed(&definition.bounds);
-        if self.outset().is_some_and(|outset| outset.created_ms.is_some()) {
+        if self.initial_state().is_some_and(|outset| outset.created_ms.is_some()) {
             bounds.to_mut().jitter_ms = 0;
         }
         Ok(search(timetable.as_ref(), &bounds, after_ms).map_err(Rejection::BadSchedule)?)

@@ -91,7 +91,7 @@ impl<V: View> Batch<'_, V> {
         };
         let raised = self.raise(key, outcome, None, find)?;
         if let Some(state) = self.state_mut(key) {
-            remember(key, state, outcome, &rules, &raised);
+            update_alert_marks(key, state, outcome, &rules, &raised);
         }
         Ok(())
     }
@@ -107,10 +107,10 @@ impl<V: View> Batch<'_, V> {
         let find = |rule: &GroupRule, state: &TaskState, _| {
             // A later success may have cleared the record of which rules alerted, so also notify rules that report
             // every failure.
-            let tells_each =
+            let reports_every_failure =
                 rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
-            let was_told = tells_each || state.alerted.by(rule.id).is_some();
-            Vec::from_iter(was_told.then_some(Finding::at_once(EventKind::Recovered)))
+            let was_notified = reports_every_failure || state.alerted.by(rule.id).is_some();
+            Vec::from_iter(was_notified.then_some(Finding::at_once(EventKind::Recovered)))
         };
         let text = "This run has succeeded after all. Do not repeat it.";
         self.raise(
@@ -367,7 +367,13 @@ fn open_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
 }
 
 /// Updates the task's record of which rules have alerted, after `outcome` has raised the events in `raised`.
-fn remember(key: TaskKey, state: &mut TaskState, outcome: &Outcome, rules: &RuleSet, raised: &[(RuleId, EventKind)]) {
+fn update_alert_marks(
+    key: TaskKey,
+    state: &mut TaskState,
+    outcome: &Outcome,
+    rules: &RuleSet,
+    raised: &[(RuleId, EventKind)],
+) {
     let is_success = outcome.verdict == Verdict::Delivered;
     let counts_time = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
     let is_timed = !is_success && state.is_recurring() && rules.rules.iter().any(counts_time);

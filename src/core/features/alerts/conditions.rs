@@ -64,7 +64,7 @@ pub fn at_outcome(
     let marks = reported.unwrap_or_default();
     // Report late or slow runs that no periodic check saw, because they ended between two checks or while no node could
     // check.
-    let overdue = timings(state, outcome, created_ms).filter(|timing| is_news(when, marks, *timing));
+    let overdue = timings(state, outcome, created_ms).filter(|timing| is_unreported_breach(when, marks, *timing));
     let mut found: Vec<Finding> = overdue.map(|(overdue, ms)| Finding::lasting(overdue, ms)).collect();
     let is_other_overdue = || (marks.iter().filter_map(|mark| mark.fire())).any(|fire| is_open(state, fire));
     let kind = match outcome.verdict {
@@ -128,7 +128,8 @@ pub fn overdue(
         is_over.then(|| (Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms)))
     });
     let all = late.chain(running).chain(silent);
-    all.filter(|timing| is_news(when, reported, *timing)).collect()
+    all.filter(|timing| is_unreported_breach(when, reported, *timing))
+        .collect()
 }
 
 /// The time of the task's last success. If that is no longer in the state, the earliest time since which the task is
@@ -145,7 +146,7 @@ pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
     state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
 }
 
-fn is_news(when: &Conditions, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
+fn is_unreported_breach(when: &Conditions, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
     let limit_ms = match overdue {
         Lasting::Late(_) => when.late_ms,
         Lasting::Running(_) => when.running_longer_than_ms,

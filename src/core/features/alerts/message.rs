@@ -226,7 +226,7 @@ impl EventDigest {
             self.samples.push(event);
             self.samples.sort_by_key(|sample| !sample.is_prominent);
             if self.samples.len() > ALERT_SAMPLES_MAX {
-                self.samples.remove(least_telling(&self.samples));
+                self.samples.remove(sample_to_drop(&self.samples));
             }
         }
         for (kind, count) in later.totals {
@@ -249,7 +249,7 @@ impl EventDigest {
 /// The first choice is a sample followed by another of the same task and kind, so that a task's latest event stays.
 /// Otherwise the newest sample of the most frequent kind is dropped, so that failures do not crowd out a recovery.
 /// Samples with `is_prominent` are dropped last.
-fn least_telling(samples: &[AlertEvent]) -> usize {
+fn sample_to_drop(samples: &[AlertEvent]) -> usize {
     let is_repeated = |index: &usize| {
         let (event, later) = (&samples[*index], &samples[index + 1..]);
         later

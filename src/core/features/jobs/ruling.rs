@@ -30,7 +30,7 @@ pub fn decide_claimed<E>(
     kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<ReportDecision, E> {
     let (state, has_succeeded, at_ms) = (&view.state, report.has_succeeded, report.at_ms);
-    let ticket = placed(view, ticket, sender);
+    let ticket = adjust_ticket(view, ticket, sender);
     let ruling = ruling(state, &ticket, sender, has_succeeded, at_ms);
     let mut job = match ruling {
         Ruling::Refused | Ruling::Adopted => None,
@@ -44,11 +44,11 @@ pub fn decide_claimed<E>(
         ending.retry_ms = None;
     }
     let plain = response(Some(state), &ticket, report);
-    let fence = own(state, &ticket, sender)
+    let fence = claimed_execution(state, &ticket, sender)
         .and_then(|(_, own)| own.claim)
         .map(|(_, fence)| fence);
     let stop = ClaimResponse::new(ReportResponse { cancel: true, ..plain }, None);
-    let (is_news, response) = match ruling {
+    let (changes_state, response) = match ruling {
         Ruling::Claim | Ruling::Adopted => (true, None),
         Ruling::Refused => (false, Some(stop)),
         Ruling::Current => (false, Some(ClaimResponse::new(plain, fence))),
@@ -72,7 +72,7 @@ pub fn decide_claimed<E>(
         }
     };
     let expire_ms = at_ms.saturating_add(retention_ms(view.task.definition.retention_ms, true, defaults));
-    let op = (is_news || job.is_some()).then_some(RuledReport {
+    let op = (changes_state || job.is_some()).then_some(RuledReport {
         ticket,
         sender,
         has_succeeded,
@@ -128,7 +128,7 @@ pub(crate) fn ruling(
         };
         Ruling::Late(Some((place, status)))
     };
-    let own = own(state, ticket, sender);
+    let own = claimed_execution(state, ticket, sender);
     if is_open(standing) {
         let winner = of_fire.find(|(_, known)| known.status == ExecutionStatus::Running);
         return match (sender.claimant, winner) {
@@ -156,7 +156,11 @@ fn is_open(standing: JobStanding) -> bool {
 }
 
 /// The execution of this run that the sender has claimed, with its index in the task's `executions`.
-fn own<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<(usize, &'s Execution)> {
+fn claimed_execution<'s>(
+    state: &'s TaskState,
+    ticket: &JobTicket,
+    sender: ReportSender,
+) -> Option<(usize, &'s Execution)> {
     let claimant = Some(sender.claimant?);
     state
         .tracking
@@ -217,7 +221,7 @@ fn can_adopt(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bo
 
 /// Adjusts a ticket to the task's current state, so that a report URL from before a restore or a rerun still finds its
 /// job.
-fn placed(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: ReportSender) -> JobTicket {
+fn adjust_ticket(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: ReportSender) -> JobTicket {
     if sender.is_from_before_restore && ticket.revision > state.revision {
         ticket.revision = state.revision;
         ticket.edits = state.revision - state.tracking.id_revision(state.revision);
@@ -239,7 +243,7 @@ fn placed(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: Re
         );
     }
     // A worker that has claimed the rerun of its own job may still report to the earlier attempt's URL.
-    let won = own(state, &ticket, sender).filter(|(_, own)| own.status == ExecutionStatus::Running);
+    let won = claimed_execution(state, &ticket, sender).filter(|(_, own)| own.status == ExecutionStatus::Running);
     if let Some(live) = won.and_then(|(_, own)| state.live.iter().find(|live| live.fire == own.fire))
         && !is_open(JobStanding::of(state, &ticket))
     {

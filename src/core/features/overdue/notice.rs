@@ -46,12 +46,12 @@ impl Assessment<'_> {
             return;
         }
         for rule in rules {
-            let was_told = |item: &&Owed| {
+            let was_notified = |item: &&Owed| {
                 (old.rules.contains(&rule.id) && is_known(item))
                     || self.failure_alerted_ms(rule, item).is_some()
                     || (self.state.is_timer_redrive(item.fire) && self.state.alerted.by(rule.id).is_some())
             };
-            let (mut reminded, new): (Vec<&Owed>, Vec<&Owed>) = overdue.iter().copied().partition(was_told);
+            let (mut reminded, new): (Vec<&Owed>, Vec<&Owed>) = overdue.iter().copied().partition(was_notified);
             reminded.retain(|item| has_reminder && is_period(item));
             for event in [
                 self.event(EventKind::Overdue, &new),

@@ -18,7 +18,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     };
     let (before, mut closed) = (ledger.clone(), Vec::new());
     for place in first..state.outcomes.len() {
-        closed.extend(take_in(&mut ledger, state, state.outcomes[place]));
+        closed.extend(record_outcome(&mut ledger, state, state.outcomes[place]));
     }
     let has_late_success = state
         .tracking
@@ -57,7 +57,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
             })
     };
     cancel(state, is_wanted, None, (at_ms, Reason::Cancelled), tally);
-    ledger.doubt = doubt(&ledger, state, at_ms);
+    ledger.doubt = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next(&mut ledger, state, at_ms);
         state.failed = ledger.failures();
@@ -73,7 +73,7 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
     closed
 }
 
-fn take_in(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
+fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let (run, at_ms) = (outcome.fire.trigger.period(), outcome.at_ms);
     // Cancelling one run of a backfill also cancels the backfill's waiting periods.
     let ends_backfill = outcome.reason == Reason::Cancelled && run.is_some_and(|run| run.by == StartedBy::Backfill);
@@ -148,7 +148,7 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
 ///
 /// The job may still be working, so other periods must wait until that deadline. Retrying the period gives it a new
 /// fire, which ends the wait.
-fn doubt(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
+fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
     let mut silent = state
         .tracking
         .executions
@@ -165,13 +165,13 @@ fn doubt(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u
 fn start_next(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
     let is_paused = state.pause.is_some();
     let is_held = |run: PeriodRun| is_paused && run.by == StartedBy::Schedule;
-    let has_turn = |live: &LiveFire| {
+    let is_about_to_start = |live: &LiveFire| {
         matches!(live.phase, Phase::Queued { .. })
             && live.at_ms() <= at_ms
             && live.fire.trigger.period().is_some_and(|run| !is_held(run))
     };
     if state.live.len() >= REPLAYS_MAX
-        || state.live.iter().any(has_turn)
+        || state.live.iter().any(is_about_to_start)
         || state.at_work().next().is_some()
         || ledger.doubt.is_some()
     {

@@ -44,7 +44,7 @@ impl<V: View> Batch<'_, V> {
                     Vec::new()
                 };
                 if let Some(tick) = tick {
-                    pass(
+                    consume_due_times(
                         state,
                         *tick,
                         !opened.entries.is_empty() || !packed.is_empty(),
@@ -70,7 +70,7 @@ impl<V: View> Batch<'_, V> {
             }
             Change::Parents(all) => overdue.extend(
                 all.iter()
-                    .filter_map(|(index, parents)| learn(ledger.entries.get_mut(index)?, parents)),
+                    .filter_map(|(index, parents)| update_parent_status(ledger.entries.get_mut(index)?, parents)),
             ),
         }
         ledger.version = ledger.version.wrapping_add(1);
@@ -185,7 +185,13 @@ fn has_tick(state: &TaskState, change: &Change) -> bool {
     state.pause.is_none() && advance.map_or_else(is_live, |_| state.next_due_ms == Some(due_ms))
 }
 
-fn pass(state: &mut TaskState, Tick { due_ms, advance }: Tick, has_opened: bool, at_ms: u64, tally: &mut Tally) {
+fn consume_due_times(
+    state: &mut TaskState,
+    Tick { due_ms, advance }: Tick,
+    has_opened: bool,
+    at_ms: u64,
+    tally: &mut Tally,
+) {
     let dues_past = state.dues_past + advance.map_or(0, |(count, _)| count);
     if let Some((_, next_due_ms)) = advance {
         state.next_due_ms = next_due_ms;
@@ -209,7 +215,7 @@ fn open(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms
     (ledger.next, ledger.end_ms) = opened.reached.unwrap_or((ledger.next, ledger.end_ms));
     if let Some(oldest) = opened.missed.first() {
         ledger.missed_ms = at_ms;
-        tell(
+        record_failure(
             state,
             unsent(ledger.first_round(*oldest), Reason::Missed, at_ms),
             opened.missed.len(),
@@ -230,11 +236,11 @@ fn apply_review(
         ledger.insert(entry.clone());
     }
     if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
-        tell(state, oldest, review.in_doubt.len(), tally);
+        record_failure(state, oldest, review.in_doubt.len(), tally);
     }
     // Each late workday gets its own alert, because the alert names the period that already covered that day.
     for missed in review.late_workdays.iter().filter_map(Entry::failure) {
-        tell(state, missed, 1, tally);
+        record_failure(state, missed, 1, tally);
     }
     open(ledger, state, &review.opened, at_ms, tally);
     let upkeep = ledger.upkeep.get_or_insert_default();
@@ -250,7 +256,7 @@ fn apply_review(
 }
 
 /// Records a single outcome for `count` failed periods starting with `oldest`, so that they raise only one alert.
-fn tell(state: &mut TaskState, oldest: Outcome, count: usize, tally: &mut Tally) {
+fn record_failure(state: &mut TaskState, oldest: Outcome, count: usize, tally: &mut Tally) {
     conclude(
         state,
         Outcome {
@@ -275,7 +281,7 @@ fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, ta
         entry.stage = Stage::Failed(unsent(entry.run, Reason::Restored, at_ms));
     }
     if let Some(oldest) = ledger.entries.values().find_map(Entry::failure) {
-        tell(state, oldest, ledger.entries.len(), tally);
+        record_failure(state, oldest, ledger.entries.len(), tally);
     }
 }
 
@@ -309,7 +315,7 @@ pub(super) fn new_round(parts: [u64; 3]) -> u32 {
 }
 
 /// Stores the status of a waiting period's parents. Returns the text of an alert if the wait has just become overdue.
-fn learn(entry: &mut Entry, parents: &Parents) -> Option<String> {
+fn update_parent_status(entry: &mut Entry, parents: &Parents) -> Option<String> {
     let was_overdue = matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. }));
     entry.stage = Stage::Waiting(parents.clone());
     let (

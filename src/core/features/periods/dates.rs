@@ -100,18 +100,18 @@ impl<'t> Dates<'t> {
     }
 
     /// The index of the period that the run due at `due_ms` processes, taking `period.offset` into account.
-    pub(crate) fn own(&self, due_ms: u64) -> u32 {
-        self.own_as_of(due_ms, u64::MAX)
+    pub(crate) fn period_at(&self, due_ms: u64) -> u32 {
+        self.period_at_as_of(due_ms, u64::MAX)
     }
 
     /// The periods that runs due from `first_ms` to `last_ms` may have processed, under either the current calendar or
     /// the version in force at the time.
     pub(super) fn reached_by(&self, (first_ms, last_ms): (u64, u64)) -> std::ops::RangeInclusive<u32> {
-        self.own(first_ms).min(self.own_as_of(first_ms, first_ms))
-            ..=self.own(last_ms).max(self.own_as_of(last_ms, last_ms))
+        self.period_at(first_ms).min(self.period_at_as_of(first_ms, first_ms))
+            ..=self.period_at(last_ms).max(self.period_at_as_of(last_ms, last_ms))
     }
 
-    fn own_as_of(&self, due_ms: u64, at_ms: u64) -> u32 {
+    fn period_at_as_of(&self, due_ms: u64, at_ms: u64) -> u32 {
         let unmoved = self
             .timetable
             .as_ref()
@@ -126,7 +126,7 @@ impl<'t> Dates<'t> {
 
     /// The index of the period that the first due time after `at_ms` processes.
     pub(crate) fn first_after(&self, at_ms: u64) -> u32 {
-        self.own(
+        self.period_at(
             self.timetable
                 .as_ref()
                 .and_then(|table| table.next_after(at_ms))
@@ -155,7 +155,7 @@ impl<'t> Dates<'t> {
     /// The periods whose due times have passed without opening them, as during a pause.
     pub(crate) fn passed(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
         let due_ms = self.last_owed(ledger, now_ms).filter(|_| state.next_due_ms.is_some());
-        ledger.next..due_ms.map_or(0, |due_ms| self.own(due_ms) + 1)
+        ledger.next..due_ms.map_or(0, |due_ms| self.period_at(due_ms) + 1)
     }
 
     /// The due time that would normally open period `index`. `None` if a bounded search of the schedule finds none.
@@ -165,7 +165,7 @@ impl<'t> Dates<'t> {
         let next_day = |due_ms: &u64| table.next_after(self.start_ms(Day(self.clock.day(*due_ms).0 + 1)) - 1);
         std::iter::successors(table.next_after(from_ms.saturating_sub(1)), next_day)
             .take(DUES_SEARCHED)
-            .find(|due_ms| self.own(*due_ms) >= index)
+            .find(|due_ms| self.period_at(*due_ms) >= index)
     }
 
     pub fn start_ms(&self, day: Day) -> u64 {
@@ -176,7 +176,7 @@ impl<'t> Dates<'t> {
         self.start_ms(self.rule.unit.first_day(index + 1))
     }
 
-    pub(super) fn unasked(&self) -> Stage {
+    pub(super) fn initial_stage(&self) -> Stage {
         Stage::Waiting(if self.rule.needs.is_empty() {
             Parents::Met
         } else {
@@ -205,7 +205,7 @@ impl<'t> Dates<'t> {
             due_ms,
             not_before_ms: if self.rule.lag == 0 { 0 } else { end_ms },
             note: String::new(),
-            stage: self.unasked(),
+            stage: self.initial_stage(),
         }
     }
 
@@ -224,7 +224,7 @@ impl<'t> Dates<'t> {
             ..Opened::default()
         };
         let Some(due_ms) = due_ms else { return opened };
-        let reached = (ledger.next..=self.own(due_ms))
+        let reached = (ledger.next..=self.period_at(due_ms))
             .filter(|index| self.owes(ledger, *index) || ledger.mark(*index) != Mark::Unopened);
         let (is_new, mut end_ms) = (|index: &u32| ledger.mark(*index) == Mark::Unopened, ledger.end_ms);
         let room = most.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
@@ -257,7 +257,7 @@ pub(crate) fn entry_of(task: &Task, state: &TaskState, fire: FireKey) -> Option<
         .filter(|entry| entry.span_ms.1 != 0);
     stored.cloned().or_else(|| {
         let dates = Dates::of(task)?;
-        let index = run.map_or_else(|| dates.own(fire.due_ms), |run| run.index);
+        let index = run.map_or_else(|| dates.period_at(fire.due_ms), |run| run.index);
         Some(dates.entry(
             ledger.unwrap_or(&PeriodLedger::new(dates.rule.unit, index)),
             index,

@@ -4,7 +4,7 @@ use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
-use crate::features::periods::review::{of_continuation, whole};
+use crate::features::periods::review::{full_review, of_continuation};
 use crate::op::period::{Change, PeriodOp, Review, Tick};
 use crate::op::{Op, Stamp};
 use crate::spent::unspent;
@@ -50,7 +50,7 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
         } else {
             Change::Review(first)
         }
-    } else if let Some(review) = whole(&dates, ledger, state, now_ms) {
+    } else if let Some(review) = full_review(&dates, ledger, state, now_ms) {
         Change::Review(review)
     } else {
         let opened = dates.opened(ledger, None, 0);

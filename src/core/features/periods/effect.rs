@@ -40,7 +40,7 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
             Stage::Live(fire) => state.live.iter().any(|live| live.fire == fire && live.attempts == 0),
             Stage::Failed(_) => false,
         });
-        let passed = dates.last_due(now_ms).map(|due_ms| dates.own(due_ms));
+        let passed = dates.last_due(now_ms).map(|due_ms| dates.period_at(due_ms));
         // After an import, periods that have come due are put in doubt instead of being run.
         for entry in waiting.chain(&opened.entries).filter(|_| !ledger.is_imported) {
             let is_backlog = Some(entry.run.index) <= passed;
@@ -131,7 +131,7 @@ fn last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger, effect:
             .filter(|table| table.next_after(end_ms).is_none())?
             .previous(end_ms)
     };
-    let last = dates.own(steps::within(SCHEDULE_STEPS_MAX, search)??);
+    let last = dates.period_at(steps::within(SCHEDULE_STEPS_MAX, search)??);
     let next = (last + 1..last + 366).find(|index| dates.exists(*index))?;
     let [last_label, next_label] = [last, next].map(|index| ledger.unit.label(index));
     effect.last = Some(last_label.clone());

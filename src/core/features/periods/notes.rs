@@ -27,14 +27,14 @@ pub(crate) fn named(labels: &[String]) -> String {
     }
 }
 
-fn is_unguarded(task: &Definition) -> bool {
+fn is_template_without_period(task: &Definition) -> bool {
     task.callback.is_template() && task.period.is_none() && task.schedule.is_periodic()
 }
 
 /// Whether the task is recurring, has no `period`, and formats a date from `{{due}}`. Moving a run of such a task
 /// changes the date that it processes.
 pub(crate) fn renders_date(task: &Definition) -> bool {
-    is_unguarded(task) && uses_due_date(&task.callback, |_| true)
+    is_template_without_period(task) && uses_due_date(&task.callback, |_| true)
 }
 
 pub fn clock_of(task: &Definition) -> Option<LocalClock> {
@@ -59,7 +59,7 @@ pub(crate) fn of_definition(task: &Definition, language: Language) -> Option<Str
 }
 
 pub fn of_backfill(task: &Definition) -> Option<String> {
-    if is_unguarded(task) && uses_last_success(&task.callback) {
+    if is_template_without_period(task) && uses_last_success(&task.callback) {
         return Some(format!(
             "A backfill does not move `last_success`, so the window of a scheduled run may include these times too. {ADVICE}"
         ));

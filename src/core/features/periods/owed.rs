@@ -15,7 +15,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     let created_ms = task.map_or(0, |task| task.created_ms);
     // A period from before the task's creation counts as due only from the due time that opens it. Comparing period
     // indexes first saves one schedule search per period in a long catch-up.
-    let at_creation = dates.as_ref().map_or(0, |dates| dates.own(created_ms));
+    let at_creation = dates.as_ref().map_or(0, |dates| dates.period_at(created_ms));
     let scheduled_ms = |index: u32| {
         dates
             .as_ref()

@@ -20,7 +20,7 @@ use xcron_types::periods::RunPeriod;
 /// Maximum number of days ahead of today at which a period may begin if a client is to run it early.
 const EARLY_DAYS_MAX: i64 = 366;
 
-struct Asked<'a> {
+struct RequestContext<'a> {
     ledger: &'a PeriodLedger,
     dates: Dates<'a>,
     state: &'a TaskState,
@@ -38,9 +38,9 @@ pub(crate) fn decide(
     stamp: Stamp,
     unrecorded_to_ms: u64,
 ) -> Result<Option<Op<'static>>, Rejection> {
-    let asked = Asked {
+    let asked = RequestContext {
         unrecorded_to_ms,
-        ..Asked::new(task, state, stamp.at_ms)?
+        ..RequestContext::new(task, state, stamp.at_ms)?
     };
     let ledger = asked.ledger;
     let retrying = asked.retrying(intent, task.id.key());
@@ -107,7 +107,7 @@ pub(crate) fn retry_now(
 
 /// The labels of the periods that a backfill would run.
 pub fn to_backfill(task: &Task, state: &TaskState, span_ms: Range<u64>) -> Result<Vec<String>, Rejection> {
-    let asked = Asked::new(task, state, 0)?;
+    let asked = RequestContext::new(task, state, 0)?;
     Ok(asked
         .backfill(span_ms)
         .map(|index| asked.ledger.unit.label(index))
@@ -118,7 +118,7 @@ pub(super) fn no_period() -> Rejection {
     Rejection::PeriodConflict("the task has no `period`".to_owned())
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestContext<'a> {
     fn new(task: &'a Task, state: &'a TaskState, now_ms: u64) -> Result<Self, Rejection> {
         let (ledger, dates) = state.ledger.as_deref().zip(Dates::of(task)).ok_or_else(no_period)?;
         Ok(Self {
@@ -150,7 +150,7 @@ impl<'a> Asked<'a> {
             Intent::RunPeriod(RunPeriod {
                 period: Some(label), ..
             }) => live.fire.trigger.period().is_some_and(|run| run.label() == *label),
-            Intent::Run | Intent::RunPeriod(_) => !live.is_in_doubt() && self.unnamed().is_empty(),
+            Intent::Run | Intent::RunPeriod(_) => !live.is_in_doubt() && self.runnable_failures().is_empty(),
             _ => false,
         })
     }
@@ -172,7 +172,7 @@ impl<'a> Asked<'a> {
 
     /// The failed and missed periods that a request may run without naming them. Excludes periods in doubt, whose work
     /// may be done already.
-    fn unnamed(&self) -> BTreeSet<u32> {
+    fn runnable_failures(&self) -> BTreeSet<u32> {
         let open = self.ledger.open().filter(|failed| !failed.is_in_doubt());
         open.filter_map(|failed| Some(failed.fire.trigger.period()?.index))
             .chain(self.dates.overlooked(self.ledger))
@@ -180,7 +180,7 @@ impl<'a> Asked<'a> {
     }
 
     fn backfill(&self, span_ms: Range<u64>) -> impl Iterator<Item = u32> {
-        self.unnamed().into_iter().filter(move |index| {
+        self.runnable_failures().into_iter().filter(move |index| {
             (*index < self.ledger.next || self.ledger.mark(*index) == Mark::Missed)
                 && span_ms.contains(&self.dates.start_ms(self.ledger.unit.first_day(*index)))
         })
@@ -214,7 +214,7 @@ impl<'a> Asked<'a> {
     fn run(&self, asked: &RunPeriod) -> Result<Entry, Rejection> {
         let [is_again, is_early, ignores_needs] =
             [asked.again, asked.early, asked.ignore_needs].map(|flag| flag == Some(true));
-        let index = match (&asked.period, self.unnamed().first()) {
+        let index = match (&asked.period, self.runnable_failures().first()) {
             (Some(label), _) => self.parse(label)?,
             (None, Some(oldest)) => *oldest,
             (None, None) => {

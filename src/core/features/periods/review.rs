@@ -36,7 +36,7 @@ pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_
 }
 
 /// Computes all pending changes to an upgraded ledger. Returns `None` if no review is needed.
-pub(super) fn whole(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
+pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
     let (upkeep, late) = (ledger.upkeep.as_ref()?, dates.overlooked(ledger).collect::<Vec<_>>());
     let has_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
     if upkeep.review_ms.is_none() && !has_ended && late.is_empty() {

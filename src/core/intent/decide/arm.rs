@@ -58,7 +58,7 @@ impl<V: View> Decider<'_, V> {
     ) -> Decided<V> {
         if arming.restarts {
             check(condition, state.revision)?;
-            self.check_outset(state)?;
+            self.check_initial_state(state)?;
             return self.restart(definition, arming, state);
         }
         Ok(match self.put(definition, condition, state)? {

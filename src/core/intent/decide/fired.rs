@@ -50,7 +50,7 @@ pub(super) fn fired<V: View>(
     if state.live.iter().any(is_requested) {
         return Ok(Fired::Maybe);
     }
-    let mut past = Past {
+    let mut past = SendHistory {
         state,
         sends,
         now_ms,
@@ -77,7 +77,7 @@ pub(super) fn fired<V: View>(
 }
 
 /// A task's state with the part of its history that was read.
-struct Past<'s> {
+struct SendHistory<'s> {
     state: &'s TaskState,
     sends: Sends,
     now_ms: u64,
@@ -86,7 +86,7 @@ struct Past<'s> {
     attempts: Vec<AttemptRecord>,
 }
 
-impl Past<'_> {
+impl SendHistory<'_> {
     /// The latest due time of the schedule that has come; 0 if none has.
     fn latest_due_ms(&self) -> u64 {
         let ended = self.outcomes.iter().filter(|outcome| has_come(outcome));

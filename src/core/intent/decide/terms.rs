@@ -73,7 +73,7 @@ impl<V: View> Decider<'_, V> {
         Ok(Cow::Owned(definition))
     }
 
-    pub(super) fn outset(&self) -> Option<&Outset> {
+    pub(super) fn initial_state(&self) -> Option<&Outset> {
         match self.request.intent.bare() {
             Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
                 definition.outset.as_deref()
@@ -85,7 +85,7 @@ impl<V: View> Decider<'_, V> {
     /// The creation time of a new task: that of the request, or an earlier one from `progress`. Fails if `paused.until`
     /// is in the past.
     pub(super) fn created_ms(&self) -> Result<u64, Rejection> {
-        let Some(outset) = self.outset() else {
+        let Some(outset) = self.initial_state() else {
             return Ok(self.received_ms);
         };
         if matches!(outset.pause, Some((Some(until_ms), _)) if until_ms <= self.received_ms) {
@@ -96,8 +96,8 @@ impl<V: View> Decider<'_, V> {
 
     /// Rejects an initial state such as `paused` in a `PUT` on an existing, unpaused task. Ignoring it would let the
     /// client believe that the task was paused.
-    pub(super) fn check_outset(&self, state: &TaskState) -> Result<(), Rejection> {
-        if self.outset().is_some() && state.pause.is_none() {
+    pub(super) fn check_initial_state(&self, state: &TaskState) -> Result<(), Rejection> {
+        if self.initial_state().is_some() && state.pause.is_none() {
             let message = "`paused` applies only to a new task, and this one exists: call POST /v1/tasks/{id}/pause";
             return Err(Rejection::Invalid(malformed(message)));
         }
@@ -116,7 +116,7 @@ impl<V: View> Decider<'_, V> {
         };
         let calendar = self.calendar.get().filter(|_| sets_due);
         let outset = self
-            .outset()
+            .initial_state()
             .filter(|_| written.is_new)
             .map(|outset| (outset.clone(), self.received_ms));
         if calendar.is_none() && outset.is_none() {

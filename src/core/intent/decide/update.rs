@@ -31,7 +31,7 @@ impl<V: View> Decider<'_, V> {
         if !is_same {
             check(condition, state.revision)?;
         }
-        self.check_outset(state)?;
+        self.check_initial_state(state)?;
         if is_same {
             return Ok(Decision::Already(written(state.revision)));
         }

@@ -25,15 +25,15 @@ pub struct ServiceReply {
 }
 
 /// The result that a service reports in the body of its reply.
-enum Said {
+enum ReplyKind {
     Accepted,
     /// The service is busy or rate-limited. Retry later, after at least this many milliseconds if given.
-    Later(Option<u64>),
+    RetryLater(Option<u64>),
     Refused,
     /// The message was not posted, but a retry may succeed.
     Failed,
     /// The body is not in this service's reply format.
-    Nothing,
+    Unrecognized,
 }
 
 impl Channel {
@@ -41,23 +41,25 @@ impl Channel {
     /// they can be redacted from the result.
     pub fn judge(&self, reply: &ServiceReply) -> Sent {
         let (status, body) = (reply.status, String::from_utf8_lossy(&reply.body));
-        let told = match self.shown(&body) {
+        let summary = match self.shown(&body) {
             shown if shown.is_empty() => format!("HTTP {status}"),
             shown => format!("HTTP {status}: {shown}"),
         };
         let later = |wait_ms: Option<u64>| NotSent {
             retry_after_ms: reply.retry_after_ms.max(wait_ms),
-            ..NotSent::transient(&told)
+            ..NotSent::transient(&summary)
         };
-        match (status, said(self.kind, body.trim())) {
-            (200..=299, Said::Accepted) => Ok(told),
-            (_, Said::Later(wait_ms)) => Err(later(wait_ms)),
+        match (status, classify_reply(self.kind, body.trim())) {
+            (200..=299, ReplyKind::Accepted) => Ok(summary),
+            (_, ReplyKind::RetryLater(wait_ms)) => Err(later(wait_ms)),
             // The result is unknown: an unrecognised body may come from a compatible chat server that posted the
             // message, or from a login page.
-            (200..=299, Said::Nothing) => Err(NotSent::unconfirmed(format!("not a reply of {}: {told}", self.kind))),
+            (200..=299, ReplyKind::Unrecognized) => {
+                Err(NotSent::unconfirmed(format!("not a reply of {}: {summary}", self.kind)))
+            }
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
-            (200..=299, Said::Failed) | (408 | 425 | 429 | 500.., _) => Err(later(None)),
-            _ => Err(NotSent::permanent(told)),
+            (200..=299, ReplyKind::Failed) | (408 | 425 | 429 | 500.., _) => Err(later(None)),
+            _ => Err(NotSent::permanent(summary)),
         }
     }
 
@@ -95,16 +97,16 @@ impl Channel {
     }
 }
 
-fn said(kind: ChannelKind, body: &str) -> Said {
+fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
     let json: Value = serde_json::from_str(body).unwrap_or_default();
     let code = match kind {
-        ChannelKind::Webhook | ChannelKind::Email => return Said::Accepted,
+        ChannelKind::Webhook | ChannelKind::Email => return ReplyKind::Accepted,
         // Servers that imitate Slack reply with nothing, or with JSON.
         ChannelKind::Slack if body.is_empty() || body == "ok" || json["ok"] == true || json["success"] == true => {
-            return Said::Accepted;
+            return ReplyKind::Accepted;
         }
-        ChannelKind::Slack if json["ok"] == false || json["success"] == false => return Said::Failed,
-        ChannelKind::Slack => return Said::Nothing,
+        ChannelKind::Slack if json["ok"] == false || json["success"] == false => return ReplyKind::Failed,
+        ChannelKind::Slack => return ReplyKind::Unrecognized,
         ChannelKind::Dingtalk | ChannelKind::Wecom => json["errcode"].as_i64(),
         ChannelKind::Feishu => json["code"].as_i64().or(json["StatusCode"].as_i64()),
     };
@@ -114,17 +116,17 @@ fn said(kind: ChannelKind, body: &str) -> Said {
             .is_some_and(|text| text.to_ascii_lowercase().contains("too many"))
     };
     match (kind, code) {
-        (_, None) => Said::Nothing,
-        (_, Some(0)) => Said::Accepted,
+        (_, None) => ReplyKind::Unrecognized,
+        (_, Some(0)) => ReplyKind::Accepted,
         // Code -1 means "system busy".
-        (_, Some(-1)) => Said::Later(None),
+        (_, Some(-1)) => ReplyKind::RetryLater(None),
         // DingTalk blocks a bot for ten minutes after it exceeds the rate limit.
-        (ChannelKind::Dingtalk, Some(130_101 | 410_100 | 660_026)) => Said::Later(Some(10 * MINUTE_MS)),
+        (ChannelKind::Dingtalk, Some(130_101 | 410_100 | 660_026)) => ReplyKind::RetryLater(Some(10 * MINUTE_MS)),
         (ChannelKind::Wecom, Some(45_009 | 45_033)) | (ChannelKind::Feishu, Some(11_232)) => {
-            Said::Later(Some(MINUTE_MS))
+            ReplyKind::RetryLater(Some(MINUTE_MS))
         }
         // Feishu also uses this code for malformed requests, so check the message text too.
-        (ChannelKind::Feishu, Some(9_499)) if says_too_many() => Said::Later(Some(MINUTE_MS)),
-        _ => Said::Refused,
+        (ChannelKind::Feishu, Some(9_499)) if says_too_many() => ReplyKind::RetryLater(Some(MINUTE_MS)),
+        _ => ReplyKind::Refused,
     }
 }
