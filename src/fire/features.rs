@@ -1,4 +1,4 @@
-//! What leaders do for each feature besides firing. `cluster/supervisor.rs` runs their loops.
+//! Background work of group leaders for alerts, calendars, jobs and periods. `cluster/supervisor.rs` runs the loops.
 
 pub mod alerts;
 pub mod calendars;

@@ -1,7 +1,7 @@
-//! The outcomes that wait to be proposed, and when they are: at once, or when a burst leaves time for it.
+//! Buffers run outcomes, and decides whether to write them to the log at once or hold them until a burst eases.
 //!
-//! Pure; `dispatch/outcomes.rs` calls it under a lock. A crash repeats the runs whose outcomes are held, so their number and their age
-//! are bounded (doc/decisions/056-bursts.md).
+//! This module does no I/O; `dispatch/outcomes.rs` calls it under a lock. A crash repeats the runs whose outcomes are
+//! held, so their number and age are bounded (doc/decisions/056-bursts.md).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,25 +11,25 @@ use xcron_types::limits::{ENTRY_OPS_MAX, OUTCOME_HELD_MS_MAX};
 
 /// How often [`Outbox::tick`] is called while outcomes are held.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
-/// With fewer outcomes of a backlog in one tick, the node has time to record them.
+/// If backlogged flows produce fewer outcomes than this in one tick, the node has time to write the held outcomes.
 const BURST_PER_TICK: usize = 100;
-/// Most held outcomes that are being recorded at once. The writes of clients wait behind them.
+/// Maximum number of held outcomes being written at once. Bounded because clients' writes queue behind them.
 const WRITING_MAX: usize = 4 * ENTRY_OPS_MAX;
 const HELD_MAX: Duration = Duration::from_millis(OUTCOME_HELD_MS_MAX);
 
 #[derive(Debug)]
 pub(crate) struct Outbox<T> {
-    /// Those that are proposed at once. A group is listed until its writer has taken them.
+    /// Outcomes to write without delay. A group stays in the map until its writer takes them.
     ready: BTreeMap<GroupId, Vec<T>>,
     held: BTreeMap<GroupId, Held<T>>,
     held_count: usize,
-    /// Held outcomes that were given out, and are not recorded yet.
+    /// Number of held outcomes handed to writers but not yet recorded.
     writing: usize,
-    /// Bounds the sum of these two.
+    /// Upper bound on `held_count + writing`.
     unrecorded_max: usize,
     of_backlog: usize,
     is_calm: bool,
-    /// The next entry goes out even if others are stuck.
+    /// Allows one write per tick beyond `WRITING_MAX`, so that stuck writes do not block the rest.
     has_turn: bool,
     is_watched: bool,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Outbox<T> {
 #[derive(Debug)]
 struct Held<T> {
     outcomes: VecDeque<(Duration, T)>,
-    /// So many of the first are awaited.
+    /// Number of outcomes at the front of the queue that must be written now, because a caller is waiting for them.
     hurried: usize,
 }
 
@@ -75,7 +75,8 @@ impl<T> Outbox<T> {
         self.unrecorded() < self.unrecorded_max
     }
 
-    /// Holds an outcome; there must be room. `true` if nobody calls [`Self::tick`] yet.
+    /// Holds an outcome for a later write. The caller must have checked [`Self::has_room`]. Returns `true` if the
+    /// caller must start the loop that calls [`Self::tick`].
     pub(crate) fn hold(&mut self, group: GroupId, outcome: T, has_backlog: bool, now: Duration) -> bool {
         let held = self.held.entry(group).or_insert_with(|| Held {
             outcomes: VecDeque::new(),
@@ -87,12 +88,12 @@ impl<T> Outbox<T> {
         !std::mem::replace(&mut self.is_watched, true)
     }
 
-    /// The groups with held outcomes, and one of each.
+    /// Returns each group that has held outcomes, with its oldest outcome.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (GroupId, &T)> {
         (self.held.iter()).filter_map(|(group, held)| Some((*group, &held.outcomes.front()?.1)))
     }
 
-    /// Somebody waits for the outcomes that these groups have now.
+    /// Checks whether the burst has eased, and marks the held outcomes of the `awaited` groups as urgent.
     pub(crate) fn tick(&mut self, awaited: impl Iterator<Item = GroupId>) {
         self.is_calm = std::mem::take(&mut self.of_backlog) < BURST_PER_TICK;
         self.has_turn = true;
@@ -103,14 +104,14 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// The held outcomes of one group that are to be recorded now. [`Self::written`] must follow.
+    /// Takes one group's held outcomes that should be written now, if any. Call [`Self::written`] after the write.
     pub(crate) fn next(&mut self, now: Duration) -> Option<Vec<T>> {
         if self.writing >= WRITING_MAX && !self.has_turn {
             return None;
         }
         let rank = |(group, held): (&GroupId, &Held<T>)| Some((held.hurried == 0, held.outcomes.front()?.0, *group));
         let (is_unhurried, since, group) = self.held.iter().filter_map(rank).min()?;
-        // Sending goes on in the last quarter while these are recorded.
+        // Start writing at three quarters full, so that sending can continue meanwhile.
         let is_full = self.held_count > self.unrecorded_max / 4 * 3;
         if is_unhurried && !self.is_calm && !is_full && now < since + HELD_MAX {
             return None;
@@ -144,7 +145,7 @@ mod tests {
 
     const NOW: Duration = Duration::ZERO;
 
-    /// An outbox after one tick of a burst, with as many outcomes in each of two groups.
+    /// Builds an outbox one tick into a burst, with `each` outcomes in each of two groups.
     fn in_a_burst(unrecorded_max: usize, each: usize) -> Outbox<u16> {
         let mut outbox = Outbox::new(unrecorded_max);
         for group in (0..2).flat_map(|group| std::iter::repeat_n(group, each)) {

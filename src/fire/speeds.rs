@@ -1,6 +1,6 @@
-//! What this node has measured of each flow's target: how fast it is, and whether it could be reached in advance.
+//! This node's measurements of each flow's target: its speed, and whether connecting in advance succeeded.
 //!
-//! Pure and bounded; it is in memory only. The forecast and `explain` read it.
+//! The table is bounded and kept only in memory. The forecast and `explain` read it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,25 +12,26 @@ use xcron_runtime::fast_map::FastMap;
 use xcron_types::limits::WATCHED_FLOWS_MAX;
 use xcron_types::measured::LearnedLimits;
 
-/// Fewer runs in a row say nothing about a burst.
+/// Minimum number of consecutive backlogged runs needed to measure a target's throughput.
 const BURST_RUNS_MIN: u64 = 256;
-/// Each response has this part in the average.
+/// Each response has a weight of `1 / SMOOTHING` in the moving average of response times.
 const SMOOTHING: u64 = 8;
 /// How long a failed connection is reported, in milliseconds.
 const UNREACHABLE_MS: u64 = 60_000;
-/// How long the size of batches is remembered: until after the next daily burst. A target that refuses even a single run may be
-/// misconfigured, and is soon tried again.
+/// How long a batch size limit learned from a 413 is kept: past the next daily burst. A target that rejects even a
+/// single run may be misconfigured, so its limit expires after `BATCH_SIZE_DOUBTED`.
 const BATCH_SIZE_KEPT: Duration = Duration::from_hours(25);
 const BATCH_SIZE_DOUBTED: Duration = Duration::from_mins(1);
 
 /// A request that got a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Responded {
-    /// Its start, by the monotonic clock.
+    /// Monotonic time at which the request started.
     pub(crate) began: Duration,
     pub(crate) took: Duration,
     pub(crate) runs: u64,
-    /// Further runs of the flow wait, and no limit holds them back.
+    /// Whether the flow has a backlog that no flow limit holds back, so that its throughput reflects the target's
+    /// speed.
     pub(crate) is_saturated: bool,
     pub(crate) connect_limit: Option<usize>,
 }
@@ -47,7 +48,7 @@ struct Flow {
     burst: Option<(Duration, u64)>,
     unreachable: Option<(u64, Reason)>,
     connect_limit: Option<usize>,
-    /// The most bytes of a batch, and until when that holds.
+    /// The learned size limit for batches, in bytes, and its expiry time.
     batch_bytes: Option<(usize, Duration)>,
 }
 
@@ -70,7 +71,8 @@ impl Speeds {
         }
     }
 
-    /// A connection was opened in advance, or has `failed` at that time of the wall clock.
+    /// Records the result of connecting in advance. `failed` has the wall-clock time and reason of a failure, or is
+    /// `None` on success.
     pub(crate) fn note_connection(
         &mut self,
         target: Target,
@@ -81,7 +83,8 @@ impl Speeds {
         self.flow(target, namespace, now).unreachable = failed;
     }
 
-    /// The target has responded with 413 to a batch.
+    /// Handles a 413 response by limiting the flow's batches to half the rejected size. If the batch had only one run,
+    /// makes the existing limit expire soon instead.
     pub(crate) fn note_too_large(
         &mut self,
         target: Target,
@@ -133,7 +136,7 @@ impl Speeds {
         flow
     }
 
-    /// Forgets an eighth of the flows: the oldest of the namespaces that have the most.
+    /// Evicts an eighth of the flows, starting with the least recently used flows of the namespaces that have the most.
     fn make_room(&mut self) {
         let mut flows: Vec<_> = self
             .0

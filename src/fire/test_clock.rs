@@ -1,6 +1,6 @@
-//! Advances the test clock from one due time to the next, and waits at each until the node has done what is due.
+//! Advances the test clock from one due time to the next, and waits at each until the node has done the due work.
 //!
-//! It only moves the clock and watches. The firing is that of every node.
+//! This module only moves the clock and observes. Runs are fired by the same code as in production.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,9 +29,10 @@ mod observed;
 pub use observed::ObservedDeliver;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// What stays due for this long on an idle node waits for something else, such as a paused flow. Some loops look only once a second.
+/// A timer that stays due this long on an idle node counts as blocked, for example by a paused flow. Longer than a
+/// second, because some loops poll only that often.
 const STUCK_AFTER: Duration = Duration::from_millis(1_500);
-/// Longer than the calendars' loop ever sleeps.
+/// Longest wait for due times to follow a calendar change. Exceeds the longest sleep of the calendar loop.
 const MOVES_TIMEOUT: Duration = Duration::from_mins(1);
 /// While due times are close together, an advance searches for overdue work only this often.
 const OVERDUE_SEARCH_MS: u64 = 60_000;
@@ -47,7 +48,7 @@ pub struct TestClock {
     pub surveys: Arc<Surveys>,
     pub dispatcher: Dispatcher,
     pub observed: Arc<ObservedDeliver>,
-    /// The timers that no advance waits for again. Its lock lets one advance run at a time.
+    /// Blocked timers that later advances do not wait for. The lock also ensures that only one advance runs at a time.
     pub stuck: Mutex<BTreeSet<Timer>>,
 }
 
@@ -58,18 +59,19 @@ pub enum Goal {
     To(u64),
 }
 
-/// What the groups have at one instant.
+/// Snapshot of all groups: due timers, running jobs and the next due time.
 #[derive(Default)]
 struct Outlook {
     due: BTreeSet<Timer>,
     jobs: BTreeSet<TaskKey>,
     next_ms: Option<u64>,
-    /// A window has yet to queue what is due.
+    /// Whether some window has due fires that are not queued yet.
     is_taking: bool,
 }
 
 impl TestClock {
-    /// Sends each attempt to `events`, and last the end. It stops where it is if nobody listens any more.
+    /// Advances the clock to `goal`, sending each attempt and finally `Done` to `events`. Stops early if the receiver
+    /// is dropped.
     pub async fn advance(
         &self,
         goal: Goal,
@@ -107,7 +109,7 @@ impl TestClock {
         }
     }
 
-    /// A change of a calendar may add runs that the due index does not have yet.
+    /// Waits until due times reflect all calendar changes, which may add runs that are not in the due index yet.
     async fn finish_moves(&self, events: &mpsc::Sender<AdvanceEvent>) -> Result<(), StoreError> {
         for group in self.groups.with_tasks() {
             let end = self.clock.monotonic() + MOVES_TIMEOUT;
@@ -118,8 +120,10 @@ impl TestClock {
         Ok(())
     }
 
-    /// Waits until nothing more happens at this instant, and returns the next at which something does. `silent` has the tasks whose
-    /// jobs have used up `wait`. Only the last instant waits for expired tasks to be removed.
+    /// Waits until the node is idle at the current clock time, and returns the next due time, if any.
+    ///
+    /// `silent` collects tasks whose jobs did not finish within `wait`. Removal of expired tasks is awaited only if
+    /// `is_last`.
     async fn settle(
         &self,
         (stuck, silent): (&mut BTreeSet<Timer>, &mut BTreeSet<TaskKey>),
@@ -134,7 +138,8 @@ impl TestClock {
                 self.windows.of(group.id()).wake();
                 self.look_at(&group, is_last, &mut outlook)?;
             }
-            // After the index: a run leaves it only while it is active.
+            // Check the dispatcher after the index. A run leaves the index only while it is active, so this order
+            // misses none.
             let is_active = self.dispatcher.idle().now_or_never().is_none();
             let attempts = self.observed.take();
             if is_active || !attempts.is_empty() || (&outlook.due, &outlook.jobs) != (&before.due, &before.jobs) {
@@ -152,7 +157,7 @@ impl TestClock {
                 silent.clone_from(&outlook.jobs);
             }
             silent.retain(|key| outlook.jobs.contains(key));
-            // A second look finds what was committed during the first.
+            // Require two matching snapshots, to catch commits made during the first.
             let is_stable = outlook.next_ms == before.next_ms && (!outlook.is_taking || unchanged > STUCK_AFTER);
             if events.is_closed()
                 || is_quiet && is_stable && outlook.due.is_subset(stuck) && outlook.jobs.is_subset(silent)
@@ -166,7 +171,7 @@ impl TestClock {
 
     fn look_at(&self, group: &Group, has_expiry: bool, outlook: &mut Outlook) -> Result<(), StoreError> {
         let (store, now_ms) = (group.store(), self.clock.wall_ms());
-        // A window also knows the runs that it has put off.
+        // Ask the window too, because deferred runs are known only there.
         let mut next_ms = self
             .windows
             .of(group.id())

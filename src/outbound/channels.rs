@@ -17,8 +17,9 @@ mod post;
 
 /// Sends the messages of alert rules. The simulation has its own implementation.
 pub trait Messenger: Debug + Send + Sync {
-    /// Makes one attempt, which ends within the timeout of a callback, or those of SMTP. `key` and `channel` are as the directory has them, so the
-    /// channel's secrets may be encrypted. After a failure the service may have the message all the same.
+    /// Tries once to send a message, within the callback timeout or the SMTP timeouts. `key` and `channel` come from
+    /// the directory, so the secrets may still be encrypted. The service may have received the message even if this
+    /// fails.
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent>;
 }
 
@@ -32,7 +33,7 @@ pub struct NetworkMessenger {
     /// Signs the requests of webhooks.
     pub secret: ClusterSecret,
     pub clock: Arc<dyn Clock>,
-    /// The origin that links lead to. `None`: messages have no links.
+    /// Dashboard origin for links in messages. `None` means that messages have no links.
     pub dashboard: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! All that a node sends to others than its peers: HTTP with its DNS, TLS and proxy, and the messages of alerts.
+//! A node's traffic to systems outside the cluster: HTTP requests, with their DNS, TLS and proxy handling, and alert
+//! messages.
 
 pub mod channels;
 pub mod deliver;

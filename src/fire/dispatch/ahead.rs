@@ -1,4 +1,5 @@
-//! Looks at the fires of the next seconds, once a second: has their connections opened, and tells the limited flows when they are due.
+//! Scans the fires of the next few seconds, once a second, to open their connections in advance and to let limited
+//! flows request their rate-limit slots early.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,18 +16,18 @@ use xcron_storage::store::StoreError;
 use xcron_types::id::{DEFAULT, GroupId, TaskId, TaskKey};
 use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, WATCHED_FLOWS_MAX};
 
-/// Each look reaches a little beyond the next one, in milliseconds.
+/// Extra time that each scan covers, in milliseconds. Slightly longer than the scan interval, so that scans overlap.
 const ROUND_MS: u64 = 1_100;
-/// Most instants for which one look has connections to one host opened.
+/// Maximum number of due times per host for which one scan opens connections.
 const INSTANTS_MAX: usize = 8;
 
-/// The fires of one flow, and one of their tasks.
+/// A flow's number of upcoming fires at each due time, and one sample task from which its URL is read.
 struct Flow {
     task: (GroupId, TaskKey),
     instants: BTreeMap<u64, usize>,
 }
 
-/// The requests of all flows of one namespace to one host.
+/// The number of upcoming requests to one host at each due time, summed over all flows of one namespace.
 struct Host {
     task_id: TaskId,
     url: String,
@@ -35,10 +36,11 @@ struct Host {
 }
 
 impl Dispatcher {
-    /// Runs until the node stops. A fault of the store stops the node.
+    /// Scans upcoming fires once a second and opens their connections, until the node stops. A store error stops the
+    /// node.
     pub(crate) async fn look_ahead(self) {
         let parts = &self.0.parts;
-        // How many connections each host has been promised for each instant.
+        // `announced` counts the connections already requested for each due time and host.
         let (mut connecting, mut announced) = (JoinSet::new(), BTreeMap::<(u64, Target), usize>::new());
         loop {
             tokio::time::sleep(until_next_second(parts.clock.as_ref())).await;
@@ -54,7 +56,7 @@ impl Dispatcher {
                 Ok(hosts) => hosts,
                 Err(fault) => return parts.failure.report(fault.to_string()),
             };
-            // A namespace gets at most half of what may be in flight.
+            // One namespace may open connections for at most half of the node's in-flight limit.
             let mut left = BTreeMap::<&str, usize>::new();
             for (target, host) in &hosts {
                 let namespace = host.task_id.namespace();
@@ -94,7 +96,8 @@ impl Dispatcher {
         flows
     }
 
-    /// Tells the keeper of the limited flows when their fires are due, by the monotonic clock.
+    /// Publishes the upcoming due times of limited flows, in monotonic time, and wakes the loop that enforces flow
+    /// limits.
     fn expect(&self, flows: &BTreeMap<Target, Flow>, due: impl Fn(u64) -> Duration) {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
@@ -104,17 +107,19 @@ impl Dispatcher {
         }
     }
 
-    /// The due times of the limited flows, if they have been looked at since the last call.
+    /// Takes each limited flow's upcoming due times and fire counts. Empty if no scan has found any since the last
+    /// call.
     pub(crate) fn take_expected(&self) -> BTreeMap<Target, Vec<(Duration, usize)>> {
         std::mem::take(&mut self.0.expected.lock())
     }
 
-    /// From now on each of these limited flows needs so many connections at most when its fires become due.
+    /// Sets the maximum number of connections to open in advance for each limited flow.
     pub(crate) fn limit_connections(&self, flows: BTreeMap<Target, usize>) {
         *self.0.flow_connections.lock() = flows;
     }
 
-    /// The requests that can use a kept connection, by namespace and host. One task speaks for its whole flow.
+    /// Groups upcoming requests by namespace and host, reading one sample task per flow. At-most-once tasks are
+    /// skipped, because they cannot use a pooled connection.
     async fn hosts(&self, flows: BTreeMap<Target, Flow>) -> Result<BTreeMap<Target, Host>, StoreError> {
         let (parts, mut hosts) = (&self.0.parts, BTreeMap::<Target, Host>::new());
         for (read, (lane, flow)) in flows.into_iter().enumerate() {
@@ -150,7 +155,8 @@ impl Dispatcher {
         Ok(hosts)
     }
 
-    /// Has connections open at `due`, and notes whether the host could be reached.
+    /// Opens connections to the host in time for `due`, and records for each of its flows whether the host was
+    /// reachable.
     fn connect(&self, host: &Host, connections: usize, due: Duration) -> impl Future<Output = ()> + use<> {
         let (dispatcher, flows, task_id) = (self.clone(), host.flows.clone(), host.task_id.clone());
         let connecting = self.0.parts.deliver.connect_ahead(Expected {
@@ -177,7 +183,7 @@ impl Dispatcher {
     }
 }
 
-/// The instants that need more connections than the requests before them leave open.
+/// Selects the due times, with their request counts, that need more connections than earlier requests will leave open.
 fn waves(instants: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
     let (mut open, mut last_ms) = (0, 0);
     let needs_more = move |&(at_ms, count): &(u64, usize)| {

@@ -1,7 +1,7 @@
-//! Gathers the due fires that can share a request (doc/decisions/057-batch-delivery.md). `batch/send.rs` sends them.
+//! Gathers due fires that can share one request (doc/decisions/057-batch-delivery.md). `batch/send.rs` sends the batch.
 //!
-//! The first fire holds the permit of the request. The due index does not tell a task's URL, so the others are read one by one, and those
-//! that do not fit go back to their queue with a hint.
+//! The first fire holds the request's concurrency permit. The due index has no URLs, so each candidate's task must be
+//! read. A candidate that does not match returns to its queue, tagged with the kind of batch that it can join.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use self::send::Member;
 
 mod send;
 
-/// Most tasks that are read for one batch, and after how many others get their turn.
+/// Maximum number of tasks read to fill one batch. The reader yields to the runtime after every `READ_AT_ONCE` tasks.
 const READ_MAX: usize = 4_096;
 const READ_AT_ONCE: usize = 64;
-/// A batch of so many runs is part of a burst.
+/// A batch with at least this many runs counts as a burst, so recording its outcomes may be delayed.
 const RUNS_OF_A_BURST: usize = 64;
 
 /// A fire in its flow's queue.
@@ -36,10 +36,10 @@ pub(super) struct Waiting {
 /// Which batch a fire can join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Joins {
-    /// Its task has not been read.
+    /// The fire's task has not been read yet.
     Unknown,
     None,
-    /// One whose [`Fired::shared`] has this hash.
+    /// The fire can only join a batch whose [`Fired::shared`] settings have this hash.
     Only(u64),
 }
 
@@ -51,7 +51,7 @@ impl From<Queued> for Waiting {
 }
 
 impl Fired {
-    /// What the runs of a batch have in common, besides their flow and thereby their namespace.
+    /// Returns the request settings that must be equal for runs of one flow to share a batch.
     fn shared(&self) -> impl Hash + Eq {
         (
             &self.url,
@@ -77,7 +77,8 @@ pub(super) struct BatchBytes {
 }
 
 impl BatchBytes {
-    /// A namespace takes at most half of what the others leave.
+    /// Reserves `bytes` for a namespace. Returns `false` if it would then hold more than half of the budget that other
+    /// namespaces leave.
     fn take(&mut self, namespace: &Arc<str>, bytes: usize) -> bool {
         let own = self.namespaces.entry(namespace.clone()).or_default();
         let has_room = *own + bytes <= BATCHED_BYTES_IN_FLIGHT_MAX.saturating_sub(self.all - *own) / 2;
@@ -99,9 +100,10 @@ impl BatchBytes {
 /// A batch that is being gathered.
 struct Gathered {
     members: Vec<Member>,
-    /// The lowest `max` of its tasks.
+    /// The lowest `batch.max` among the tasks in the batch.
     runs_max: usize,
-    /// Those of the first run, which always fits, and those that the others have taken of [`BatchBytes`].
+    /// Size of the first run, which is always allowed. `bytes` counts the other runs, which are charged to
+    /// [`BatchBytes`].
     first_bytes: usize,
     bytes: usize,
     bytes_max: usize,
@@ -109,8 +111,8 @@ struct Gathered {
 }
 
 impl Dispatcher {
-    /// Takes as many fires as may join the batch of `first`, which `has` so many runs: from its queue, and then from the windows, whose
-    /// loops may not have run yet.
+    /// Takes enough candidates to fill the batch led by `first`, which already contains `has` runs. Candidates come
+    /// from the flow's queue, then from the groups' windows, which may hold due fires that are not queued yet.
     pub(super) fn candidates(&self, fire: Queued, first: &Fired, has: usize) -> Vec<Waiting> {
         let (parts, own) = (&self.0.parts, first.joins());
         let most = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(has);
@@ -120,7 +122,7 @@ impl Dispatcher {
             return found;
         };
         let (quota, namespace) = (self.per_group_max(fire.target), Arc::from(first.id.namespace()));
-        // Each batch begins with its own group, so that none is always the last.
+        // Start with the first fire's group, so that no group is always served last.
         for (group, shared) in parts.windows.all_from(fire.group) {
             let take = |window: &mut Window| {
                 let taken = window.take_due_of(fire.target, now_ms, most - found.len(), quota);
@@ -129,7 +131,7 @@ impl Dispatcher {
             };
             let taken = shared.with(take).unwrap_or_default();
             if !taken.is_empty() {
-                // Its lane may need to be read again.
+                // The window may need to refill this lane from the due index.
                 shared.wake();
             }
             found.extend(
@@ -144,7 +146,8 @@ impl Dispatcher {
         found
     }
 
-    /// Makes one request for the fire that holds its permit, and for those of `others` that fit.
+    /// Sends one batch request containing `first`, which holds the concurrency permit, and the fires in `others` that
+    /// fit.
     pub(super) async fn batch(&self, begun: Begun, first: Box<Fired>, others: Vec<Waiting>) {
         let (fire, namespace) = (begun.fire, Arc::<str>::from(first.id.namespace()));
         let learned = self
@@ -197,7 +200,7 @@ impl Dispatcher {
         }
     }
 
-    /// Adds a fire to the batch if it fits. Returns it if it must go on waiting.
+    /// Adds a fire to the batch if it fits. Returns `Some` with the fire if it must go back to the queue.
     async fn join(
         &self,
         batch: &mut Gathered,
@@ -209,7 +212,7 @@ impl Dispatcher {
             return Some(waiting);
         }
         let task = (self.0.parts.groups.get(fire.group)).and_then(|group| self.read(&group, fire).ok().flatten());
-        // A slot of its own ends a fire whose task cannot be read.
+        // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
         let Some(task) = task else {
             return Some(Waiting {
                 fire,
@@ -235,7 +238,8 @@ impl Dispatcher {
         None
     }
 
-    /// The next attempt of a task. `None` if it has none to make now; the fire has then been ended.
+    /// Turns the task's next attempt into a batch member. If there is nothing to send now, ends the fire and returns
+    /// `None`.
     async fn member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
         let made = match self.step(&begun.group, begun.fire, &task).await {
             Step::Due { attempt, is_last } => {

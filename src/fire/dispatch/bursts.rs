@@ -1,6 +1,7 @@
-//! Counts the runs that one flow has in a short span of time, and says when they will be through.
+//! Counts a flow's runs in a short time span, and estimates when all of them will have been sent.
 //!
-//! It reads only this node's replicas and measurements, which stand for those of the cluster: tasks are spread evenly over the groups.
+//! Only this node's replicas and measurements are used. They are a fair sample, because tasks are spread evenly over
+//! the groups.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,24 +20,27 @@ use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
 const SCAN_ROWS: usize = 512;
-/// Groups are read until a burst of one second would have shown so many runs in them.
+/// A search that finds nothing stops after sampling enough groups to expect this many runs from a one-second burst.
 const EXPECTED_RUNS: u64 = 8;
-/// How far before a create's second the runs are counted that may still be ahead of it, in milliseconds.
+/// How far before a new task's due second to look for runs that could still be queued ahead of it, in milliseconds.
 const EARLIER_MS: u64 = 3_600_000;
 
-/// The part of the groups that has been read.
+/// Run counts per second from the groups sampled so far.
 #[derive(Default)]
 struct Sample {
     seconds: BTreeMap<u64, f64>,
-    /// The first and the last of its tasks.
+    /// The first and last task found, used to estimate the batch size.
     tasks: Option<[(Group, TaskKey); 2]>,
     rows: usize,
     is_cut: bool,
 }
 
 impl Dispatcher {
-    /// The largest burst of the flow with this key in a span of the wall clock. It reads about `rows_max` entries of the due index, and
-    /// estimates the rest. With `only_slow`, it gives up early unless the burst may take a second, and earlier runs count that delay it.
+    /// Returns the flow's largest burst within the wall-clock range `span_ms`. Reads about `rows_max` entries of the
+    /// due index and extrapolates the rest.
+    ///
+    /// With `only_slow`, the search stops early unless the burst could take a second, and includes earlier runs that
+    /// would delay it.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
@@ -51,7 +55,7 @@ impl Dispatcher {
             parts.windows.count(),
             groups.partition_point(|group| group.leads().is_some()),
         );
-        // A follower must first apply what it has collected, for which no create should wait.
+        // Reading a follower first applies its pending log entries, and a create request should not wait for that.
         groups.truncate(if only_slow { led } else { all });
         let limits = directory.flows.get(flow_key);
         let mut capacity = Capacity {
@@ -72,7 +76,8 @@ impl Dispatcher {
             .div_ceil(1_000_000_000);
         let (mut sample, mut read) = (Sample::default(), 0_u32);
         for group in &groups {
-            // If the whole is far beyond the budget, it is an estimate anyway, and a quarter of the rows is nearly as good.
+            // Far beyond the row budget the result is an estimate anyway, and a quarter of the rows is nearly as
+            // accurate.
             let is_large = sample.rows * groups.len() > 2 * rows_max * read as usize && !only_slow;
             let enough = if is_large { rows_max / 4 } else { rows_max };
             if sample.rows >= enough || sample.tasks.is_none() && u64::from(read) >= probed.max(1) {
@@ -99,7 +104,7 @@ impl Dispatcher {
         }
         let (earlier, now_ms) = (earlier.scaled(read, all), parts.trusted_clock.best_ms() / 1_000 * 1_000);
         for (at_ms, runs) in earlier.seconds {
-            // What is overdue still has to be sent.
+            // Overdue runs still have to be sent, so count them as due now.
             *counted.seconds.entry(at_ms.max(now_ms).min(span_ms.start)).or_default() += runs;
             counted.is_estimate |= earlier.is_estimate;
         }
@@ -108,7 +113,7 @@ impl Dispatcher {
 }
 
 impl Sample {
-    /// How many of its runs share a request, if the two tasks are like all others.
+    /// Estimates the number of runs per request, assuming that the two sampled tasks are typical.
     fn batch_max(&self) -> Result<u16, StoreError> {
         let Some(tasks) = &self.tasks else { return Ok(1) };
         let [first, last] = tasks.each_ref().map(|(group, key)| group.store().task(*key));
@@ -150,7 +155,7 @@ impl Sample {
             };
             (from, rows) = (next, rows + SCAN_ROWS);
             if rows >= rows_max {
-                // The keys of one instant are hashes in order, so the last tells which part of them was read.
+                // Keys with the same due time are sorted hashes, so the last key shows what fraction has been read.
                 instants.entry(from.0).and_modify(|runs| *runs /= share_below(from.1));
                 self.is_cut = true;
                 break;
@@ -165,7 +170,7 @@ impl Sample {
         Ok(())
     }
 
-    /// The runs of `all` groups, of which this has `read`.
+    /// Extrapolates the run counts from the `read` sampled groups to `all` groups.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

@@ -12,7 +12,7 @@ use xcron_core::task::TaskState;
 use xcron_schedule::Timetable;
 
 impl Fired {
-    /// The version of the calendar with which it was read.
+    /// Returns the calendar version in effect when the task was read, or `None` if the task has no calendar.
     pub(super) fn calendar(&self) -> Option<SeenCalendar> {
         let id = self.state.extract.calendar?;
         let since_ms = self.rules.timetable.as_ref()?.business()?.calendar.since_ms;
@@ -21,10 +21,12 @@ impl Fired {
 }
 
 impl Dispatcher {
-    /// What happens instead of an attempt. `None`: whatever is due at `now_ms` is due under every version to come.
+    /// Brings the task up to date with its calendar, and returns the step to take instead of an attempt. `None` means
+    /// that the attempt may proceed: no later calendar version can change what is due at `now_ms`.
     pub(super) async fn follow_calendar(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Step> {
         let (seen, later) = (task.calendar()?, || Some(Step::Done(Made::nothing(Then::Requeue))));
-        // Before the copy is read: a change leaves this list only when it is applied.
+        // Check pending proposals before the stored calendar. A change stays pending until it is applied, so this order
+        // cannot miss one.
         let proposed = group.proposed_calendar(seen.id, fire.generation, now_ms);
         let Ok(Some(CalendarCopy { calendar, .. })) = CalendarCopy::read(group.store().as_ref(), seen.id) else {
             return later();
@@ -40,7 +42,7 @@ impl Dispatcher {
             move |table: &Option<Timetable>, state: &TaskState| catch_up(key, table.as_ref()?, state, expire_ms);
         let input = (&task.rules.timetable, &task.state);
         let moved = self.searches().patiently(task.id.namespace(), input, compute).await?;
-        // Most runs stay where they are, and need not wait for the log.
+        // Most calendar changes do not move this run, which then need not wait for a log write.
         let stays = (moved.next_due_ms, moved.moved_from_ms) == (task.state.next_due_ms, task.state.moved_from_ms);
         if stays && task.state.pause.is_none() {
             return None;

@@ -1,4 +1,5 @@
-//! Brings the due fires of a group into the queues. The due index does not tell whose a flow is, so the first task of each is read.
+//! Moves a group's due fires into the flow queues. The due index does not record a flow's namespace or host, so these
+//! are read from the flow's first task.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,14 +15,14 @@ use xcron_storage::store::StoreError;
 use xcron_types::id::Namespace;
 
 impl Dispatcher {
-    /// [`Self::queue_of`] for the fires of any groups. A fault of the store stops the node.
+    /// Like [`Self::queue_of`], but accepts fires from several groups. A store error stops the node.
     pub fn queue(&self, fires: impl Iterator<Item = (Target, Queued)>) {
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for (target, fire) in fires {
             by_group.entry(fire.group).or_default().push(Queued { target, ..fire });
         }
         for (id, fires) in by_group {
-            // A group that has left this node has no window that waits for them.
+            // If the group has left this node, its window is gone and the fires can be dropped.
             if let Some(Err(fault)) = self.0.parts.groups.get(id).map(|group| self.queue_of(&group, fires)) {
                 self.0.parts.failure.report(fault.to_string());
             }
@@ -84,7 +85,7 @@ impl Dispatcher {
     }
 }
 
-/// `None`: the task was deleted.
+/// Reads the namespace and host that the fire's flow is charged to. Returns `None` if the task was deleted.
 fn read_owner(group: &Group, fire: &Queued) -> Result<Option<FlowOwner<Target>>, StoreError> {
     Ok(group.store().task(fire.key)?.map(|task| {
         let namespace = task.id.namespace();

@@ -1,4 +1,4 @@
-//! The dispatcher's part in long jobs: the report URL of an attempt, the end of overdue jobs, and what is told of a job that ends.
+//! Dispatcher support for long jobs: builds report URLs, times out overdue jobs, and publishes events when jobs end.
 
 use crate::dispatch::fired::Fired;
 use crate::dispatch::record::keeps_failed;
@@ -21,7 +21,8 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::REPORT_LATE_MS_MAX;
 
 impl Dispatcher {
-    /// The additional headers of an attempt that starts at `now_ms`, if it may start a job.
+    /// Builds the headers that tell a receiver where to report on a job starting at `now_ms`. Returns `None` if the
+    /// task is not a long job.
     pub(super) fn report_to(
         &self,
         fire: Queued,
@@ -53,7 +54,8 @@ impl Dispatcher {
         ))
     }
 
-    /// Ends the overdue jobs of a task, or gives them more time. Returns the entry that its jobs have in the due index after that.
+    /// Times out the task's overdue jobs, or extends their deadlines. Returns the task's remaining job timer in the due
+    /// index, if any.
     pub(crate) async fn end_overdue(
         &self,
         group: &Group,
@@ -61,11 +63,11 @@ impl Dispatcher {
         watch: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
         let store = group.store();
-        // Without its lease, this node refuses reports.
+        // Without the leader lease this node rejects job reports, so it must not time jobs out either.
         if let (true, Some(state), Some(task)) = (group.may_act(), store.state(key)?, store.task(key)?) {
             let view = TaskView { task, state };
             if let Some(op) = decide_release(&view, watch) {
-                // If it fails, the entry stays in the index.
+                // If the proposal fails, the timer stays in the index and triggers another try.
                 let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
             }
             for op in decide_overdue(&view, watch, self.defaults(group)) {
@@ -78,7 +80,7 @@ impl Dispatcher {
         Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
     }
 
-    /// Counts a job that has failed, and logs it, with a limit for each target.
+    /// Counts a failed job in the metrics. Unless the job will be rerun, also logs it, rate-limited per target.
     fn note_failed(&self, group: &Group, (key, fire): (TaskKey, FireKey), reason: Reason, will_rerun: bool) {
         let parts = &self.0.parts;
         parts.metrics.job_failures.inc(reason.label());
@@ -131,7 +133,7 @@ impl JobHost for Dispatcher {
             }
         };
         match op {
-            // It may have accepted the job, and so have skipped earlier due times.
+            // This heartbeat may have recorded the job's acceptance, which also skips earlier due times.
             JobOp::Heartbeat { ticket, report } if ticket.expected_ms < ticket.fire.due_ms => {
                 tell((ticket.key, ticket.fire), ticket.expected_ms, (report.at_ms, None));
             }
@@ -156,7 +158,7 @@ impl JobHost for Dispatcher {
                     tell((*key, *fire), fire.due_ms, (stamp.at_ms, Some(Reason::Cancelled)));
                 }
             }
-            // It may have ended a run that was waiting for its rerun.
+            // A late report may have ended a run that was waiting to be rerun.
             JobOp::Late { key, attempt, report } => tell(
                 (*key, attempt.fire),
                 attempt.fire.due_ms,

@@ -1,6 +1,10 @@
-//! From the start of a fire to its release: takes it from its window, records its last outcome, and gives it back.
+//! Tracks a fire from its start until its task is released to the group's window.
 //!
-//! The outcomes of one group share log entries. `outbox.rs` decides which may wait for the end of a burst.
+//! A queued fire becomes `Begun` when it starts, and `Pending` once it has an outcome to record. The task is released
+//! after the log write, or at once if there is no outcome. For example, after a 200 response the task stays busy until
+//! the success is committed.
+//!
+//! Outcomes of one group share log entries. `outbox.rs` decides which writes may wait until a burst ends.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -15,7 +19,7 @@ use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::op::EncodedOps;
 
-/// A fire that has started. A transfer of its group's leadership, and a stop, wait until it is released.
+/// A fire that has started. Leadership transfer and shutdown both wait until the fire is released.
 pub(super) struct Begun {
     pub(super) fire: Queued,
     pub(super) group: Group,
@@ -31,7 +35,8 @@ pub(super) struct Pending {
 }
 
 impl Dispatcher {
-    /// `None`, and the fire is released, if the task was deleted or updated, the leadership was lost, or the group has left this node.
+    /// Marks a queued fire as started. Releases the fire and returns `None` if the task was deleted or updated,
+    /// leadership was lost, or the group has left this node.
     pub(super) fn begin(&self, fire: Queued) -> Option<Begun> {
         let (window, ticket) = (self.0.parts.windows.of(fire.group), fire.ticket());
         if window.with(|window| window.begin(&ticket)) == Some(true)
@@ -48,7 +53,8 @@ impl Dispatcher {
         None
     }
 
-    /// Has the last outcome recorded, if there is one, and the task released after that.
+    /// Queues the fire's last outcome for recording, after which the task is released. Without an outcome, releases the
+    /// task at once.
     pub(super) fn end(&self, begun: Begun, made: Result<Made, Requeue>, pressure: Pressure) {
         let made = made.unwrap_or(Made::nothing(Then::Requeue));
         let Some(settled) = made.settle else {
@@ -77,7 +83,7 @@ impl Dispatcher {
         }
     }
 
-    /// Records held outcomes when their time has come, for as long as there are any.
+    /// Writes delayed outcomes to the log as the outbox releases them. Returns when none are left.
     async fn write_held(self) {
         let mut tick = pin!(tokio::time::sleep(TICK));
         loop {
@@ -104,7 +110,8 @@ impl Dispatcher {
         }
     }
 
-    /// Tells the outbox for which groups a client, a transfer or a stop waits.
+    /// Tells the outbox which groups to flush now, because a client, a leadership transfer or shutdown is waiting for
+    /// their outcomes.
     fn tick(&self) {
         let groups: Vec<Group> = (self.0.outbox.lock().groups())
             .map(|(_, pending)| pending.begun.group.clone())
@@ -116,7 +123,8 @@ impl Dispatcher {
         self.0.outbox.lock().tick(awaited.into_iter());
     }
 
-    /// Records outcomes of one group, and releases their tasks. One that may not be in the log is tried again.
+    /// Records outcomes of one group and releases their tasks. A task is requeued if its outcome may not have reached
+    /// the log.
     async fn write(&self, mut outcomes: Vec<Pending>) {
         while let Some(Pending { begun: first, .. }) = outcomes.first() {
             let (group, fire) = (first.group.clone(), first.fire);
@@ -142,7 +150,7 @@ impl Dispatcher {
         }
     }
 
-    /// Gives the task back to its window.
+    /// Returns the task to its group's window, which schedules it according to `next_step`.
     fn release(&self, begun: Begun, then: Then, now_ms: u64) {
         let (fire, target) = (begun.fire, begun.fire.target);
         let kind = if fire.is_result {
@@ -153,7 +161,7 @@ impl Dispatcher {
         let next = match then {
             Then::Nothing => Next::Nothing,
             Then::PutBack(entries) => Next::PutBack(entries),
-            // The next millisecond of a test clock does not come by itself.
+            // A frozen test clock would never reach `now_ms + 1`.
             Then::Defer(0) if self.0.parts.trusted_clock.is_frozen() => Next::Defer(now_ms, DueEntry { kind, target }),
             Then::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
             Then::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),

@@ -1,4 +1,5 @@
-//! Tells the adaptive limit of a target what only the dispatcher knows: an attempt's flow, and the number of sending nodes.
+//! Supplies two inputs to a target's adaptive concurrency limit: the attempt's priority, and the number of sending
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -7,13 +8,15 @@ use crate::dispatch::Dispatcher;
 use xcron_core::target::Target;
 use xcron_outbound::deliver::{Pacing, Precedence};
 
-/// A flow with at most so many attempts under way is not in a burst, and does not wait behind the burst of another flow.
+/// A flow with at most this many attempts in flight gets priority, so that it does not wait behind another flow's
+/// burst.
 const QUIET_FLOW_MAX: usize = 4;
-/// Bounds the estimate of a node that leads very few groups, for example just after its start.
+/// Cap on the estimated number of sending nodes. A node that leads very few groups, as after a restart, would
+/// overestimate it.
 const SENDING_NODES_MAX: usize = 16;
 
 impl Dispatcher {
-    /// These flows have an explicit `concurrency`, which replaces the adaptive limit.
+    /// Sets the flows that have an explicit `concurrency` and are therefore exempt from the adaptive limit.
     pub(crate) fn set_explicit_flows(&self, flows: BTreeSet<Target>) {
         *self.0.explicit_flows.lock() = flows;
     }

@@ -1,6 +1,7 @@
-//! Reads the tasks that are due soon into memory, so that a burst does not wait for the disk (doc/decisions/056-bursts.md).
+//! Prefetches tasks that are due soon, so that a burst does not wait for the disk (doc/decisions/056-bursts.md).
 //!
-//! One blocking thread does it for all groups. A burst that does not fit is read on, ahead of the sender, as its runs make room.
+//! One blocking thread serves all groups. If a burst exceeds the memory budget, prefetching continues as sent runs free
+//! up space.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,22 +17,22 @@ use xcron_types::id::{GroupId, TaskKey};
 
 /// Entries of the due index that are read and sorted at once.
 const SCAN_ROWS: usize = 4_096;
-/// How long the rows of runs that have not started stay in memory after they could have, in milliseconds.
+/// How long a prefetched task stays cached after its due time if its run has not started, in milliseconds.
 const KEPT_MS: u64 = 60_000;
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
-/// How often a burst that does not fit is looked at.
+/// Interval between prefetch rounds while some tasks do not fit in the cache.
 const LEFT_OUT_INTERVAL: Duration = Duration::from_millis(250);
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
-/// The first task of a group for which there was no room.
+/// The position at which a group's prefetching stopped because the cache was full.
 struct LeftOut {
     from: DuePosition,
     namespace: String,
-    /// A burst that has not made room by then is too slow to need more.
+    /// When to give up resuming. A burst that has freed no space by then is too slow to benefit from prefetching.
     until_ms: u64,
 }
 
-/// One round of one group.
+/// State of one prefetch round for one group.
 struct Preparing {
     group: Group,
     now_ms: u64,
@@ -44,7 +45,7 @@ struct Preparing {
 }
 
 impl Dispatcher {
-    /// Runs until the node stops. A fault of the store stops the node.
+    /// Prefetches upcoming tasks until the node stops. A store error stops the node.
     pub(crate) async fn prepare(self) {
         let parts = &self.0.parts;
         let (mut left_out, mut swept_at) = (BTreeMap::<GroupId, LeftOut>::new(), parts.clock.monotonic());
@@ -74,7 +75,7 @@ impl Dispatcher {
         }
     }
 
-    /// The groups that may have something to prepare.
+    /// Plans a prefetch round for each group that may have new or left-over tasks to load.
     fn rounds(&self, mut left_out: BTreeMap<GroupId, LeftOut>) -> Vec<Preparing> {
         let (parts, ahead_ms) = (&self.0.parts, self.0.parts.bursts.prepare_ms);
         let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| ahead_ms > 0) else {
@@ -99,10 +100,10 @@ impl Dispatcher {
 }
 
 impl Preparing {
-    /// Blocks.
+    /// Runs the prefetch round with blocking disk reads. Returns where to resume if some tasks did not fit.
     fn run(mut self) -> Result<Option<(GroupId, LeftOut)>, StoreError> {
         let mut left_out = self.left_out.take();
-        // Not before half of the room is free: rows that are read together share blocks of the store.
+        // Resume only when half of the space is free, because rows read together share storage blocks.
         let has_room = |left: &mut LeftOut| {
             let room = self.group.store().room_to_prepare(self.reserve(&left.namespace, 0));
             room.free >= room.used.max(1)
@@ -129,14 +130,15 @@ impl Preparing {
         }
     }
 
-    /// Prepares the tasks from a position of the due index on: those of all namespaces, or `only` of one, until that has no room.
+    /// Prefetches tasks from position `from` of the due index. If `only` names a namespace, loads just its tasks and
+    /// stops when its share of the cache is full.
     fn range(&mut self, mut from: DuePosition, only: Option<&str>) -> Result<(), StoreError> {
         while from.0 < self.to_ms && self.group.leads().is_some() && (only.is_none() || self.left_out.is_none()) {
             let scanned = self.group.store().dues_bounded(from, self.to_ms, SCAN_ROWS + 1)?;
             let (entries, next) = scanned.found.split_at(scanned.found.len().min(SCAN_ROWS));
             let has_prepared = self.entries(entries, only)?;
             from = match (next.first(), scanned.stopped_at) {
-                // The rest of this instant is probably of the same namespaces, which have no room.
+                // Skip the rest of this due time, which probably belongs to the same full namespaces.
                 (Some((at_ms, ..)), _) if !has_prepared => (at_ms + 1, LOWEST_KEY),
                 (Some((at_ms, key, _)), _) => (*at_ms, *key),
                 (None, Some(next)) => next,
@@ -146,7 +148,8 @@ impl Preparing {
         Ok(())
     }
 
-    /// Prepares the tasks of those sorted entries that lead to a request. `false` if there was none with room.
+    /// Prefetches the tasks of the fire and retry timers in the sorted `entries`. Returns `false` if no task was
+    /// loaded.
     fn entries(&mut self, entries: &[Due], only: Option<&str>) -> Result<bool, StoreError> {
         let is_request = |(.., entry): &&Due| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry);
         let (store, mut has_prepared) = (self.group.store(), false);

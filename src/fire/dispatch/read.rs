@@ -1,4 +1,4 @@
-//! Reads the task of a fire, and finds out what it has to do now.
+//! Loads the task of a due fire, and decides whether to attempt, skip or postpone the run.
 
 use bytes::Bytes;
 
@@ -13,20 +13,22 @@ use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
 
-/// What a task has to do now.
+/// The dispatcher's next action for a task.
 pub(super) enum Step {
-    /// An attempt, or a due time that is skipped. `is_last`: nothing else is due.
+    /// An attempt is due, or a due time must be recorded as skipped. `is_last` means that the task has nothing else
+    /// due.
     Due {
         attempt: DueAttempt,
         is_last: bool,
     },
-    /// Its state has changed, and must be read again.
+    /// The task's state has changed and must be read again.
     Again,
     Done(Made),
 }
 
 impl Dispatcher {
-    /// `None` if the task was deleted.
+    /// Loads the fire's task and state. Returns `None` if the task was deleted, and `Requeue` if it cannot be used
+    /// right now.
     pub(super) fn read(&self, group: &Group, fire: Queued) -> Result<Option<Box<Fired>>, Requeue> {
         let fired = |stored, state, was_prepared| self.fired(fire, stored, state, was_prepared);
         let read = group.store().for_attempt(fire.key, self.0.prepared_bytes_max, fired);
@@ -82,7 +84,8 @@ impl Dispatcher {
         }))
     }
 
-    /// What happens instead of an attempt, if the task's ledger must change first.
+    /// Opens due periods in the task's ledger, and returns the step to take instead of an attempt. `None` means that
+    /// the ledger needs no change.
     async fn open_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
         let later = Step::Done(Made::nothing(Then::Requeue));
         let Ok(restored) = RestoredLedgers::read(group.store().as_ref()) else {
@@ -110,12 +113,14 @@ impl Dispatcher {
             return Step::Done(Made::nothing(Then::Requeue));
         };
         let look = |window: &mut Window| window.may_start(&fire.ticket()).then(|| window.note_firing(now_ms));
-        // Since when this node could fire the group, unless the leadership has ended or the task has changed.
+        // Find since when this node has been able to fire the group. Stop if leadership has ended or the task has
+        // changed.
         let Some(firing_since_ms) = self.0.parts.windows.of(fire.group).with(look).flatten() else {
             return Step::Done(Made::default());
         };
         if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
-            // The attempt of this claim has ended without a report: otherwise the task would be busy here.
+            // The claimed attempt ended without a recorded outcome. If it were still running, the task would be marked
+            // busy.
             let withheld = self.withhold(group, fire, task, DueAttempt::of(claim, &task.state));
             return Step::Done(withheld.unwrap_or_else(|| Made {
                 settle: Some(self.unknown(fire, task, claim).into()),
@@ -152,14 +157,15 @@ impl Dispatcher {
             .await
         };
         let Some(&attempt) = due.attempts.first() else {
-            // Or it was due when it was taken. Since then the clock was set back, or another node has recorded the outcome.
+            // Nothing is due: the run must wait, the clock was set back, or another node has already recorded the
+            // outcome.
             let then = due
                 .waits_until_ms
                 .map_or_else(|| put_back(fire, &task.state), Then::Defer);
             return Step::Done(Made::nothing(then));
         };
         if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
-            // Only a period is ever sent.
+            // A task with a ledger sends only periods, never plain scheduled runs.
             return Step::Done(Made::nothing(Then::Requeue));
         }
         if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {

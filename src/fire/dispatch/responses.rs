@@ -1,4 +1,4 @@
-//! Decides whether responses are kept, and by which operation an attempt enters the log.
+//! Decides whether to capture a response, and which log operation records an attempt.
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Fired, Settled};
@@ -10,7 +10,7 @@ use xcron_types::task::Capture;
 
 impl Dispatcher {
     pub(super) fn extras(&self, task: &Fired) -> Extras {
-        // The disk's reserve is for outcomes and deletes.
+        // Capture nothing on a nearly full disk, whose remaining space is reserved for outcomes and deletes.
         let has_room = self.0.parts.space.takes_more();
         let reading = Reading {
             capture: if has_room { task.reading.capture } else { Capture::Never },
@@ -23,9 +23,10 @@ impl Dispatcher {
     }
 }
 
-/// The operation that records an attempt, in a form that every node can read. `may_record`: none has release 0.1.0.
+/// Builds the log operation for an attempt, in a format that every node can read. `may_record` means that no node runs
+/// release 0.1.0, which cannot read captured responses.
 pub(super) fn attempted(Settled { settle, captured, job }: &Settled, may_record: bool) -> Op<'static> {
-    // A task with `completion` exists only if every node can read this.
+    // Tasks with `completion` can only be created once every node understands job operations.
     if let Some(terms) = *job {
         let (settle, captured) = (settle.clone(), captured.clone());
         return Op::Job(Box::new(JobOp::Accept {

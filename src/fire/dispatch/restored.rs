@@ -38,7 +38,8 @@ impl Dispatcher {
         request
     }
 
-    /// Withholds each doubtful due time of an at-most-once task by itself. As a misfire, it would seem never to have been sent.
+    /// After a restore, withholds an at-most-once task's next due time if the old cluster may have sent it. Each such
+    /// due time gets its own failure, because a misfire would wrongly suggest that it was never sent.
     pub(super) async fn withhold_missed(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Made> {
         self.0
             .restored
@@ -55,7 +56,7 @@ impl Dispatcher {
         self.withhold(group, fire, task, *due.attempts.first()?)
     }
 
-    /// The open failure that takes the place of this attempt, if any.
+    /// Returns an open failure to record instead of sending the attempt, if a restore requires the run to be withheld.
     pub(super) fn withhold(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Option<Made> {
         let result = self.0.restored.read().as_ref().and_then(|restored| {
             let scheduled_ms = scheduled_ms(&task.state, attempt.fire).filter(|_| attempt.attempt == 1);

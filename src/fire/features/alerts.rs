@@ -1,7 +1,11 @@
-//! The leaders' part in alerts: one task for each group that this node leads.
+//! Runs one background alerting task for each group that this node leads.
 //!
-//! `alerts/relay.rs` keeps the group's rules and forwards its events, `alerts/sweep.rs` checks the time-based conditions,
-//! `alerts/overdue.rs` finds overdue work, and `alerts/send.rs` sends the messages. All state is in the groups' rows, so a new leader goes on where the old one has stopped.
+//! - `alerts/relay.rs` syncs the group's rules and forwards its events.
+//! - `alerts/sweep.rs` checks time-based conditions.
+//! - `alerts/overdue.rs` finds overdue work.
+//! - `alerts/send.rs` sends the messages.
+//!
+//! Progress is stored in the group's rows, so a new leader continues where the old one stopped.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,10 +24,10 @@ mod sweep;
 
 pub use leader::AlertParts;
 
-/// How often a node without rules looks for any.
+/// Interval at which a leader without alert rules checks for new ones.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped.
+/// Runs the alert loops of every group that this node leads, until the future is dropped.
 pub async fn keep_alerts(parts: AlertParts) {
     parts.router.surveys().directory.get_or_init(|| parts.directory.clone());
     let shared = Arc::new(Shared::new(parts));

@@ -1,7 +1,8 @@
-//! The leaders' part in calendars: one task for each group that this node leads.
+//! Runs one background calendar task for each group that this node leads.
 //!
-//! It gives the group the versions that it lacks, moves the next due times after a change (`calendars/sweep.rs`), and tells alert rules
-//! of an expiry (`calendars/expiry.rs`). All state is in the group's rows, so a new leader goes on where the old one has stopped.
+//! The task copies new calendar versions into the group, recomputes due times after a change (`calendars/sweep.rs`),
+//! and raises expiry alerts (`calendars/expiry.rs`). Progress is stored in the group's rows, so a new leader continues
+//! where the old one stopped.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,12 +29,13 @@ mod sweep;
 
 /// How often a leader looks at the calendars that have changed lately.
 const TICK: Duration = Duration::from_secs(1);
-/// The same on the test clock, whose advance waits for it.
+/// Replaces [`TICK`] on the test clock. Short, because an advance waits for calendar changes to take effect.
 const FROZEN_TICK: Duration = Duration::from_millis(10);
-/// How often it looks at all others. A run that began before a change may record its next due time much later.
+/// Polling interval when no calendar has changed recently. A run that began before a change may record an outdated due
+/// time much later.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const LATELY_MS: u64 = 120_000;
-/// Tasks that are read, and moved by one log entry, at once.
+/// Maximum number of tasks read in one step and rescheduled by one log entry.
 const STEP_TASKS: usize = 256;
 
 pub struct CalendarParts {
@@ -52,7 +54,7 @@ struct Leader {
     group: LedGroup,
 }
 
-/// Runs until it is dropped.
+/// Runs the calendar loop of every group that this node leads, until the future is dropped.
 pub async fn keep_calendars(parts: CalendarParts) {
     let mut directory = parts.directory.clone();
     let has_had_any = |known: &Option<Arc<Directory>>| known.as_ref().is_some_and(|known| known.calendar_version > 0);
@@ -128,7 +130,8 @@ impl Leader {
         }
     }
 
-    /// Proposes what the group lacks of the directory, and removes deleted calendars that no task names. Returns whether there was any.
+    /// Copies calendar changes from the directory into the group, and removes deleted calendars that no task uses.
+    /// Returns whether any update was proposed.
     async fn follow(&self, directory: &Directory, copies: &BTreeMap<String, CalendarCopy>) -> Result<bool, StoreError> {
         let version_of = |key| copies.get(key).map_or(0, |copy: &CalendarCopy| copy.calendar.version);
         let newer = directory
@@ -141,7 +144,7 @@ impl Leader {
         for (key, copy) in copies.iter().filter(|(key, _)| !directory.calendars.contains_key(*key)) {
             let (id, version) = (CalendarId::of_key(key), copy.calendar.version);
             if !copy.is_deleted {
-                // Unless this node's directory is older than the copy.
+                // Mark the calendar as deleted, unless this node's directory is simply older than the group's copy.
                 updates.extend((version < directory.calendar_version).then_some((
                     key,
                     directory.calendar_version,
@@ -164,9 +167,9 @@ impl Leader {
         Ok(is_any)
     }
 
-    /// Some of the tasks that name a calendar, and where the index goes on.
+    /// Returns one page of the tasks that use a calendar, and the position of the next page, if any.
     fn tasks_of(&self, id: CalendarId, from: &[u8]) -> Result<(Vec<TaskKey>, Option<Vec<u8>>), StoreError> {
-        // Only the facets of targets can be too common for the index.
+        // `None` means that a facet is too common to be indexed, which happens only for target facets.
         let Some(rows) = self
             .group
             .store()
@@ -179,7 +182,7 @@ impl Leader {
         Ok((keys.collect(), next.or(rows.stopped_at)))
     }
 
-    /// If it fails, a later round finds the same work.
+    /// Commits a calendar operation. A failure is ignored, because a later round finds the same work.
     async fn propose(&self, op: CalendarOp) {
         self.group.commit(Op::Calendar(Box::new(op))).await;
     }

@@ -1,6 +1,6 @@
-//! Long jobs on a node: the URLs to which receivers report, and the number of running jobs of each flow.
+//! Node-level support for long jobs: report URLs for receivers, and each flow's count of running jobs.
 //!
-//! `dispatch/jobs.rs` starts and ends them. `core/features/jobs.rs` decides.
+//! `dispatch/jobs.rs` starts and ends jobs, following the rules in `core/features/jobs.rs`.
 
 mod counts;
 mod urls;

@@ -1,6 +1,8 @@
-//! The leaders' part in periods: asks the parents of waiting periods, puts restored ledgers in doubt, and counts the open periods.
+//! Background work of group leaders for periods: polls the parent tasks of waiting periods, marks restored periods as
+//! in doubt, and counts open periods.
 //!
-//! Children that wait for the same dates of a parent share one question, and are read again only when its answer changes.
+//! Child tasks that wait for the same dates of a parent share one query (`Question`), and are read again only when its
+//! result changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -30,12 +32,12 @@ use xcron_types::id::{GroupId, TaskKey};
 mod silence;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The open periods are counted in every so many rounds.
+/// Number of polling rounds between two counts of the open periods.
 const ROUNDS_PER_COUNT: u64 = 8;
-/// Tasks that are read and proposed at once, and questions in flight.
+/// Maximum number of tasks checked together. `QUESTIONS_AT_ONCE` limits concurrent queries to parent tasks.
 const TASKS_AT_ONCE: usize = 256;
 const QUESTIONS_AT_ONCE: usize = 16;
-/// The questions of one namespace that a node repeats in a round. Further ones take turns.
+/// Maximum number of parent queries that a node repeats per namespace and round. The rest wait for later rounds.
 const QUESTIONS_PER_ROUND: usize = 4_096;
 
 pub struct PeriodParts {
@@ -48,16 +50,16 @@ pub struct PeriodParts {
 
 struct Shared {
     parts: PeriodParts,
-    /// The number of open periods of each group, and when the oldest has ended.
+    /// For each group, the number of open periods and the end time of the oldest.
     open: Mutex<BTreeMap<GroupId, (u64, Option<u64>)>>,
 }
 
 struct Leader {
     shared: Arc<Shared>,
     group: LedGroup,
-    /// By namespace.
+    /// The parent queries being polled and the child tasks waiting on each, by namespace.
     watched: BTreeMap<String, BTreeMap<Question, Watched>>,
-    /// When children must be judged again, whatever the answers are.
+    /// Times at which child tasks must be checked again, even if no parent has changed.
     alarms: BTreeSet<(u64, TaskKey)>,
     silent: SilentParents,
 }
@@ -69,7 +71,7 @@ struct Watched {
     children: BTreeSet<TaskKey>,
 }
 
-/// Runs until it is dropped.
+/// Runs the period loop of every group that this node leads, until the future is dropped.
 pub async fn keep_periods(parts: PeriodParts) {
     let shared = Arc::new(Shared {
         parts,
@@ -102,7 +104,7 @@ impl Leader {
         );
         loop {
             let position = Some(self.group.applied_index());
-            // An advance of the test clock must see each start, so it does this work itself.
+            // On the test clock, the advance calls `check_now` instead, so that it sees every period start.
             let clock = &self.shared.parts.trusted_clock;
             if let Some(now_ms) = clock.wall_ms().filter(|_| !clock.is_frozen()) {
                 let (mut answers, mut keys) = self.ask_again(round).await;
@@ -127,7 +129,8 @@ impl Leader {
         }
     }
 
-    /// A question has no answer while its parent is silent. A parent that stays silent is unmet.
+    /// Queries parent tasks about their periods. A parent that does not respond is omitted from the result, until it
+    /// has been silent long enough to count as an unmet dependency.
     async fn ask(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let router = &self.shared.parts.router;
         let ask = |question: Question| async move { (router.ask_parent(question.clone()).await, question) };
@@ -147,7 +150,8 @@ impl Leader {
         answers
     }
 
-    /// Returns the answers, and the children of those that have changed.
+    /// Repeats the least recently polled parent queries. Returns the results, and the child tasks whose result has
+    /// changed.
     async fn ask_again(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
         let mut questions = Vec::new();
         for own in self.watched.values_mut() {
@@ -159,7 +163,7 @@ impl Leader {
             }
         }
         let (answers, mut children) = (self.ask(questions).await, BTreeSet::new());
-        // Now and then all are read, which forgets those that were deleted or resolved.
+        // Occasionally recheck every child, to stop watching those that were deleted or resolved.
         let has_changed = |question: &Question, watched: &mut Watched| {
             round.is_multiple_of(1_800) || answers.get(question).is_some_and(|answer| *answer != watched.answer)
         };
@@ -258,7 +262,8 @@ fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
         .map(|(task, state)| TaskView { task, state }))
 }
 
-/// A review of the ledger comes first.
+/// Decides what to do with the task's waiting periods. If `review` finds that the ledger needs an update, that
+/// operation takes precedence.
 fn judged(
     group: &Group,
     TaskView { task, state }: &TaskView,
@@ -288,7 +293,8 @@ async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreE
     Ok(keys)
 }
 
-/// Does all this at once for the test clock, whose node has every group. Returns whether anything has changed, and when a wait alerts next.
+/// Checks all waiting periods at once for the test clock, whose node holds every group. Returns whether anything
+/// changed, and the next time at which a waiting period raises an alert.
 pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
     let (mut commits, mut alert_ms, mut answers) = (Vec::new(), None, ParentAnswers::new());
     for group in groups.with_tasks().collect::<Vec<_>>() {

@@ -1,36 +1,38 @@
-//! Asks for the turns of a flow before its fires are due, by the time that an answer takes. So a distant ledger makes no fire late.
+//! Requests a flow's rate-limit slots one round trip before its fires are due, so that a distant limiter does not delay
+//! them.
 //!
-//! A turn then comes at about the due time, and waits only a moment for its fire: the flow keeps its rate.
+//! Each slot arrives at about the due time and is held only briefly, so the flow still keeps to its rate.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A ledger that answers sooner is asked when the fire is due, in microseconds.
+/// Below this round-trip time to the flow's limiter, slots are not requested in advance. In microseconds.
 const ROUND_TRIP_US_MIN: u64 = 2_000;
-/// A longer time is that of an election, in microseconds.
+/// Longer round trips are attributed to a leader election and ignored. In microseconds.
 const ROUND_TRIP_US_MAX: u64 = 400_000;
 /// How long after its due time a fire is still expected, in microseconds. It may have been deleted.
 const PATIENCE_US: u64 = 10_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ExpectedFires {
-    /// The due times that are not near yet, with their numbers of fires.
+    /// Due times more than one round trip away, each with its number of fires.
     later: VecDeque<(u64, usize)>,
-    /// Those that are near, and have not begun.
+    /// Due times within one round trip, each with the number of fires that have not started.
     near: VecDeque<(u64, usize)>,
-    /// The last due time that has been near.
+    /// The latest due time taken from `later`, so that a new scan does not count it twice.
     near_to_us: u64,
     round_trip_us: u64,
 }
 
 impl ExpectedFires {
-    /// Takes the due times of a new look, if there was one. Returns how many fires to ask for now.
+    /// Updates the upcoming due times from `seen`, the result of a new scan if there was one. Returns how many
+    /// rate-limit slots to request now.
     pub(super) fn advance(&mut self, seen: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
         if let Some(seen) = seen {
             let seen = seen
                 .into_iter()
                 .map(|(at, count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), count));
-            // Two looks may differ by a millisecond about one due time.
+            // Two scans may compute the same due time a millisecond apart.
             self.later = seen.filter(|(at_us, _)| *at_us > self.near_to_us + 1_000).collect();
         }
         if self.round_trip_us < ROUND_TRIP_US_MIN {
@@ -56,14 +58,15 @@ impl ExpectedFires {
         }
     }
 
-    /// It follows a shorter time at once, and a longer one slowly: a turn that comes early waits, which shifts it against the rate.
+    /// Updates the round-trip estimate, which falls at once but rises slowly. An overestimate would fetch slots early,
+    /// and holding them distorts the rate.
     pub(super) fn note_round_trip(&mut self, took_us: u64) {
         if took_us <= ROUND_TRIP_US_MAX {
             self.round_trip_us = took_us.min(self.round_trip_us.midpoint(took_us));
         }
     }
 
-    /// When [`Self::advance`] has something to do.
+    /// Returns the next time at which [`Self::advance`] must be called, or `None` if no fire is expected.
     pub(super) fn next_us(&self) -> Option<u64> {
         let later = self
             .later
@@ -80,7 +83,7 @@ impl ExpectedFires {
 mod tests {
     use super::*;
 
-    /// Three fires are due at one second, and the ledger takes this long.
+    /// Sets up three fires due at one second, with the given round-trip time to the limiter.
     fn expecting(round_trip_us: u64) -> ExpectedFires {
         let mut expected = ExpectedFires {
             round_trip_us,

@@ -1,25 +1,26 @@
-//! This node's part of a namespace's quota for callbacks.
+//! This node's share of a namespace's callback quota.
 //!
-//! Each node takes as much of the quota as it leads of the groups. So no callback waits for another node.
+//! The share is proportional to the number of groups that the node leads, so no callback has to wait for another node.
 
 use std::time::Duration;
 
 use xcron_core::quota::FireQuota;
 
-/// The attempts of this time may begin together: many tasks are due on the full second.
+/// Burst allowance: this much time's worth of attempts may start together, because many tasks are due on the full
+/// second.
 const BURST: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
-    /// The time that one attempt uses up. Zero: there is no rate.
+    /// Average time between attempts at the allowed rate. Zero means no rate limit.
     interval: Duration,
     in_flight_max: Option<usize>,
 }
 
 impl Allowance {
-    /// The part of a node that leads `led` of `all` groups.
+    /// Computes the share of `quota` for a node that leads `led` of `all` groups.
     pub fn of(quota: FireQuota, (led, all): (usize, usize)) -> Self {
-        // A group that it has only just got may not be counted yet.
+        // Assume at least one group, because a newly won leadership may not be counted yet.
         let [led, all] = [led, all].map(|count| u32::try_from(count).unwrap_or(u32::MAX).max(1));
         let interval = |rate: u32| Duration::from_secs(all.into()) / led / rate.max(1);
         let part = |most: u32| (most as usize * led as usize).div_ceil(all as usize);
@@ -37,7 +38,8 @@ impl Allowance {
         self.in_flight_max.is_none_or(|most| in_flight < most)
     }
 
-    /// When the next attempt may begin, if those so far have used up the time until `used_until`.
+    /// Returns the earliest start of the next attempt, given that earlier attempts have consumed the rate budget up to
+    /// `used_until`.
     pub(super) fn next_at(self, used_until: Duration) -> Duration {
         if self.interval.is_zero() {
             return Duration::ZERO;
@@ -45,7 +47,7 @@ impl Allowance {
         used_until.saturating_sub(BURST.saturating_sub(self.interval))
     }
 
-    /// The time that is used up after one more attempt at `now`.
+    /// Charges one attempt at `now` to the rate budget, and returns the new `used_until`.
     pub(super) fn use_up(self, used_until: Duration, now: Duration) -> Duration {
         used_until.max(now) + self.interval
     }

@@ -1,10 +1,10 @@
-//! Items that travel in the request of another one, and so need no permit of their own.
+//! Queue operations for batching. Items that join another item's request need no concurrency permit of their own.
 
 use std::hash::Hash;
 
 use crate::queues::Queues;
 
-/// Most waiting items that are passed over in one search.
+/// Maximum number of non-matching items skipped in one search for batch members.
 const PASSED_MAX: usize = 4_096;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
@@ -25,7 +25,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         taken.unwrap_or_default()
     }
 
-    /// Puts items that have not joined the batch before all others of their flow, which must still have it in flight.
+    /// Returns items that did not join a batch to the front of their flow's queue. The batch must still be in flight.
     pub fn put_first(&mut self, target: K, items: Vec<T>) {
         self.change(target, |queue| {
             items.into_iter().rev().for_each(|item| queue.waiting.push_front(item));

@@ -1,5 +1,5 @@
-//! The permits of one namespace, and which of its flows gets the next one: the host with the fewest permits, then its flow with the
-//! fewest. The rules are in doc/decisions/018-targets.md.
+//! Shares a namespace's concurrency permits among its flows. The next permit goes to the host that holds the fewest,
+//! and there to the flow that holds the fewest. See doc/decisions/018-targets.md.
 
 use std::collections::BTreeSet;
 use std::hash::Hash;
@@ -12,19 +12,19 @@ const TAKEN_PER_FREE: usize = 3;
 /// A flow whose target may never answer takes a further permit only while this many times more permits are free than it has.
 pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
-/// Those who wait for a permit: their permits, their turn, and their key.
+/// Hosts or flows waiting for a permit, ordered by permits held, then round-robin position, then key.
 type Line<K> = BTreeSet<(usize, u64, K)>;
-/// For each health: a line for flows without priority, and one for those with it.
+/// Two wait queues per health level: index 0 without priority, and index 1 with priority.
 type Lines<K> = [[Line<K>; 2]; Health::ALL.len()];
 
-/// Where a flow stands.
+/// The properties of a flow that determine its position in the wait queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standing {
     pub(super) health: Health,
     pub(super) permits: usize,
     pub(super) turn: u64,
     pub(super) wants_permit: bool,
-    /// It has no permit, or has just been answered. So it may take the permits that are kept free.
+    /// Whether the flow may use reserved permits, because it holds none or has just received a response.
     pub(super) has_priority: bool,
 }
 
@@ -61,7 +61,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
         self.lines.iter().flatten().any(|line| !line.is_empty())
     }
 
-    /// A flow of this host has changed from `before` to `after`.
+    /// Updates the permit counts and wait queues after `flow`, on host `key`, has changed from `before` to `after`.
     pub(super) fn update(&mut self, key: K, flow: K, before: Standing, after: Standing) {
         let host = self.hosts.entry(key).or_insert_with(|| Host {
             permits: Default::default(),
@@ -93,20 +93,20 @@ impl<K: Copy + Ord + Hash> Share<K> {
         }
     }
 
-    /// This host, which is in no line, has been served.
+    /// Updates the round-robin position of a host that was just served. The host must not be in a wait queue.
     pub(super) fn served(&mut self, key: K, turn: u64) {
         if let Some(host) = self.hosts.get_mut(&key) {
             host.turn = turn;
         }
     }
 
-    /// The flow that may take `cost` permits now, while the node has `free` ones.
+    /// Picks the next flow to receive `cost` permits, given `free` permits on the node. `None` if no flow qualifies.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
         let all = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
         let mut left = usize::MAX;
         let mut best = None;
         for health in Health::ALL {
-            // The permits of one health are shared with all worse ones.
+            // The cap for a health level also counts the permits held at all worse levels.
             let used: usize = self.permits[health as usize..].iter().sum();
             left = left.min(open_to(health, all).max(cost).saturating_sub(used));
             if left < cost {
@@ -136,14 +136,15 @@ impl<K: Copy + Ord + Hash> Share<K> {
 }
 
 impl<K> Host<K> {
-    /// The lines in which it has flows.
+    /// Returns the `(health, priority)` indexes of the queues in which this host has waiting flows.
     fn lines(&self) -> impl Iterator<Item = (usize, usize)> {
         let all = (0..Health::ALL.len()).flat_map(|health| [(health, 0), (health, 1)]);
         all.filter(|(health, priority)| !self.flows[*health][*priority].is_empty())
     }
 }
 
-/// Of `all` permits, those for flows of this health and all worse ones. The rest is reserved for better ones.
+/// Returns how many of `all` permits the flows at this health level or worse may hold together. The rest is reserved
+/// for healthier flows.
 fn open_to(health: Health, all: usize) -> usize {
     match health {
         Health::Answers => all,

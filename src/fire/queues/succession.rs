@@ -1,16 +1,18 @@
-//! The short way from one item of a burst to the next: its permit stays with its flow, so no line of waiting flows changes.
+//! Fast path for bursts: passes a finished item's permit to the next item of the same flow, without updating the wait
+//! queues.
 
 use std::hash::Hash;
 
 use crate::queues::health::Health;
 use crate::queues::{Allowance, Queues};
 
-/// While less than this part of all permits is taken, the shares deny none to a flow whose target answers.
+/// While less than `1 / PLENTY_DIVISOR` of all permits is in use, fair sharing never denies one to a flow with a
+/// responsive target.
 const PLENTY_DIVISOR: usize = 3;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// [`Self::finish`] and then [`Self::pop`], if it is plain that the flow gets its permit again and that nothing else may start.
-    /// Otherwise `None`, and nothing has changed.
+    /// Shortcut for [`Self::finish`] followed by [`Self::pop`], when the same flow is certain to get the permit and
+    /// nothing else could start. Otherwise returns `None` and changes nothing.
     pub fn succeed(&mut self, target: K) -> Option<T> {
         let is_plenty = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;
         if !is_plenty || !self.ready.is_empty() || self.counts_connecting || self.needs_permit(target) {

@@ -1,4 +1,5 @@
-//! Sends the callbacks of a node on the test clock: with the real time in their signatures, and with a record for the advance.
+//! Sends callbacks for a node on the test clock. Signatures use real time, and each attempt is recorded for the
+//! advance's output.
 
 use std::sync::Arc;
 
@@ -13,10 +14,11 @@ use xcron_types::clock::ClockAttempt;
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 
-/// `None` while no advance runs. It holds no more than the attempts of one instant.
+/// Attempts not yet reported by the running advance, at most those of one clock instant. `None` while no advance runs.
 type Record = Arc<Mutex<Option<Vec<ClockAttempt>>>>;
 
-/// It opens no connection in advance, because a due time may stay a second away for ever.
+/// A [`Deliver`] wrapper that records attempts for the test clock. Never connects in advance, because a frozen clock
+/// may stay just before a due time for ever.
 #[derive(Debug)]
 pub struct ObservedDeliver {
     deliver: Arc<dyn Deliver>,

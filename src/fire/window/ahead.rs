@@ -1,36 +1,36 @@
-//! What a window knows of the next seconds: which tasks to prepare, and how many fires each lane will have at once.
+//! Look-ahead queries on a window: which tasks to prefetch, and how many fires each lane has at each upcoming due time.
 
 use crate::window::{DuePosition, Window};
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::target::Target;
 use xcron_types::id::TaskKey;
 
-/// Most entries that are counted for one answer, and of one lane.
+/// Maximum number of entries that one call of `upcoming` examines, over all lanes.
 const COUNTED_MAX: usize = 2_048;
 const COUNTED_PER_LANE_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
-    /// The first instant that has not been given out to be prepared.
+    /// Exclusive end of the time range already handed out for prefetching.
     prepared_to_ms: u64,
-    /// Entries before it that were added since.
+    /// Entries due before `prepared_to_ms` that were added after that range was handed out.
     added: Vec<(u64, TaskKey, DueEntry)>,
 }
 
-/// The entries whose tasks are to be prepared: those of the index from an instant on, and some that were added before it.
+/// Tasks to prefetch: the due index from `from_ms` on, plus the newly `added` entries that are due earlier.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ToPrepare {
     pub from_ms: u64,
     pub added: Vec<(u64, TaskKey, DueEntry)>,
 }
 
-/// The first attempts that one lane has at one instant.
+/// The number of first attempts due in one lane at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpcomingFires {
     pub lane: Target,
     pub at_ms: u64,
     pub count: usize,
-    /// One of their tasks.
+    /// A sample task among these fires.
     pub key: TaskKey,
 }
 
@@ -42,16 +42,18 @@ impl Window {
         }
     }
 
-    /// What is due after `now_ms` and before `to_ms`, and has not been given out yet. `None` if the window knows that nothing is.
+    /// Returns the part of the range between `now_ms` and `to_ms` that still needs prefetching, and marks it as handed
+    /// out. `None` if nothing is due in the range.
     pub fn begin_prepare(&mut self, now_ms: u64, to_ms: u64) -> Option<ToPrepare> {
         let from_ms = std::mem::replace(&mut self.ahead.prepared_to_ms, to_ms).max(now_ms + 1);
         let added = std::mem::take(&mut self.ahead.added);
-        // A lane that has taken all it may does not tell its next due time.
+        // `next_due_ms` ignores lanes that have reached their quota, so a busy window may have more due.
         let may_have = self.end.0 < to_ms || !self.busy.is_empty() || self.next_due_ms().is_some_and(|ms| ms < to_ms);
         may_have.then_some(ToPrepare { from_ms, added })
     }
 
-    /// The fires in memory after `now_ms` and before `to_ms`, of the lanes that are not behind.
+    /// Counts the in-memory fires due between `now_ms` and `to_ms`, by lane and due time. Lanes with a backlog are
+    /// skipped.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {
         let entries = self.lanes.before(to_ms).flat_map(|lane| {
             let of_lane = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);

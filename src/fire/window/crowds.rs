@@ -1,7 +1,8 @@
-//! The share of each namespace in the lanes of a window.
+//! Limits each namespace's share of a window's lanes. A lane holds the timers of one flow.
 //!
-//! A lane whose fires wait takes memory, so one namespace with very many hanging or paused flows could fill the window. Fires of its
-//! further lanes are dropped unless they start at once. They stay in the index, and are read again from the namespace's mark.
+//! Lanes with waiting fires use memory, so a namespace with many hanging or paused flows could fill the window. Beyond
+//! its share, fires that cannot start at once are dropped from memory. They stay in the due index, and are reloaded
+//! from a position saved for the namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,52 +19,54 @@ use xcron_types::id::TaskKey;
 const LANES_MIN: usize = 16;
 /// A waiting lane needs about three entries. The lanes of all namespaces leave a quarter of the window for its scans.
 const ENTRIES_PER_LANE: usize = 4;
-/// While a namespace has no room, a few of its dropped fires are read so often, in milliseconds: their targets may be healthy.
+/// Interval at which a few dropped fires are reloaded even though their namespace has no room, because their targets
+/// may be healthy. In milliseconds.
 const PROBE_MS: u64 = 1_000;
 const PROBE_ROWS: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Crowds {
-    /// The namespaces of the lanes that are counted.
+    /// The lanes that count towards a share, each with its namespace.
     admitted: FastMap<Target, Arc<str>>,
     lanes: FairShare<Arc<str>>,
     dropped: BTreeMap<Arc<str>, Dropped>,
-    /// When dropped fires were last read. Those that are dropped again after the end of a pass must wait too.
+    /// When dropped fires were last reloaded. Outlives a pass, so that fires dropped again also wait for `PROBE_MS`.
     read_ms: u64,
 }
 
-/// Where the dropped fires of a namespace are.
+/// Positions in the due index from which to reload a namespace's dropped fires.
 #[derive(Debug, Default)]
 struct Dropped {
-    /// The first one for the next pass.
+    /// Position of the earliest dropped fire, where the next pass starts.
     mark: Option<DuePosition>,
-    /// The current pass: where it continues, and the first instant after it.
+    /// The current pass's resume position and exclusive end time.
     pass: Option<(DuePosition, u64)>,
     read_ms: u64,
 }
 
 impl Crowds {
-    /// The lane has no fire with the dispatcher any more.
+    /// Removes a lane from its namespace's share, once the dispatcher holds none of its fires.
     pub(super) fn leave(&mut self, lane: Target) {
         if let Some(namespace) = self.admitted.remove(&lane) {
             self.lanes.remove(&namespace, 1);
         }
     }
 
-    /// How many entries of a lane may be taken at the same time, whatever number of lanes other namespaces have. 0 if its namespace
-    /// is not known yet.
+    /// Returns how many of a lane's entries the dispatcher may hold at once, regardless of how many lanes other
+    /// namespaces have. Returns 0 if the lane's namespace is not known yet.
     pub(super) fn taken_max(&self, lane: Target, entries_max: usize) -> usize {
         let own = self.admitted.get(&lane).map(|namespace| self.lanes.held_by(namespace));
         own.map_or(0, |own| entries_max / (8 * own * self.lanes.holders().div_ceil(2)))
     }
 
-    /// The lanes of a namespace, and how many it may have: half of what the others leave.
+    /// Returns the namespace's current and maximum number of lanes. The maximum is half of what other namespaces leave
+    /// free.
     fn share(&self, namespace: &Arc<str>, entries_max: usize) -> (usize, usize) {
         let left = self.lanes.left_for(namespace, entries_max / ENTRIES_PER_LANE);
         (self.lanes.held_by(namespace), (left / 2).max(LANES_MIN))
     }
 
-    /// For how many lanes of a namespace there is room, if that is worth a scan.
+    /// Returns how many more lanes the namespace may have, or `None` if that is too few to justify a scan.
     fn room(&self, namespace: &Arc<str>, entries_max: usize) -> Option<usize> {
         let (has, most) = self.share(namespace, entries_max);
         Some(most.saturating_sub(has)).filter(|room| *room >= most / 4)
@@ -77,7 +80,8 @@ impl Crowds {
 }
 
 impl Window {
-    /// Whether the fires that were taken of this lane may wait with the dispatcher. If not, [`Self::drop_waiting`] those that do.
+    /// Counts the lane towards its namespace's share. Returns `false` if the share is full; the caller must then pass
+    /// the lane's queued fires to [`Self::drop_waiting`].
     pub fn admit(&mut self, lane: Target, namespace: &Arc<str>) -> bool {
         if self.crowds.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
             return true;
@@ -91,7 +95,8 @@ impl Window {
         has < most
     }
 
-    /// Leaves a queued fire to the index. Its ticket must still be released.
+    /// Remembers a queued fire's position, so that it can be dropped now and reloaded from the due index later. The
+    /// caller must still release the ticket.
     pub fn drop_waiting(&mut self, ticket: &Ticket, namespace: &Arc<str>) {
         let Some(busy) = self.busy.get(&ticket.work) else {
             return;
@@ -135,7 +140,7 @@ impl Window {
         Some((namespace, refill))
     }
 
-    /// Adds the entries that were read. The index does not tell their namespaces, so the window may have some of them already.
+    /// Adds reloaded entries to the window. The index has no namespaces, so some entries may already be in the window.
     pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
         let Some(dropped) = self.crowds.dropped.get_mut(namespace) else {
             return;

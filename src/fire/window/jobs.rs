@@ -1,6 +1,7 @@
-//! Takes the entries of overdue long jobs from a window.
+//! Takes the timers of overdue long jobs from a window.
 //!
-//! Their tasks do not become busy: a timeout must not wait for a fire of its task, which may itself wait for the place of that job.
+//! These timers do not mark their task as busy. A timeout must not wait for a fire of the same task, which may itself
+//! be waiting for the job's concurrency slot.
 
 use crate::window::Window;
 use crate::window::lanes::JOBS;
@@ -10,8 +11,8 @@ use xcron_types::id::TaskKey;
 const TAKEN_MAX: usize = 64;
 
 impl Window {
-    /// Takes some tasks with an overdue job, if there are any, and tells since when this node could fire. The caller adds those entries
-    /// again that stay in the index.
+    /// Takes a batch of tasks with overdue jobs. Returns the time since which this node has been able to fire, and the
+    /// tasks, or `None` if there are none. The caller must put back any timers that remain in the due index.
     pub fn take_overdue_jobs(&mut self, now_ms: u64) -> Option<(u64, Vec<TaskKey>)> {
         let mut keys = Vec::new();
         while keys.len() < TAKEN_MAX

@@ -1,7 +1,8 @@
-//! What a delete must know of the requests under one leadership, and the bars that it sets (doc/decisions/053-delete-verdict.md).
+//! Lets a delete fence off a task's requests, and find out whether one may already have been sent
+//! (doc/decisions/053-delete-verdict.md).
 //!
-//! The last look of an attempt and the bar of a delete run under the window's lock. So either the attempt finds the bar and sends
-//! nothing, or the delete finds the attempt's mark.
+//! An attempt's pre-send check and a delete's fence both take the window's lock. Either the attempt sees the fence and
+//! sends nothing, or the delete sees that the attempt is in flight.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -12,11 +13,11 @@ use xcron_types::limits::UNRECORDED_TASKS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Sends {
-    /// How many deletes bar each task. Each of them is a call or a proposal, so their limits bound it.
+    /// Number of deletes currently fencing each task. The limits on calls and proposals bound the size of this map.
     bars: BTreeMap<TaskKey, usize>,
     /// Any fire that was due until this instant may have an unrecorded attempt. `None` until the clock is trusted.
     doubted_to_ms: Option<u64>,
-    /// The same for single tasks, whose reports came too late to change their state.
+    /// Like `doubted_to_ms`, but for individual tasks whose outcome arrived too late to be recorded.
     doubted: BTreeMap<TaskKey, u64>,
 }
 
@@ -31,7 +32,8 @@ impl Sends {
 }
 
 impl Window {
-    /// Keeps the bars of the window that this one replaces. Its attempts count as those of an earlier leader.
+    /// Takes over the delete fences of the `former` window if the leadership is unchanged. That window's attempts count
+    /// as an earlier leader's, so they may be unrecorded.
     pub fn continue_bars(&mut self, former: &mut Self) {
         self.sends.doubted_to_ms = None;
         if former.generation == self.generation {
@@ -44,8 +46,8 @@ impl Window {
         self.sends.doubted_to_ms.get_or_insert_with(latest_ms);
     }
 
-    /// The end of the last look: whether the request for this due time may leave. If so, it counts as in flight until the ticket is
-    /// released.
+    /// Final step of the pre-send check: returns whether the request for `due_ms` may be sent. If so, the request
+    /// counts as in flight until the ticket is released.
     pub fn pass(&mut self, ticket: &Ticket, due_ms: u64) -> bool {
         let may_send = self.may_start(ticket) && !self.sends.bars.contains_key(&ticket.work.key);
         if may_send && let Some(busy) = self.busy.get_mut(&ticket.work) {
@@ -54,7 +56,7 @@ impl Window {
         may_send
     }
 
-    /// An operation of this ticket has had no effect. So the task's state may lack what was sent.
+    /// Notes that the ticket's log operation had no effect, so the task's state may not show a request that was sent.
     pub fn note_unrecorded(&mut self, ticket: &Ticket) {
         let busy = self.busy.get(&ticket.work).filter(|_| !ticket.work.is_result);
         let Some(due_ms) = busy.and_then(|busy| busy.sent_due_ms) else {
@@ -71,7 +73,8 @@ impl Window {
         }
     }
 
-    /// Bars the task's requests, whether it is in the window or not. `None`, and no bar, while earlier leaders are not accounted for.
+    /// Sets a fence that blocks the task's requests, even if the task is not in the window, and returns which attempts
+    /// may be unrecorded. Returns `None` and sets no fence until earlier leaders are accounted for.
     pub fn bar(&mut self, key: TaskKey) -> Option<Unrecorded> {
         let all_ms = self.sends.doubted_to_ms?;
         *self.sends.bars.entry(key).or_default() += 1;
@@ -83,7 +86,8 @@ impl Window {
         Some(Unrecorded::DueUntil(all_ms.max(own_ms)))
     }
 
-    /// Lifts one bar. An attempt that it has stopped was deferred, and comes again by itself.
+    /// Removes one delete fence from the task. An attempt blocked by the fence was deferred, and is retried
+    /// automatically.
     pub fn lift(&mut self, key: TaskKey) {
         if let btree_map::Entry::Occupied(mut bars) = self.sends.bars.entry(key) {
             *bars.get_mut() -= 1;

@@ -1,4 +1,4 @@
-//! Sends a message by SMTP. lettre speaks the protocol; the connection and its TLS are those of callbacks.
+//! Sends an alert by SMTP. lettre implements the protocol, over the same connector and TLS settings that callbacks use.
 
 use std::fmt::Debug;
 use std::io;
@@ -25,11 +25,12 @@ use xcron_core::features::alerts::channel::{Channel, Mail, NotSent, PARTLY_SENT,
 use xcron_types::id::FireId;
 use xcron_types::limits::ANSWER_BYTES_MAX;
 
-/// lettre begins each session by reading a greeting, and a server sends none after STARTTLS.
+/// A synthetic greeting for use after STARTTLS, where lettre expects a greeting but servers send none.
 const GREETING: &[u8] = b"220 TLS\r\n";
 /// How long a server may take to confirm the end of the session, after it has accepted the mail.
 const QUIT_TIME: Duration = Duration::from_millis(200);
-/// How long it may take for a command, and to confirm the mail (RFC 5321, 4.5.3.2). Giving up on the latter makes copies.
+/// Timeout for an SMTP command (RFC 5321, 4.5.3.2). `MAIL_TIME`, for the final confirmation, is longer because giving
+/// up then causes duplicate mails.
 const COMMAND_TIME: Duration = Duration::from_mins(5);
 const MAIL_TIME: Duration = Duration::from_mins(10);
 
@@ -113,7 +114,7 @@ fn silent(step: &str) -> NotSent {
     NotSent::transient(format!("SMTP failed at {step}: no reply"))
 }
 
-/// The mail in ASCII. Its id is the same in each attempt, so that mailboxes drop a repeat.
+/// Encodes the mail in ASCII. Every attempt uses the same message id, so that mailboxes can drop duplicates.
 fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Result<Vec<u8>, NotSent> {
     // RFC 3834: no automatic replies.
     let automatic = HeaderValue::new(
@@ -131,7 +132,7 @@ fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Re
     message.map_err(|error| NotSent::permanent(format!("cannot compose the mail: {error}")))
 }
 
-/// A session that is as encrypted as the channel demands.
+/// Opens an SMTP session in plain text, with implicit TLS or with STARTTLS, as `security` requires.
 async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result<AsyncSmtpConnection, NotSent> {
     let server = target
         .split_once("://")
@@ -181,7 +182,7 @@ async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result
 
 fn failed(step: &str) -> impl Fn(Error) -> NotSent {
     move |error| NotSent {
-        // The client's own errors include a server without a common way to log in.
+        // Client-side errors are permanent too, for example when the server offers no supported login mechanism.
         is_permanent: error.is_permanent() || error.is_client(),
         ..NotSent::transient(format!("SMTP failed at {step}: {error}"))
     }
@@ -192,7 +193,8 @@ fn broken(error: io::Error) -> NotSent {
     NotSent::transient(format!("the connection failed: {error}"))
 }
 
-/// A stream whose first bytes are already known. What it reads is valid UTF-8, because lettre loses the code of any other reply.
+/// A stream that yields the `early` bytes before reading from the socket. Invalid UTF-8 is replaced, because lettre
+/// would otherwise lose the reply's status code.
 #[derive(Debug)]
 struct Wire<S> {
     early: Bytes,

@@ -16,7 +16,8 @@ pub(super) struct Post {
     pub(super) json: Vec<u8>,
 }
 
-/// The channel's secrets must be in plain text. `now_ms` is the wall clock, which all signatures cover.
+/// Builds and signs the request for a channel, whose secrets must already be decrypted. `now_ms` is the wall-clock time
+/// to sign.
 pub(super) fn compose(
     channel: &Channel,
     message: &AlertMessage,
@@ -41,7 +42,7 @@ pub(super) fn compose(
         ChannelKind::Feishu => {
             let mut body = json!({"msg_type": "text", "content": {"text": text()}});
             if let Some(secret) = secret {
-                // Unlike DingTalk, it takes this text as the key, and signs nothing with it.
+                // Unlike DingTalk, Feishu uses this text as the HMAC key, and signs an empty message.
                 body["sign"] = hmac_sha256_base64(format!("{now_secs}\n{secret}").as_bytes(), b"").into();
                 body["timestamp"] = now_secs.to_string().into();
             }

@@ -1,5 +1,5 @@
-//! Gets an attempt its connection when none is ready: waits in the target's queue, connects, and tries again where the target had no
-//! room. Nothing is sent here, so none of it spends an attempt.
+//! Obtains a connection for an attempt when none is ready: waits in the target's queue, connects, and retries if the
+//! target was overloaded. No request is sent here, so these retries do not count as attempts.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,10 +16,11 @@ use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::limiter::{Demand, Outcome};
 use crate::deliver::site::Site;
 
-/// A server that closes after each response without saying so has usually done it within this time.
+/// Delay before the first reuse of a connection to a target. A server that silently closes after each response has
+/// usually done so by then.
 const TRIAL: Duration = Duration::from_millis(10);
-/// The kernel repeats a lost SYN only after a second. So a TCP handshake that takes twice as long as usual, and this much more, is begun
-/// anew. Each further try gets twice the time.
+/// A TCP handshake is restarted after twice its usual time plus this margin, because the kernel takes a second to
+/// resend a lost SYN. The limit doubles with each restart.
 const STALL: Duration = Duration::from_millis(50);
 const STALLS_MAX: u32 = 4;
 
@@ -29,12 +30,13 @@ pub(super) struct Acquiring<'a> {
     pub(super) site: &'a Site,
     pub(super) demand: Demand,
     pub(super) needs_new: bool,
-    /// That of the attempt. It is moved by the time in the queue, which is not the receiver's.
+    /// The attempt's deadline. Extended by the time spent queueing, which should not count against the receiver.
     pub(super) deadline: &'a mut Instant,
 }
 
 impl Acquiring<'_> {
-    /// `None`: the target is still busy with our other requests.
+    /// Waits for a permit and a connection. Returns `None` if the wait times out because the target is still busy with
+    /// this node's other requests.
     pub(super) async fn run(self, mut taken: Option<Turn>) -> Result<Option<(Link, Permit)>, Failure> {
         let (mut stalls, mut since) = (0, self.clients.now());
         let mut patience = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
@@ -79,7 +81,8 @@ impl Acquiring<'_> {
         }
     }
 
-    /// With a place in the pool, the probe has an open file of its own, and this attempt need not wait for it.
+    /// Opens an empty connection to test whether the target has a free worker. Runs in the background if the pool has
+    /// room for the extra socket, and otherwise delays this attempt.
     async fn probe(&self, probe: Probe) {
         let (connector, uri, place) = (
             self.clients.connector().clone(),
@@ -108,11 +111,12 @@ impl Acquiring<'_> {
         }
     }
 
-    /// `None` means that the connection was lost or crowded out, and should be tried again.
+    /// Opens a new connection. `None` means that the handshake stalled or timed out behind this node's other requests,
+    /// and should be retried.
     async fn connect(&self, permit: &Permit, stalls: u32) -> Result<Option<Link>, Failure> {
         let (reached, mut has_reached) = tokio::sync::oneshot::channel();
         let stalled = async {
-            // The first connections to a target tell each other what is usual.
+            // Read the usual handshake time only after a delay, so that a concurrent first connection can supply it.
             sleep(STALL).await;
             if let Some(usual) = permit.usual_tcp_time().filter(|_| stalls < STALLS_MAX)
                 && timeout(

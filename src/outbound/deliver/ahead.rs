@@ -1,7 +1,8 @@
-//! Opens connections before their runs are due, so that the first callback is on time at the receiver.
+//! Opens connections before their runs are due, so that the first callback reaches the receiver on time.
 //!
-//! The first shows whether the target can be reached. A server with one worker serves nobody else while a connection is open, so one is
-//! held only to a target that has shown otherwise. For all others, the handshakes are timed to end at the due time.
+//! The first connection shows whether the target is reachable. An idle connection blocks a single-worker server, so
+//! connections are held open only to targets known to serve several at once. For other targets, handshakes are timed to
+//! finish at the due time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,24 +23,26 @@ use xcron_types::id::TaskId;
 const SLACK: Duration = Duration::from_millis(5);
 /// A connection that is not used this long after its due time is closed.
 const UNUSED: Duration = Duration::from_millis(500);
-/// Connections are begun at least three times as long before their due time as the last one took, and this much more. Each further one adds the
-/// work of a handshake.
+/// Safety margin for connecting in advance. The lead time is at least three times the last connect time, plus this
+/// margin, plus `HANDSHAKE` per connection.
 const MARGIN: Duration = Duration::from_millis(25);
 
-/// So many handshakes are timed to end at the due time, even if nothing is known of the target.
+/// Number of TLS handshakes that may be timed to finish at the due time, even for an unknown target.
 const TLS_WAVE: usize = 32;
 
 const HANDSHAKE: Duration = Duration::from_millis(1);
-/// On a busy machine, handshakes may take so many times as long. Starting them again would only add to the work.
+/// Factor by which handshakes may slow down on a busy machine before they are abandoned. Restarting them would only add
+/// load.
 const BUSY_FACTOR: u32 = 20;
 
-/// Whoever sets `fire.preconnect_ms` this high wants to hear early of a target that cannot be reached.
+/// If `fire.preconnect_ms` is at least this long, the operator wants early warning of unreachable targets, so a test
+/// connection is allowed even without TLS.
 const EARLY_WARNING: Duration = Duration::from_secs(2);
 
 /// Attempts that will begin at the same moment, at one target.
 #[derive(Clone, Debug)]
 pub struct Expected {
-    /// One of their tasks, and its URL.
+    /// A sample task among the attempts. `url` is its callback URL.
     pub task_id: TaskId,
     pub url: Arc<str>,
     pub connections: usize,
@@ -48,7 +51,8 @@ pub struct Expected {
     pub ahead_max: Duration,
 }
 
-/// Ends when the connections are open, or at the first that fails.
+/// Opens connections in time for the `expected` attempts. Returns once they are open, or with the failure if the target
+/// is unreachable.
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
     let (endpoint, due) = (
         clients.endpoint(expected.task_id.namespace(), site),
@@ -56,13 +60,13 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
     );
     let until = async |ahead: Duration| sleep(due.saturating_sub(clients.now() + ahead.min(expected.ahead_max))).await;
     until(expected.ahead_max).await;
-    // The lookup is no part of later connections.
+    // Resolve the name first, so that the lookup does not inflate the measured connect time.
     clients.is_ready(&expected.url, expected.task_id.namespace()).await;
     let (last, is_recent) = endpoint.connect_time();
-    // Some receivers accept a single connection, as `nc -l` does.
+    // A test connection can do harm: some receivers, such as `nc -l`, accept only one connection.
     let may_try = site.has_tls() || endpoint.may_hold() > 0 || expected.ahead_max >= EARLY_WARNING;
     let is_untried = !is_recent && !may_try;
-    // Closing that connection on an attempt that is a little late would fail the run.
+    // If the receiver accepts only one connection, closing it before a slightly late attempt would fail the run.
     let may_be_the_only = is_untried && expected.connections == 1;
     let ahead = Ahead {
         clients,
@@ -78,7 +82,7 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         let began = clients.now();
         let first = clients.open(site, &endpoint, || ()).await?;
         let took = clients.now().saturating_sub(began);
-        // Single runs would never show that a target serves others.
+        // Try a second connection, because runs sent one at a time never reveal whether the target serves several.
         if tries_two && let Ok(Ok(second)) = timeout(2 * took + MARGIN, clients.open(site, &endpoint, || ())).await {
             endpoint.served_another();
             second.close();
@@ -141,12 +145,12 @@ impl Ahead<'_> {
         HANDSHAKE * u32::try_from(further).unwrap_or(0)
     }
 
-    /// Opens what the target lacks to have `count` connections. An error if none of them could be opened.
+    /// Opens connections until the target has `count`. Returns an error only if all of them fail.
     async fn open(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
         let Some(left) = self.due.checked_sub(self.clients.now()) else {
             return Ok(());
         };
-        // The places bound the open files of connections that no attempt owns.
+        // Reserve pool capacity, to bound the sockets that no attempt owns yet.
         let lacking = self.endpoint.lacking(count, self.due + SLACK).into_iter();
         let lacking: Vec<_> = lacking
             .map_while(|coming| Some((coming, self.clients.pool().place()?)))
@@ -162,7 +166,7 @@ impl Ahead<'_> {
             );
             Ok(())
         });
-        // Attempts wait for these, so they must not take much longer than new ones would.
+        // Attempts wait for these connections, so give up if they take much longer than fresh ones would.
         let opening = opening.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
         let results = timeout(
             left + connect_time + self.grace + BUSY_FACTOR * self.handshake_work(count),
@@ -173,8 +177,8 @@ impl Ahead<'_> {
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    /// Keeps a connection for the attempts, unless it might block the target until then. Handshakes vary, so a timed one may
-    /// end earlier than planned by the `allowance`.
+    /// Pools a connection for the upcoming attempts, or closes it if it might block the target until the due time.
+    /// `allowance` is how much earlier than planned the handshake may have finished.
     fn offer(&self, coming: Option<Coming>, connection: Connection, allowance: Duration) {
         let (now, may_hold) = (self.clients.now(), self.endpoint.may_hold() > 0);
         match coming

@@ -1,4 +1,4 @@
-//! The one reader of response bodies: bounded in bytes and time, and in UTF-8 whatever their charset.
+//! Reads response bodies within size and time limits, and converts them to UTF-8.
 
 use std::pin::Pin;
 
@@ -14,7 +14,7 @@ use xcron_types::limits::ANSWER_BYTES_MAX;
 
 pub(super) struct ReadBody {
     pub(super) bytes: Vec<u8>,
-    /// Why they are not the whole body.
+    /// `Ok` if `bytes` is the whole body, and otherwise the reason why it is incomplete.
     pub(super) end: Result<(), BodyFault>,
     pub(super) claims_json: bool,
 }
@@ -28,7 +28,7 @@ impl ReadBody {
             end = read_into(&mut bytes, response.body_mut(), room) => end,
             () = time => Err(BodyFault::Incomplete),
         };
-        // The search for secrets cannot look into it, and the request has declined it.
+        // Discard a compressed body: secrets in it cannot be redacted, and the request asked for no compression.
         let mut encodings = response.headers().get_all(CONTENT_ENCODING).into_iter();
         if !bytes.is_empty() && encodings.any(|name| is_compression(name.as_bytes())) {
             (bytes, end) = (Vec::new(), Err(BodyFault::Compressed));
@@ -51,7 +51,8 @@ impl ReadBody {
     }
 }
 
-/// Bytes without a byte order mark or a known charset stay as they are.
+/// Converts a body to UTF-8 according to its byte order mark or `charset`. If neither identifies an encoding, returns
+/// the bytes unchanged.
 fn in_utf8(bytes: Vec<u8>, charset: &str, is_whole: bool) -> Vec<u8> {
     // Many servers declare ISO-8859-1 by default, and send UTF-8.
     let is_utf8 = || {
@@ -76,7 +77,7 @@ pub(super) trait ResponseBody: Body<Data = Bytes, Error: Send> + Send + Unpin {}
 
 impl<B: Body<Data = Bytes, Error: Send> + Send + Unpin> ResponseBody for B {}
 
-/// `None` at the end of the body. Trailers count as an empty chunk.
+/// Reads the next chunk, or returns `None` at the end of the body. Trailers count as an empty chunk.
 async fn next_chunk<B: ResponseBody>(body: &mut B) -> Result<Option<Bytes>, B::Error> {
     let frame = body.frame().await.transpose()?;
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
@@ -94,7 +95,8 @@ pub(super) async fn read_and_drop(mut body: impl ResponseBody) {
     }
 }
 
-/// Some servers put a charset into `content-encoding`, so only known codings count.
+/// Returns whether a `content-encoding` value names a known compression. Other values are ignored, because some servers
+/// put a charset there.
 fn is_compression(codings: &[u8]) -> bool {
     let codings = String::from_utf8_lossy(codings).to_ascii_lowercase();
     let known = ["br", "compress", "deflate", "gzip", "x-compress", "x-gzip", "zstd"];
@@ -121,7 +123,7 @@ mod tests {
     fn a_body_is_read_in_its_charset() {
         for (bytes, charset, text) in [
             (&b"\xb3\xc9\xb9\xa6"[..], "gbk", "成功"),
-            // Its second byte is a backslash in ASCII.
+            // The second byte of this character is a backslash in ASCII.
             (b"\"\x95\x5c\"", "shift_jis", "\"表\""),
             (b"\xff\xfeo\0k\0", "", "ok"),
             (b"\xef\xbb\xbfok", "utf-8", "ok"),

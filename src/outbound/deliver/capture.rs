@@ -20,25 +20,25 @@ use xcron_types::task::Capture;
 /// The status by which a receiver accepts a long job.
 const ACCEPTED: u16 = 202;
 
-/// What is done with the body of a response.
+/// Settings for checking a callback's response and capturing its body.
 #[derive(Clone, Debug)]
 pub struct Reading {
     pub capture: Capture,
-    /// The statuses that are no failure.
+    /// The HTTP statuses that count as success.
     pub success: Success,
     pub success_if: Option<Arc<SuccessIf>>,
-    /// A 202 accepts a long job, whatever its body says.
+    /// Whether the task is a long job, for which a 202 means acceptance regardless of the body.
     pub is_job: bool,
-    /// The headers that are secret by the client's mark.
+    /// Names of the headers that the task marks as secret. Their values are redacted from captured responses.
     pub secret_headers: Vec<String>,
     /// Set if the request is a batch.
     pub batch: Option<Arc<Batched>>,
 }
 
-/// The runs in a batch request, and what the body of its response says of them.
+/// The runs in a batch request, and which of them the response reports as failed.
 #[derive(Debug)]
 pub struct Batched {
-    /// The id, the trigger and the number of each.
+    /// Each run's id, trigger and run number.
     pub runs: Vec<(FireId, Trigger, u64)>,
     failed: OnceLock<Result<HashSet<FireId>, BodyFault>>,
 }
@@ -49,13 +49,13 @@ impl Batched {
         Self { runs, failed }
     }
 
-    /// Takes the whole body of the response, or why there is none.
+    /// Records which runs failed, given the complete response body or the error from reading it.
     pub fn receive(&self, body: Result<&[u8], BodyFault>) {
         self.failed
             .get_or_init(|| batch::failed(body?, self.runs.iter().map(|(id, ..)| *id)));
     }
 
-    /// Why a response with a success status does not deliver this run.
+    /// Returns why this run failed despite the batch's success status, or `None` if it was delivered.
     pub fn rejection(&self, run: FireId) -> Option<BodyFault> {
         match self.failed.get() {
             Some(Ok(failed)) => failed.contains(&run).then_some(BodyFault::Listed),
@@ -66,7 +66,7 @@ impl Batched {
 }
 
 impl Default for Reading {
-    /// The body is dropped.
+    /// Returns settings that neither check nor capture the body.
     fn default() -> Self {
         Self::of(&Callback::default(), Capture::Never)
     }
@@ -109,12 +109,13 @@ impl Reading {
         }
     }
 
-    /// Whether the status alone does not settle a response.
+    /// Returns whether the body must be read: for capture, for `success_if`, or for a batch's results.
     pub(super) fn needs_body(&self, status: u16) -> bool {
         self.keeps(status, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
-    /// Reads a body until `time` is over. Returns the answer in the light of the body, and what is kept of the response.
+    /// Reads the body until `time` expires. Returns `answer`, changed to a rejection if `success_if` fails, and the
+    /// redacted response if it is to be captured.
     pub(super) async fn read(
         &self,
         mut response: Response<impl ResponseBody>,
@@ -145,7 +146,8 @@ impl Reading {
             let (body, is_truncated) = match response.headers().get(LOCATION) {
                 Some(target) if has_failed && response.status().is_redirection() => {
                     let target = secret::masked(&String::from_utf8_lossy(target.as_bytes()));
-                    // A binary body would be shown in Base64, and make the target unreadable too.
+                    // Keep only valid text. A binary body would be shown in Base64, making the redirect's location
+                    // unreadable too.
                     let text = body.utf8_chunks().next().map_or("", |chunk| chunk.valid());
                     let is_whole = end.is_ok() && text.len() == body.len();
                     secrets.redact(

@@ -1,8 +1,8 @@
-//! One HTTP/1.1 connection (doc/decisions/058-callback-client.md). `request.rs` and `response.rs` have
-//! the format.
+//! One HTTP/1.1 connection (doc/decisions/058-callback-client.md). `request.rs` and `response.rs` implement the wire
+//! format.
 //!
-//! It has no task of its own: the attempt that holds it does its I/O. So a request is written in the same poll as its last check, and a
-//! response wakes nobody else.
+//! The attempt that holds the connection does its I/O, with no background task. A request is therefore written in the
+//! same poll as its pre-send check, and a response wakes only that attempt.
 
 use std::future::poll_fn;
 use std::io;
@@ -27,24 +27,24 @@ use crate::deliver::tunnel::Stream;
 use xcron_core::reason::NoAnswer;
 use xcron_types::limits::ANSWER_WIRE_BYTES_MAX;
 
-/// The least room for one read.
+/// Minimum free buffer space for each read.
 const READ_BYTES: usize = 4 << 10;
 
-/// After [`Self::send`], it is the body of the response.
+/// An HTTP/1.1 client connection. After [`Self::send`], the connection also serves as the response body.
 pub(super) struct Connection {
     io: TokioIo<MaybeHttpsStream<Stream>>,
     input: BytesMut,
-    /// How many were read since the last request.
+    /// Bytes read since the last request began.
     read_bytes: usize,
     decoder: Decoder,
     /// The last request was written to its end.
     is_written: bool,
-    /// Moving a timer to a later instant takes no lock, as a new one for each request would.
+    /// Deadline timer, reused across requests because postponing a timer takes no lock, whereas creating one does.
     timer: Pin<Box<Sleep>>,
 }
 
 impl Connection {
-    /// Name lookup, TCP, the proxy's tunnel and TLS.
+    /// Connects to `uri`, including name lookup, proxy tunnel and TLS. Calls `reached` before the TLS handshake.
     pub(super) async fn open(connector: Connector, uri: Uri, reached: impl FnOnce()) -> Result<Self, Failure> {
         Ok(Self {
             io: TokioIo::new(connector.connect(uri, reached).await?),
@@ -56,7 +56,8 @@ impl Connection {
         })
     }
 
-    /// Whether it can take a request: its last response is complete, and the target has neither closed it nor sent more.
+    /// Returns whether another request can be sent: the last response is complete, and the target has neither closed
+    /// the connection nor sent extra bytes.
     pub(super) fn is_usable(&mut self) -> bool {
         if !self.is_written || !self.decoder.allows_request() || !self.input.is_empty() {
             return false;
@@ -64,7 +65,7 @@ impl Connection {
         if self.read_bytes > READ_BYTES {
             self.input = BytesMut::new();
         }
-        // Without `unconstrained`, a task that has used up its turn would not see the end of the stream.
+        // Without `unconstrained`, a task that has exhausted its Tokio budget would not see the end of the stream.
         unconstrained(self.io.read(&mut [0])).now_or_never().is_none()
     }
 
@@ -140,14 +141,14 @@ impl Connection {
         })
     }
 
-    /// Sends no request but the end of the stream, and waits for the target to notice that.
+    /// Shuts down the write side without sending a request, and waits for the target to react.
     pub(super) async fn until_closed(mut self) -> io::Result<()> {
         self.io.shutdown().await?;
         drop(self.io.read(&mut [0]).await);
         Ok(())
     }
 
-    /// Closes an idle connection in good order, which TLS tells from a cut.
+    /// Closes an idle connection gracefully, so that a TLS peer does not see a truncated stream.
     pub(super) fn close(mut self) {
         drop(unconstrained(self.io.shutdown()).now_or_never());
     }

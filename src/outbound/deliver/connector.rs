@@ -1,4 +1,4 @@
-//! Makes connections. Name lookup, TCP, the proxy's tunnel and TLS share the time to connect.
+//! Opens connections. One connect timeout covers name lookup, TCP, the proxy tunnel and TLS.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
@@ -23,7 +23,7 @@ use crate::deliver::race::race;
 use crate::deliver::tunnel::{Opened, Proxy, Stream};
 use xcron_core::reason::{Cause, NoAnswer};
 
-/// The interval of TCP keepalive probes, their number, and how long sent data may stay unacknowledged: the same as in reqwest.
+/// Interval of TCP keepalive probes. This and the two TCP settings below match reqwest's defaults.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 3;
 #[cfg(target_os = "linux")]
@@ -38,7 +38,8 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// `reached` is called before the TLS handshake.
+    /// Connects to `uri`, with TLS for `https`. Calls `reached` once TCP or the tunnel is established, before the TLS
+    /// handshake.
     pub(super) async fn connect(self, uri: Uri, reached: impl FnOnce()) -> Result<MaybeHttpsStream<Stream>, Failure> {
         let mut time = pin!(sleep(self.time));
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
@@ -47,7 +48,7 @@ impl Connector {
         let (stream, early) = self.open(host, port, time.as_mut()).await?;
         reached();
         if !early.is_empty() {
-            // In HTTP and TLS the client speaks first, so these bytes are not of a receiver.
+            // In HTTP and TLS the client speaks first, so these bytes cannot come from a receiver.
             let text = "the proxy: it sent data before the request";
             return Err(Failure::caused(Cause::ProxyFailed, text));
         }
@@ -77,7 +78,8 @@ impl Connector {
         self.reach(host, &addresses, time).await
     }
 
-    /// All addresses of a host as a URL writes it. A lookup gives up before the time to connect is over.
+    /// Resolves a URL's host, which may be an IP literal, to all its addresses. The lookup times out before the connect
+    /// timeout does.
     async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Failure> {
         if let Ok(address) = without_brackets(host).parse::<IpAddr>() {
             return Ok(vec![(address, port).into()]);

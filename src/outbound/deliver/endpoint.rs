@@ -1,4 +1,5 @@
-//! One target as the sender knows it: its open connections, the queue of attempts that wait for one, and what it has shown of itself.
+//! The sender's state for one target: open connections, attempts waiting for a connection, and the target's observed
+//! behaviour.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,13 +17,14 @@ use crate::deliver::limiter::{Demand, Limiter, Outcome, PROBE_INTERVAL, Ticket};
 const IDLE: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
 /// A target that has responded within this time is taken to be reachable.
 const REACHED_WITHIN: Duration = Duration::from_secs(5);
-/// How long reuse stays off at least. After that, a connection that stays open while it is idle turns it on again: one restart of a
-/// receiver must not cost a handshake for every later request.
+/// Minimum time for which connection reuse stays disabled after a reused connection broke. Afterwards, a connection
+/// that survives idling enables reuse again, so that one receiver restart does not cost a handshake on every later
+/// request.
 const NO_REUSE_MIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Endpoint {
     state: Mutex<State>,
-    /// Has a further handle for each connection that has stayed open after a response.
+    /// Counts keep-alive connections: each connection that stayed open after a response holds a clone.
     alive: Arc<()>,
     has_tls: bool,
     idle_max: usize,
@@ -33,18 +35,18 @@ pub(super) struct Endpoint {
 struct State {
     limiter: Limiter,
     waiting: VecDeque<Waiter>,
-    /// The one that was used last is taken first, so that a surplus expires.
+    /// Idle connections. The most recently used is taken first, so that surplus ones expire.
     idle: Vec<Link>,
-    /// Opened in advance. The oldest is taken first: a server with one thread is waiting on it.
+    /// Connections opened in advance. The oldest is taken first, because a single-threaded server is blocked on it.
     unused: VecDeque<Link>,
-    /// How many are being opened in advance.
+    /// Number of connections currently being opened in advance.
     coming: usize,
-    /// The most connections that it has held open while it served a new one.
+    /// The largest number of connections that the target has kept open while serving a new one.
     held: usize,
-    /// It has kept its latest new connection alive.
+    /// Whether the target kept the latest new connection open after responding.
     keeps_alive: bool,
     reuse: Reuse,
-    /// How long the latest connection took until its TCP handshake, and in all.
+    /// Time that the latest connection took to complete its TCP handshake, and its total setup time.
     connect_times: Option<(Duration, Duration)>,
     reached_at: Option<Duration>,
 }
@@ -63,7 +65,7 @@ struct Waiter {
     turn: oneshot::Sender<Turn>,
 }
 
-/// What an attempt gets when it leaves the queue.
+/// An attempt's permission to leave the target's queue: to send on an open connection, to connect, or to probe.
 pub(super) enum Turn {
     Send(Link, Permit),
     Connect(Permit),
@@ -74,12 +76,14 @@ pub(super) enum Turn {
 /// An open connection.
 pub(super) struct Link {
     pub(super) connection: Box<Connection>,
-    /// See [`crate::deliver::pool::Pool::place`]. Without one it is closed after its request.
+    /// The pool reservation and retirement time from [`crate::deliver::pool::Pool::place`]. `None` means that the
+    /// connection is closed after one request.
     place: Option<(OwnedSemaphorePermit, Duration)>,
-    /// Until when it may lie idle. `None` while it is with the attempt that has opened it.
+    /// When the idle connection expires. `None` while the attempt that opened the connection still holds it.
     usable_until: Option<Duration>,
     alive: Option<Arc<()>>,
-    /// Its target has never served two requests on one connection, and may be about to close this one.
+    /// Whether reuse is unproven: the target has never served two requests on one connection, and may be about to close
+    /// this one.
     pub(super) is_on_trial: bool,
 }
 
@@ -103,7 +107,8 @@ impl Link {
     }
 }
 
-/// A request's place under the limit. Dropping the permit reports its outcome, and lets the next attempt begin.
+/// A request's permit under the target's concurrency limit. Dropping the permit reports the outcome and admits the next
+/// attempt.
 pub(super) struct Permit {
     endpoint: Arc<Endpoint>,
     ticket: Ticket,
@@ -145,7 +150,7 @@ impl Drop for Permit {
     }
 }
 
-/// See [`Limiter::begin_probe`].
+/// An empty connection that tests whether the target has a free worker. See [`Limiter::begin_probe`].
 pub(super) struct Probe {
     endpoint: Arc<Endpoint>,
     position: u64,
@@ -166,11 +171,12 @@ impl Drop for Probe {
     }
 }
 
-/// A connection that is being opened in advance. An attempt waits for it, and opens no other.
+/// Placeholder for a connection being opened in advance. An attempt waits for that connection instead of opening
+/// another.
 pub(super) struct Coming(Arc<Endpoint>);
 
 impl Coming {
-    /// Unless it is used, it is closed at `until`.
+    /// Makes the opened connection available to attempts. If still unused at `until`, the connection is closed.
     pub(super) fn arrived(self, mut link: Link, until: Duration) {
         link.usable_until = Some(until);
         self.0.state.lock().unused.push_back(link);
@@ -210,18 +216,20 @@ impl Endpoint {
         self.limits(Demand::ORDINARY)[0]
     }
 
-    /// How many idle connections are known not to keep it from serving others.
+    /// Returns how many idle connections can be held open without blocking the target, as observed so far.
     pub(super) fn may_hold(&self) -> usize {
         self.state.lock().held
     }
 
-    /// Whether it keeps connections alive, but has never had two at a time. True only once after each such response.
+    /// Returns whether to test a second simultaneous connection: the target supports keep-alive, but has never had two
+    /// at once. True only once per keep-alive response on a new connection.
     pub(super) fn is_worth_a_trial(&self) -> bool {
         let mut state = self.state.lock();
         std::mem::take(&mut state.keeps_alive) && state.held == 0
     }
 
-    /// It has completed a TLS handshake while another connection was idle.
+    /// Records that the target completed a TLS handshake while another connection was idle, so holding one open is
+    /// safe.
     pub(super) fn served_another(&self) {
         let mut state = self.state.lock();
         state.held = state.held.max(1);
@@ -281,7 +289,7 @@ impl Endpoint {
             );
         }
         loop {
-            // No event announces that a probe is due.
+            // Poll periodically, because no event signals that a probe is due.
             self.serve(self.state.lock());
             if let Ok(turn) = timeout(PROBE_INTERVAL, &mut given).await {
                 return turn.expect("only a waiter that has left is dropped");
@@ -289,7 +297,7 @@ impl Endpoint {
         }
     }
 
-    /// Gives the waiting attempts what there is for them, oldest first.
+    /// Hands out connections, permits and probes to waiting attempts, in queue order.
     fn serve(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.waiting.is_empty() {
             return;
@@ -311,7 +319,8 @@ impl Endpoint {
             } else if !needs_new && let Some(link) = state.take(now) {
                 Some(self.admit(&mut state, demand, Some(link), now))
             } else if !needs_new && coming > 0 || !state.limiter.has_room(demand, (state.coming - coming) as u64) {
-                // Attempts that wait for a coming connection keep their room under the limit, or it would lie unused when it arrives.
+                // An attempt that waits for a connection opened in advance keeps its capacity reserved. Otherwise the
+                // connection would arrive and sit unused.
                 (coming, index) = (coming.saturating_sub(usize::from(!needs_new)), index + 1);
                 continue;
             } else {
@@ -319,7 +328,7 @@ impl Endpoint {
             };
             turns.extend(state.waiting.remove(index).zip(turn));
         }
-        // A turn that nobody takes locks the state when it is dropped.
+        // Unlock first: dropping a slot whose waiter has gone takes the same lock.
         drop(state);
         for (waiter, turn) in turns {
             drop(waiter.turn.send(turn));
@@ -363,7 +372,8 @@ impl Endpoint {
         link.connection.close();
     }
 
-    /// Takes a connection back on which nothing was sent. A new one is closed: the target may be waiting on it.
+    /// Returns a connection on which this attempt sent nothing. A never-used connection is closed instead, because it
+    /// may be blocking the target.
     pub(super) fn give_back(self: &Arc<Self>, link: Link) {
         if link.alive.is_none() {
             return link.connection.close();
@@ -373,14 +383,14 @@ impl Endpoint {
         self.serve(state);
     }
 
-    /// The target has ended this connection without notice.
+    /// Records that the target closed this connection unexpectedly. Disables reuse if it was a keep-alive connection.
     pub(super) fn broke(&self, link: &Link) {
         if link.alive.is_some() {
             self.state.lock().stop_reuse(self.clock.monotonic());
         }
     }
 
-    /// As many connections as it lacks to have `count` at `due`.
+    /// Returns one placeholder for each connection that must be opened for the target to have `count` at `due`.
     pub(super) fn lacking(self: &Arc<Self>, count: usize, due: Duration) -> Vec<Coming> {
         let mut state = self.state.lock();
         state.unused.retain_mut(|link| link.connection.is_usable());

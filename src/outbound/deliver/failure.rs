@@ -1,6 +1,7 @@
-//! Why a request got no response: the reason that is stored, or the resource that this node lacked, and a text for the log.
+//! Classifies HTTP client, TLS and system errors for requests that got no response.
 //!
-//! Finds them in the errors of the HTTP clients, of TLS and of the system.
+//! A failure is either a reason to store in the task's history or a local resource shortage, together with a text for
+//! the log.
 
 use std::error::Error;
 use std::io;
@@ -21,7 +22,7 @@ pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 #[error("{text}")]
 pub(super) struct Failure {
     pub(super) fault: Fault,
-    /// It has no credential, and neither path nor query of a URL.
+    /// Description for the log. Never contains credentials, or a URL's path or query.
     pub(super) text: String,
 }
 
@@ -44,7 +45,7 @@ impl Failure {
         Self::new(NoAnswer::Caused(cause), text)
     }
 
-    /// `is_sent`: a byte of the request may have been sent.
+    /// Classifies an error. `is_sent` means that part of the request may already have been sent.
     pub(super) fn of(error: &AnyError, is_sent: bool) -> Self {
         let fault = if is_sent {
             Fault::Failed(after_sending(error))
@@ -57,7 +58,8 @@ impl Failure {
         Self { fault, text }
     }
 
-    /// The same failure, of the server `who` on which the attempt depends. A lack of this node stays one.
+    /// Attributes the failure to `who`, a server that the attempt depends on, such as the proxy. A local resource
+    /// shortage keeps its classification.
     pub(super) fn at(self, who: &str, cause: Cause) -> Self {
         let fault = match self.fault {
             Fault::Lacks(_) => self.fault,
@@ -67,7 +69,7 @@ impl Failure {
         Self { fault, text }
     }
 
-    /// The cause for the task's history: what happened, and then what the libraries said.
+    /// Formats the failure for the task's history: a plain summary, followed by the underlying error messages.
     pub(super) fn in_words(&self) -> String {
         let what = match self.fault {
             Fault::Failed(NoAnswer::Dns) => "cannot resolve the host name",
@@ -78,14 +80,14 @@ impl Failure {
             Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => "the TLS handshake failed",
             _ => "",
         };
-        // The HTTP clients wrap every error in these.
+        // Drop the generic prefixes that the HTTP clients add to every error.
         let is_noise = |part: &&str| *part == "error sending request" || part.starts_with("client error (");
         let parts = [what].into_iter().chain(self.text.split(": "));
         let parts: Vec<&str> = parts.filter(|part| !part.is_empty() && !is_noise(part)).collect();
         parts.join(": ")
     }
 
-    /// A connection that ended without a byte of a response.
+    /// Returns whether the connection was closed before a response arrived.
     pub(super) fn is_reset(&self) -> bool {
         self.fault == Fault::Failed(NoAnswer::Reset)
     }
@@ -100,7 +102,7 @@ impl Failure {
         !is_before && self.doubts_the_address()
     }
 
-    /// Whether the server may have moved, if nothing was sent: nothing accepted the request at the known addresses.
+    /// For an unsent request, returns whether the failure suggests that the cached DNS addresses are out of date.
     pub(super) fn doubts_the_address(&self) -> bool {
         match self.fault {
             Fault::Failed(kind) => !matches!(kind, NoAnswer::Dns | NoAnswer::BadUrl | NoAnswer::NotAllowed),
@@ -125,7 +127,7 @@ fn local_limit(error: &AnyError) -> Option<LocalLimit> {
         Errno::MFILE | Errno::NFILE => LocalLimit::Files,
         Errno::NOBUFS | Errno::NOMEM => LocalLimit::Memory,
         Errno::ADDRNOTAVAIL => LocalLimit::Ports,
-        // The last is of a kernel without IPv6.
+        // `AFNOSUPPORT` comes from a kernel without IPv6.
         Errno::NETUNREACH | Errno::NETDOWN | Errno::AFNOSUPPORT => LocalLimit::Route,
         _ => return None,
     })
@@ -182,7 +184,7 @@ fn tls_cause(error: &rustls::Error) -> Cause {
     use CertificateError as Certificate;
     match error {
         rustls::Error::InvalidCertificate(fault) => match fault {
-            // The second is of an authority that has the name of a trusted one, and another key.
+            // `BadSignature` means that the issuer has a trusted authority's name but a different key.
             Certificate::UnknownIssuer | Certificate::BadSignature => Cause::CertificateUntrusted,
             Certificate::Expired | Certificate::ExpiredContext { .. } => Cause::CertificateExpired,
             Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => Cause::CertificateNotYetValid,
@@ -223,7 +225,7 @@ fn is_closed(error: &AnyError) -> bool {
     find(error).any(is_over) || find(error).any(is_cut)
 }
 
-/// This error and its causes, as far as they have the type. `source` leaves out the error inside an I/O error; this includes it.
+/// Yields every error of type `E` in the cause chain, including those wrapped in an `io::Error`, which `source` skips.
 fn find<E: Error + 'static>(error: &AnyError) -> impl Iterator<Item = &E> {
     let all = std::iter::successors(Some(error), |error: &&AnyError| {
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);

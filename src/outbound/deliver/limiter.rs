@@ -15,11 +15,13 @@ const RAMP_MIN: u64 = 4;
 /// The load of one ordinary request. See [`Demand::new`].
 const UNIT: u64 = 1_024;
 const CAPACITY_FIRST: u64 = 32 * UNIT;
-/// So many priority requests may exceed the capacity, so that a flow whose requests hang does not block the target's other flows.
+/// Number of priority requests that may exceed the capacity, so that a hanging flow does not block the target's other
+/// flows.
 const RESERVE: u64 = 2;
 /// Response times are counted in thousandths of their request's timeout, so that different tasks can be compared.
 const TIMEOUT: u64 = 1_000;
-/// A slower exchange has probably waited behind other senders, even if this node has seen no quicker one.
+/// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
+/// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
 /// The pause before each probe.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -74,7 +76,8 @@ pub(super) struct Ticket {
     pub(super) admitted_at: Duration,
     load: u64,
     finished: u64,
-    /// One of the first two requests after a pause, which meet no queue of this node's making.
+    /// Whether this is one of the first two requests after an idle period, which cannot queue behind this node's other
+    /// requests.
     pub(super) is_baseline: bool,
     /// The request's position among all that got a connection, from 1.
     position: Option<u64>,
@@ -92,7 +95,8 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// A round lasts until as much load has finished as was in flight at its peak.
+/// Measurements for one adjustment of the capacity. A round ends when as much load has finished as was in flight at its
+/// peak.
 #[derive(Debug, Default)]
 struct Round {
     began: Duration,
@@ -114,7 +118,7 @@ pub(super) struct Limiter {
     baseline: u64,
     /// Requests have waited in the target's queue since the last pause. The capacity then follows the target's throughput.
     has_queued: bool,
-    /// The peak and the quickest response of the round before.
+    /// The previous round's peak load and shortest response time.
     last_round: (u64, u64),
     /// How many requests have ever got a connection, and how many of those have finished.
     connected: u64,
@@ -134,13 +138,14 @@ impl Limiter {
         }
     }
 
-    /// How many such requests may be in flight now, and how many once the ramp has risen.
+    /// Returns two in-flight limits for requests like `demand`: the current one, and the one that applies after
+    /// ramp-up.
     pub(super) fn limits(&self, demand: Demand) -> [usize; 2] {
         let most = self.capacity.div_ceil(demand.load);
         [most.min(self.ramp), most].map(|limit| usize::try_from(limit).unwrap_or(usize::MAX))
     }
 
-    /// Whether the request may begin, if room must be left for so many `others`.
+    /// Returns whether the request may start while leaving capacity for `others` similar requests.
     pub(super) fn has_room(&self, demand: Demand, others: u64) -> bool {
         demand.precedence == Precedence::Exempt
             || self.in_flight + others < self.ramp && self.has_capacity(demand, others)
@@ -151,7 +156,8 @@ impl Limiter {
         self.load + others * demand.load < self.capacity + reserve * demand.load
     }
 
-    /// The caller has checked [`Self::has_room`], and must pass the ticket to [`Self::finish`].
+    /// Counts a request as in flight. The caller must have checked [`Self::has_room`], and must pass the ticket to
+    /// [`Self::finish`].
     pub(super) fn admit(&mut self, demand: Demand, now: Duration) -> Ticket {
         if self.in_flight == 0 {
             if std::mem::take(&mut self.has_queued) {
@@ -178,7 +184,8 @@ impl Limiter {
         }
     }
 
-    /// A TLS handshake proves that the server has taken the connection. A TCP handshake does not, because the kernel completes it.
+    /// Records that a request has a connection. Only a TLS handshake raises the ramp, because the kernel completes a
+    /// TCP handshake before the server accepts the connection.
     pub(super) fn connect(&mut self, ticket: &mut Ticket, has_tls: bool) {
         self.connected += 1;
         ticket.position = Some(self.connected);
@@ -204,7 +211,8 @@ impl Limiter {
         })
     }
 
-    /// `position` is `None` if the server did not close the probe.
+    /// Ends a probe, and raises the ramp according to its `position`, which is `None` if the server did not close the
+    /// probe.
     pub(super) fn finish_probe(&mut self, position: Option<u64>, now: Duration) {
         self.takes_at_once(position.unwrap_or(0).saturating_sub(self.finished));
         self.next_probe = now + PROBE_INTERVAL;
@@ -251,13 +259,15 @@ impl Limiter {
         if took > 4 * self.quickest_new + PROBE_INTERVAL {
             self.lower_ramp();
         }
-        // A prompt request has waited for none of those before it. Any other has still run beside those that it has overtaken.
+        // Estimate the server's parallelism. A fast request ran alongside all that were in flight at its start; a
+        // slower one at least alongside those that it overtook.
         let is_prompt = took <= PROMPT_MAX.min(self.quickest_new * 3 / 2);
         let gone = if is_prompt { ticket.finished } else { self.finished };
         self.takes_at_once(ticket.position.unwrap_or(0).saturating_sub(gone));
     }
 
-    /// One step at a time, so that a lost packet costs almost nothing, while an overflow removes the whole excess.
+    /// Lowers the ramp by one. A single lost packet thus costs little, while the many drops of a full listen queue
+    /// remove the whole excess.
     fn lower_ramp(&mut self) {
         self.ramp = (self.ramp - 1).max(RAMP_MIN);
     }

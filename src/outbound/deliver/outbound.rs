@@ -21,7 +21,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
 
 impl HttpDeliver {
-    /// Posts JSON on a new connection. It ends within the time of a callback.
+    /// Posts JSON on a new connection, within the callback timeout.
     pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
         self.check(&url)?;
         headers.insert(
@@ -35,7 +35,7 @@ impl HttpDeliver {
             response_bytes_max: CHANNEL_REPLY_BYTES_MAX,
         };
         match request.send(&self.0.clients).await {
-            // A body that breaks off is judged as far as it has come.
+            // If the body is cut short, the part that arrived is used.
             Ok(response) => Ok(ServiceReply {
                 status: response.status.as_u16(),
                 retry_after_ms: response.retry_after_ms,
@@ -46,7 +46,7 @@ impl HttpDeliver {
         }
     }
 
-    /// Sends a GET on a new connection, and expects a 2xx within the time of a callback. An error has neither the URL's path nor its
+    /// Sends a GET on a new connection, and expects a 2xx within the callback timeout. Errors omit the URL's path and
     /// query.
     pub async fn ping(&self, url: Url) -> Result<(), String> {
         self.check(&url).map_err(|refusal| refusal.cause)?;

@@ -1,4 +1,5 @@
-//! The targets that a node has called, and the bound on the connections that all of them keep between attempts.
+//! The connection pool: state for each target that the node has called, and a global limit on connections kept between
+//! attempts.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,13 +17,13 @@ use crate::deliver::endpoint::Endpoint;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The TLS settings of a connection, by their number; its scheme, host and port; and its namespace.
+/// Identifies an endpoint by TLS configuration id, origin (scheme, host and port) and namespace.
 type Key = (u64, Arc<str>, Box<str>);
 
 pub(super) struct Pool {
     endpoints: Mutex<FastMap<Key, Arc<Endpoint>>>,
     is_sweeping: AtomicBool,
-    /// One for each connection that may be kept.
+    /// One permit for each connection that the pool may keep.
     places: Arc<Semaphore>,
     idle_per_target: usize,
     numbers: AtomicU64,
@@ -53,7 +54,7 @@ impl Pool {
         })
     }
 
-    /// A new number for a [`Key`].
+    /// Allocates a unique TLS configuration id for use in a [`Key`].
     pub(super) fn number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
@@ -67,7 +68,8 @@ impl Pool {
             return known.clone();
         }
         if endpoints.len().is_multiple_of(WATCHED_FLOWS_MAX) {
-            // Those with the highest limits have cost the most to learn, so a flood of single calls does not displace them.
+            // Keep the endpoints with the highest limits, which took longest to learn, so that a flood of one-off calls
+            // does not evict them.
             let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
             limits.sort_unstable();
             let least = limits.iter().nth_back(WATCHED_FLOWS_MAX / 2).copied();
@@ -77,7 +79,8 @@ impl Pool {
         endpoints.entry(key).or_insert(Arc::new(new)).clone()
     }
 
-    /// The place to keep a new connection, unless all are taken, and when that connection is replaced even if it is busy.
+    /// Reserves pool capacity for a new connection. Returns the permit and the time at which the connection is retired
+    /// even if busy, or `None` if the pool is full.
     pub(super) fn place(&self) -> Option<(OwnedSemaphorePermit, Duration)> {
         // Random, so that nodes that were started together do not reconnect to a target at the same moment.
         let life_ms =
@@ -93,7 +96,7 @@ fn is_busy(endpoint: &Arc<Endpoint>) -> bool {
     Arc::strong_count(endpoint) > 1 || endpoint.has_connections()
 }
 
-/// Closes the connections whose time is over, for as long as there are any.
+/// Periodically closes expired connections. Returns when no endpoint is in use.
 async fn sweep(pool: Weak<Pool>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;

@@ -56,7 +56,7 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     }
 }
 
-/// The families take turns, and that of the first address begins.
+/// Orders addresses so that IPv4 and IPv6 alternate, starting with the family of the first address.
 fn interleaved(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let begins_with_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let mut counts = [0_usize; 2];
@@ -70,15 +70,15 @@ fn interleaved(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     turns.into_iter().map(|(.., address)| address).collect()
 }
 
-/// The fault that says most, and the text of every address.
+/// Combines the failures of all addresses into one, with the most informative fault and every address's message.
 fn summary(failed: &[(SocketAddr, Failure)]) -> Failure {
     let rank = |fault: &Fault| match fault {
-        // With the resource this address might have answered.
+        // A local shortage ranks first, because this address might otherwise have worked.
         Fault::Lacks(LocalLimit::Files | LocalLimit::Memory) => 0,
         Fault::Failed(NoAnswer::Refused) => 1,
         Fault::Failed(NoAnswer::ConnectTimeout) => 3,
         Fault::Failed(_) => 2,
-        // A machine without IPv6 lacks nothing, as long as the target has an address that it can try.
+        // Ranks last, because a missing IPv6 route does not matter if another address could be tried.
         Fault::Lacks(_) => 4,
     };
     let fault = failed.iter().map(|(_, failure)| failure.fault).min_by_key(rank);

@@ -22,7 +22,8 @@ const ESCAPED_BYTES_MAX: usize = 8;
 /// A shorter part of a secret is left alone: it would match ordinary words, such as the `en` of a cookie `lang=en`.
 const PART_BYTES_MIN: usize = 4;
 
-/// At most `limit` bytes of a text in a job's report, without the secrets of its task and the `credentials` of its target.
+/// Redacts the task's secrets and the target's `credentials` from a text in a job report, and truncates it to `limit`
+/// bytes.
 pub fn redact_report(callback: &Callback, credentials: &[(String, String)], text: &str, limit: usize) -> String {
     if text.is_empty() {
         return String::new();
@@ -98,18 +99,18 @@ impl Secrets {
             .extend(Some(unescaped(secret.as_bytes()).0).filter(|plain| !plain.is_empty()));
     }
 
-    /// How far past a cut one must read to recognize a secret that begins before it.
+    /// Returns how many bytes to read past a truncation point to recognise a secret that starts before it.
     pub(super) fn longest(&self) -> usize {
         self.0.iter().map(Vec::len).max().unwrap_or(0) * ESCAPED_BYTES_MAX
     }
 
-    /// For each byte of `text`, where the longest secret ends that begins there. 0 if none does.
+    /// Returns, for each offset in `text`, the end of the longest secret that starts there, or 0 if none does.
     fn ends(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
         let mut ends = vec![0; text.len()];
         if self.0.is_empty() || text.is_empty() {
             return ends;
         }
-        // The other kinds take longer to build than they save on one text.
+        // The faster kinds of automaton take longer to build than they save on a single text.
         let automaton = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::NoncontiguousNFA))
             .dense_depth(1)
@@ -138,8 +139,8 @@ impl Secrets {
         later.next().is_some_and(|secret| secret.starts_with(start))
     }
 
-    /// The first `limit` bytes of `text` without secrets, and whether anything of `text` is left out. `is_whole`: nothing is missing at
-    /// the end of `text`. Otherwise it may end within a secret.
+    /// Returns up to `limit` bytes of `text` with secrets redacted, and whether the result is truncated. If `is_whole`
+    /// is false, `text` was already cut, so a partial secret at its end is redacted too.
     pub(super) fn redact(&self, text: &[u8], limit: usize, is_whole: bool) -> (Vec<u8>, bool) {
         let mut kept = Vec::with_capacity(text.len().min(limit));
         let mut hidden_until = 0;
@@ -161,7 +162,7 @@ impl Secrets {
         (kept, is_cut)
     }
 
-    /// The same for a whole text.
+    /// Like [`Self::redact`], but takes a complete text and returns a string.
     pub(super) fn redact_text(&self, text: &[u8], limit: usize) -> String {
         let text = String::from_utf8_lossy(text);
         String::from_utf8_lossy(&self.redact(text.as_bytes(), limit, true).0).into_owned()

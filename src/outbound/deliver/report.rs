@@ -1,4 +1,5 @@
-//! Turns a failure into the result of its attempt, and logs what an operator can mend: certificates, the proxy, OAuth.
+//! Converts a failure into an attempt's result, and logs problems that an operator can fix: certificates, the proxy and
+//! OAuth.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -12,14 +13,14 @@ use xcron_core::retry::TargetAnswer;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
 
-/// How much of an error is logged. A target chooses the names in its certificate.
+/// Maximum logged length of an error. Errors can quote certificate names, which the target controls.
 const ERROR_CHARS_MAX: usize = 1_000;
 
 pub(super) struct Reports {
     clock: Arc<dyn Clock>,
-    /// By target and cause.
+    /// Rate limit on log lines, per target and cause.
     lines: LogLimit<(String, &'static str)>,
-    /// The oldest release in the cluster. Unset: the node is alone.
+    /// Returns the oldest release running in the cluster. Unset on a standalone node.
     pub(super) release: OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>,
 }
 

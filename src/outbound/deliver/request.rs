@@ -1,4 +1,4 @@
-//! The bytes of a request (RFC 9112). Pure.
+//! Serialises HTTP/1.1 requests (RFC 9112), without I/O.
 
 use http::HeaderMap;
 
@@ -6,7 +6,7 @@ use xcron_core::task::Method;
 
 /// Room for the request line and the usual headers.
 const HEAD_BYTES: usize = 768;
-/// So much of a body is copied behind its head, which usually saves a write.
+/// Maximum number of body bytes copied into the header buffer, so that most requests need only one write.
 const COPIED_BYTES_MAX: usize = 8 << 10;
 
 /// A request whose head is being written.
@@ -17,7 +17,7 @@ pub(super) struct RequestBytes<'a> {
 }
 
 impl<'a> RequestBytes<'a> {
-    /// `path` must be a valid request target.
+    /// Writes the request line and `headers`. `path` must be a valid request target.
     pub(super) fn new(method: Method, path: &str, headers: &HeaderMap, body: &'a [u8]) -> Self {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len().min(COPIED_BYTES_MAX));
         for part in [method.name(), " ", path, " HTTP/1.1\r\n"] {
@@ -30,7 +30,7 @@ impl<'a> RequestBytes<'a> {
         request
     }
 
-    /// Name and value must be valid in a header.
+    /// Appends a header. The caller must have validated the name and value.
     #[inline]
     pub(super) fn header(&mut self, name: &str, value: &[u8]) {
         self.bytes.extend_from_slice(name.as_bytes());
@@ -39,7 +39,7 @@ impl<'a> RequestBytes<'a> {
         self.bytes.extend_from_slice(b"\r\n");
     }
 
-    /// The whole request, in two parts.
+    /// Returns the request as two buffers: the head with the start of the body, and the rest of the body.
     pub(super) fn finish(mut self) -> (Vec<u8>, &'a [u8]) {
         if self.method.has_body() || !self.body.is_empty() {
             self.header("content-length", itoa::Buffer::new().format(self.body.len()).as_bytes());

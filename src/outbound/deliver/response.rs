@@ -19,7 +19,7 @@ const CONNECTION: &str = "connection";
 const CONTENT_LENGTH: &str = "content-length";
 const TRANSFER_ENCODING: &str = "transfer-encoding";
 
-/// Why bytes are no response.
+/// The reason why received bytes are not a valid HTTP response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Malformed {
     #[error(transparent)]
@@ -28,12 +28,12 @@ pub(super) enum Malformed {
     Part(&'static str),
 }
 
-/// What comes next on a connection.
+/// Decoder state: the part of the response that is expected next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Next {
     #[default]
     Nothing,
-    /// No head ends within so many bytes.
+    /// Waiting for the end of the headers, which is not within the first `searched` bytes.
     Head {
         searched: usize,
     },
@@ -59,7 +59,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    /// A request is being sent.
+    /// Prepares to decode the response to a new request.
     pub(super) fn begin(&mut self, is_head_request: bool) {
         (self.next, self.is_for_head_request) = (Next::Head { searched: 0 }, is_head_request);
     }
@@ -82,11 +82,12 @@ impl Decoder {
         self.is_done()
     }
 
-    /// Takes the head of the final response from `input`, with the [`READ_HEADERS`]. `None` if it needs more.
+    /// Consumes the final response's head from `input`, keeping only the [`READ_HEADERS`]. Returns `None` if more input
+    /// is needed.
     pub(super) fn head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         while let Next::Head { searched } = self.next {
             input.advance(input.iter().take_while(|byte| b"\r\n".contains(byte)).count());
-            // A head that comes byte by byte is not parsed again for each.
+            // Parse only when the head may be complete, so that a trickling head is not parsed again for every byte.
             let new = &input[searched.saturating_sub(2)..];
             let may_end = searched == 0 || new.windows(2).any(|two| two == b"\n\n" || two == b"\n\r");
             let parsed = if may_end && !input.is_empty() {
@@ -110,7 +111,7 @@ impl Decoder {
         let mut room = [MaybeUninit::uninit(); ANSWER_HEADERS_MAX];
         let mut parsed = httparse::Response::new(&mut []);
         let found = httparse::ParserConfig::default()
-            // The status line decides. Faulty headers must not hide it.
+            // Tolerate malformed headers, because the status alone decides the outcome.
             .allow_obsolete_multiline_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true)
             .ignore_invalid_headers_in_responses(true)
@@ -196,7 +197,7 @@ fn list<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item
     values(headers, name).flat_map(|value| value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii))
 }
 
-/// How the body after these headers ends.
+/// Determines from the headers whether the body is delimited by a length, by chunks or by closing the connection.
 fn framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malformed> {
     match list(headers, TRANSFER_ENCODING).last() {
         Some(_) if is_http_10 => return Err(Malformed::Part("transfer-encoding")),
@@ -222,7 +223,7 @@ fn framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malformed> 
     }
 }
 
-/// The first line with its end, if it is complete.
+/// Returns the first line including its CR LF, or `None` if the line is incomplete.
 fn line(input: &[u8]) -> Result<Option<&[u8]>, Malformed> {
     match input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
         Some(end) if input[..end].ends_with(b"\r") => Ok(Some(&input[..=end])),
@@ -231,13 +232,13 @@ fn line(input: &[u8]) -> Result<Option<&[u8]>, Malformed> {
     }
 }
 
-/// What follows a line of a chunked body.
+/// Returns the decoder's state after a chunk size, chunk end or trailer line.
 fn after_line(expected: Next, line: &[u8]) -> Result<Next, Malformed> {
     match (expected, line) {
         (Next::ChunkEnd, b"\r\n") => Ok(Next::ChunkSize),
         (Next::Trailer, b"\r\n") => Ok(Next::Nothing),
         (Next::Trailer, _) => Ok(Next::Trailer),
-        // httparse takes a line without digits for 0.
+        // Require a digit, because httparse reads a line without digits as size 0.
         (Next::ChunkSize, [first, ..]) if first.is_ascii_hexdigit() => match httparse::parse_chunk_size(line) {
             Ok(Status::Complete((_, 0))) => Ok(Next::Trailer),
             Ok(Status::Complete((_, left))) => Ok(Next::Chunk { left }),

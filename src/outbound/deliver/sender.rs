@@ -45,7 +45,7 @@ pub(super) struct Sender {
     pub(super) reports: Reports,
 }
 
-/// A response, and what is kept of it.
+/// A response's result, and its captured content if that is to be stored.
 type Answered = (TargetAnswer, Option<Box<Captured>>);
 
 /// An attempt with the credentials of its target.
@@ -58,7 +58,7 @@ struct Sending<'a> {
     token: Option<Arc<Token>>,
     secret: &'a ClusterSecret,
     demand: Demand,
-    /// Everything ends then.
+    /// Deadline for the whole attempt, including reading the response.
     deadline: Instant,
 }
 
@@ -96,7 +96,7 @@ impl Sender {
         (exchanged, progress.learned)
     }
 
-    /// What is kept of an attempt without a response.
+    /// Builds the redacted error stored in the history for an attempt that got no response.
     fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
         let secrets = secrets(attempt, extras, None, None);
         Captured::Error {
@@ -108,7 +108,8 @@ impl Sender {
         }
     }
 
-    /// Returns why the target could not be reached.
+    /// Opens connections and fetches any OAuth token ahead of the due time. Returns `Some` with the reason if the
+    /// target was unreachable.
     pub(super) async fn connect_ahead(self: Arc<Self>, expected: Expected) -> Option<TargetAnswer> {
         let connected = async {
             let site = self.site(&expected.url)?;
@@ -145,7 +146,7 @@ impl Sender {
         }
     }
 
-    /// Where a URL leads, if callbacks may go there.
+    /// Parses the URL's origin. Fails if the URL is invalid or the target rules forbid it.
     fn site(&self, url: &str) -> Result<Arc<Site>, Failure> {
         let site = Site::of(url).ok_or_else(bad_url)?;
         if !self.clients.permits(&site.url) {
@@ -154,7 +155,8 @@ impl Sender {
         Ok(site)
     }
 
-    /// Sends the request with the credentials of its target. `None`: it was withdrawn.
+    /// Sends the request with its target's credentials. `None` means that nothing was sent, because the pre-send check
+    /// failed or the target stayed busy.
     async fn send(
         &self,
         attempt: &Attempt,
@@ -257,7 +259,7 @@ impl Sending<'_> {
             return Ok(None);
         };
         let (start, rest) = self.request(site, headers, link.may_be_kept())?;
-        // No await lies between the last check and the first byte.
+        // There must be no await between the pre-send check and writing the first byte.
         if !(self.may_send)() {
             endpoint.give_back(link);
             return Ok(None);
@@ -295,7 +297,7 @@ impl Sending<'_> {
         self.extras.reading.needs_body(response.status().as_u16())
     }
 
-    /// What the head of a response says.
+    /// Derives the attempt's result from the response's status and headers. A 401 also discards the OAuth token.
     fn answer<B>(&self, response: &Response<B>) -> TargetAnswer {
         // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
         if response.status() == StatusCode::UNAUTHORIZED

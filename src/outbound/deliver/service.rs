@@ -20,7 +20,7 @@ use crate::deliver::site::{Site, path_of};
 pub(super) struct ServiceRequest<'a> {
     pub(super) url: &'a Url,
     pub(super) headers: HeaderMap,
-    /// It is a GET without one, and a POST with one.
+    /// The body to POST. `None` sends a GET.
     pub(super) body: Option<Vec<u8>>,
     pub(super) response_bytes_max: usize,
 }
@@ -32,7 +32,8 @@ pub(super) struct ServiceResponse {
 }
 
 impl ServiceRequest<'_> {
-    /// Ends within the time of a callback. An error says whether the service may have got the request.
+    /// Sends the request within the callback timeout. The bool in an error is `true` if the service may have received
+    /// the request.
     pub(super) async fn send(mut self, clients: &Clients) -> Result<ServiceResponse, (Failure, bool)> {
         add_defaults(&mut self.headers);
         let time = sleep(clients.attempt_time());

@@ -1,4 +1,4 @@
-//! The scheme, host and port of a callback, parsed once for all URLs that begin alike.
+//! A callback's origin (scheme, host and port), cached so that URLs with the same origin are parsed once.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ thread_local! {
 
 #[derive(Debug)]
 pub(super) struct Site {
-    /// Its path is not that of the callback.
+    /// The origin as a URL, without the callback's path.
     pub(super) url: Url,
-    /// Scheme, host and port, for connecting, and as text.
+    /// The origin to connect to. `name` is the same origin as text.
     pub(super) uri: Uri,
     pub(super) name: Arc<str>,
     /// The header `host`.
@@ -26,7 +26,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// `None` if the URL cannot be called.
+    /// Returns the parsed origin of `url`, or `None` if it is not a valid callback URL.
     pub(super) fn of(url: &str) -> Option<Arc<Self>> {
         LAST.with(|last| last.get(url, Self::parse))
     }
@@ -47,7 +47,7 @@ impl Site {
     }
 }
 
-/// The target of the request line. `None` if the URL cannot be called.
+/// Returns the path and query for the request line, or `None` if `url` is not a valid callback URL.
 pub(super) fn path_of(url: &str) -> Option<Cow<'_, str>> {
     if let Some(path) = plain_path(url) {
         return Some(path.into());

@@ -32,7 +32,7 @@ pub(super) struct Proxy {
 impl Proxy {
     /// Whether this address of the host is reached without the proxy.
     pub(super) fn is_exception(&self, host: &str, address: SocketAddr) -> bool {
-        // A proxy on another machine would take this address for its own.
+        // A proxy on another machine would interpret a loopback address as itself.
         let is_misread = is_here(address.ip()) && !is_this_machine(&self.server.host);
         is_misread || self.exceptions.includes(host, address.ip(), address.port())
     }
@@ -50,7 +50,7 @@ impl Proxy {
         })
     }
 
-    /// The tunnel, or the status with which the proxy has refused it.
+    /// Sends CONNECT to the proxy. Returns the tunnel, or the status with which the proxy refused it.
     async fn ask(&self, stream: Stream, address: SocketAddr) -> Result<Result<Opened, StatusCode>, BoxError> {
         let authority = address.to_string();
         let mut request = Request::connect(&authority)
@@ -61,7 +61,7 @@ impl Proxy {
         }
         let request = request.body(Empty::<Bytes>::new())?;
         let mut builder = http1::Builder::new();
-        // Some proxies know their headers in the usual spelling only.
+        // Some proxies recognise header names only in title case.
         builder.title_case_headers(true).max_buf_size(PROXY_ANSWER_BYTES_MAX);
         let (mut sender, connection) = builder.handshake(stream).await?;
         let asking = async {
@@ -74,7 +74,7 @@ impl Proxy {
             Ok(Ok((parts.io, parts.read_buf)))
         };
         let driving = async {
-            // The request gets its error too.
+            // A connection error can be ignored here, because the request fails with it too.
             drop(connection.with_upgrades().await);
             std::future::pending().await
         };
@@ -85,7 +85,7 @@ impl Proxy {
     }
 }
 
-/// Whether the host means the machine that uses it.
+/// Returns whether the host is `localhost`, a loopback address or an unspecified address.
 pub(super) fn is_this_machine(host: &Host) -> bool {
     match host {
         Host::Domain(name) => name == "localhost",

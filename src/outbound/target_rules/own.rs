@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::limits::OWN_ADDRESSES_MS;
 
-/// One for the process, like the interfaces themselves.
+/// Process-wide cache of this machine's addresses.
 static OWN: LazyLock<(SystemClock, Mutex<OwnAddresses>)> = LazyLock::new(Default::default);
 
 /// Whether this machine has the address.
@@ -22,16 +22,17 @@ pub(super) fn is_own(address: IpAddr) -> bool {
     listed.unwrap_or_else(|| can_be_bound(address))
 }
 
-/// The last list of the addresses.
+/// A cached list of this machine's addresses, with its expiry time.
 #[derive(Debug, Default)]
 struct OwnAddresses {
-    /// `None`: they have never been read.
+    /// The networks of the local interfaces. `None` until they have been read successfully.
     networks: Option<Vec<IpNet>>,
     until: Duration,
 }
 
 impl OwnAddresses {
-    /// `None` if the addresses are unknown. While they cannot be read, for lack of open files for example, the last list stays.
+    /// Returns whether `address` is local, or `None` if the interfaces have never been read. If a refresh fails, for
+    /// example for lack of file descriptors, the previous list is used.
     fn contain(&mut self, address: IpAddr, now: Duration, read: impl Fn() -> io::Result<Vec<IpNet>>) -> Option<bool> {
         if now >= self.until {
             self.until = now + Duration::from_millis(OWN_ADDRESSES_MS);
@@ -53,8 +54,8 @@ fn interfaces() -> io::Result<Vec<IpNet>> {
     Ok(if_addrs::get_if_addrs()?.into_iter().map(network).collect())
 }
 
-/// For a sandbox that forbids netlink, and so hides the interfaces. It errs on the safe side: with `ip_nonlocal_bind` every address
-/// can be bound.
+/// Tests whether an address is local by binding to it, for sandboxes that forbid netlink and so hide the interfaces.
+/// Errs on the safe side: with `ip_nonlocal_bind`, every address counts as local.
 fn can_be_bound(address: IpAddr) -> bool {
     let bound = UdpSocket::bind((address, 0));
     !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)

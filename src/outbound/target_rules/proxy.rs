@@ -11,12 +11,12 @@ use url::{Host, Url, form_urlencoded};
 
 const HIDDEN: &str = "***";
 
-/// The text of the setting; empty: no proxy. Any text is taken, and [`Self::server`] checks it, because the parsers of flags and files
-/// repeat a value that they refuse.
+/// The raw value of `fire.proxy`; empty means no proxy. Validation is left to [`Self::server`], because flag and file
+/// parsers would print a rejected value, including its password.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ProxyUrl(String);
 
-/// Where a proxy listens, and what it wants to see.
+/// A proxy's address and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyServer {
     pub host: Host,
@@ -25,7 +25,7 @@ pub struct ProxyServer {
     pub authorization: Option<HeaderValue>,
 }
 
-/// The text is not the URL of a proxy. It never repeats the text.
+/// The reason why a proxy URL is invalid. Messages never quote the URL, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAProxy {
     #[error(
@@ -40,7 +40,7 @@ pub enum NotAProxy {
 }
 
 impl ProxyUrl {
-    /// `None`: there is no proxy.
+    /// Parses and validates the proxy URL. Returns `None` if no proxy is configured.
     pub fn server(&self) -> Result<Option<ProxyServer>, NotAProxy> {
         if self.0.is_empty() {
             return Ok(None);
@@ -74,13 +74,13 @@ pub fn basic(user: &str, password: &str) -> HeaderValue {
     value
 }
 
-/// Undoes percent-encoding, with the decoder of forms: the characters that only a form gives a meaning are encoded first.
+/// Decodes percent-encoding with the form decoder, after escaping `+`, `&` and `=`, which are special only in forms.
 fn decoded(text: &str) -> String {
     let text = text.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
     form_urlencoded::parse(text.as_bytes()).map(|(name, _)| name).collect()
 }
 
-/// The text without what may be a user and a password: in each line, all between `://` or ` = ` and the last `@`.
+/// Masks possible credentials: in each line, everything between `://` or ` = ` and the last `@`.
 pub fn without_passwords(text: &str) -> String {
     let hidden = |line: &str| {
         let Some((before, after)) = line.rsplit_once('@') else {

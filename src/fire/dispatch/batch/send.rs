@@ -1,6 +1,7 @@
-//! Sends a batch, and gives each of its runs its own result.
+//! Sends a batch, and derives a separate result for each of its runs.
 //!
-//! The last check covers every run. If one fails it, nothing is sent: that run is dropped, and the rest is written and signed anew.
+//! The pre-send check covers every run. If any run fails the check, nothing is sent: that run is removed, and the
+//! request is rebuilt and signed again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,7 @@ use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, MaySend, Read
 use xcron_types::id::FireId;
 use xcron_types::task::Capture;
 
-/// How often a batch is written anew before its runs go back to their windows.
+/// Maximum number of times a batch request is built before its unsent runs return to their windows.
 const ROUNDS_MAX: usize = 8;
 const TOO_LARGE: u16 = 413;
 
@@ -31,11 +32,11 @@ pub(super) struct Member {
     task: Box<Fired>,
     attempt: DueAttempt,
     id: FireId,
-    /// What follows its outcome.
+    /// The task's next step once this run's outcome is recorded.
     then: Then,
 }
 
-/// What the last check needs of the runs of one group.
+/// The runs of a batch that belong to one group, as input for the pre-send check.
 struct Checked {
     group: Group,
     runs: Vec<(Queued, DueAttempt)>,
@@ -70,7 +71,8 @@ impl Member {
 }
 
 impl Dispatcher {
-    /// Returns what is left to do for each run. `holder` is the fire that has the permit.
+    /// Sends the members in one request, and returns each run's outcome and next step. `holder` is the fire that holds
+    /// the concurrency permit.
     pub(super) async fn send_batch(&self, holder: Queued, mut members: Vec<Member>) -> Vec<(Begun, Made)> {
         let (parts, mut ended) = (&self.0.parts, Vec::with_capacity(members.len()));
         members.sort_by_key(|member| member.begun.fire.group);
@@ -120,7 +122,8 @@ impl Dispatcher {
         ended
     }
 
-    /// Whether the target has refused the batch for its size. Its runs then queue again for smaller ones, and spend no attempt.
+    /// Returns whether the target rejected a batch of several runs with 413, and remembers a lower size limit if so.
+    /// The runs are then requeued for smaller batches without using up an attempt.
     fn must_split(&self, holder: Queued, members: &[Member], answer: TargetAnswer) -> bool {
         let is_refused = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. })
             && members.iter().all(|member| !member.task.success.includes(TOO_LARGE));
@@ -138,7 +141,7 @@ impl Dispatcher {
         is_refused && members.len() > 1
     }
 
-    /// The request for these runs, of which there is at least one, and how its response is read.
+    /// Builds the batch request and the settings for reading its response. `members` must not be empty.
     fn compose(&self, members: &[Member], now_ms: u64) -> (Attempt, Reading) {
         let (first, mut id) = (&members[0], [0; 16]);
         self.0.parts.entropy.fill(&mut id);
@@ -153,7 +156,7 @@ impl Dispatcher {
         secret_headers.sort_unstable();
         secret_headers.dedup();
         let run = |member: &Member| (member.id, member.attempt.fire.trigger, member.attempt.run);
-        // Each run decides for itself whether it keeps the response.
+        // Capture the response if any run may want it. Each run applies its own capture setting afterwards.
         let is_kept = self.0.parts.space.takes_more() && readings().any(|own| own.capture != Capture::Never);
         let reading = Reading {
             capture: if is_kept { Capture::Always } else { Capture::Never },
@@ -167,7 +170,8 @@ impl Dispatcher {
         )
     }
 
-    /// The last check of every run. It writes to `refused` which of them have failed it.
+    /// Builds the batch's pre-send check, which passes only if every run may be sent. The check stores one flag per
+    /// member in `refused`, `true` for those that failed.
     fn may_send_all(&self, holder: Queued, members: &[Member], refused: &Arc<Mutex<Vec<bool>>>) -> MaySend {
         let of_groups = members.chunk_by(|one, next| {
             let (one, next) = (one.begun.fire, next.begun.fire);
@@ -195,7 +199,8 @@ impl Dispatcher {
         })
     }
 
-    /// For each run of one group, whether it must not be sent. The others count as in flight from now on.
+    /// Runs the pre-send check for one group. Returns `true` for each run that must not be sent, and marks the others
+    /// as in flight.
     fn refuse(&self, Checked { group, runs }: &Checked) -> Vec<bool> {
         let may_fire = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
         let now_ms = self.0.parts.trusted_clock.wall_ms().filter(|_| may_fire);
@@ -208,7 +213,7 @@ impl Dispatcher {
         (self.0.parts.windows.of(group.id()).with(pass)).unwrap_or_else(|| vec![true; runs.len()])
     }
 
-    /// The result of one run, from that of the whole request.
+    /// Derives one run's outcome from `all`, the result of the whole batch request.
     fn result(
         &self,
         member: Member,

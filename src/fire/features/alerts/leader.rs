@@ -1,4 +1,4 @@
-//! What the loops for the alerts of one group have in common.
+//! State and helpers shared by a group leader's alert loops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +26,14 @@ use xcron_storage::store::StoreError;
 
 /// How often a leader looks for new events and messages while there are rules.
 pub(super) const TICK: Duration = Duration::from_millis(500);
-/// Most different copies of the rules that are kept decoded.
+/// Maximum number of decoded rule sets in the cache.
 const COPIES_MAX: usize = 8;
 
 pub struct AlertParts {
     pub groups: Groups,
     pub router: Arc<Router>,
     pub directory: KnownDirectory,
-    /// They know which requests are in flight.
+    /// The groups' firing windows, used to check whether a task has a request in flight.
     pub windows: Windows,
     pub messenger: Arc<dyn Messenger>,
     pub clock: Arc<dyn Clock>,
@@ -49,7 +49,7 @@ pub(super) struct Shared {
     pub log_limit: LogLimit<&'static str>,
     /// The rules of the latest directory.
     wanted: Mutex<Arc<RuleSet>>,
-    /// The copies that groups have, by their rows. Most groups have the same.
+    /// Cache of decoded rule sets, keyed by their stored bytes. Most groups store identical rules.
     copies: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
 }
 
@@ -68,12 +68,13 @@ impl Shared {
         self.parts.directory.borrow().clone()
     }
 
-    /// The directory, unless it is unknown or holds all firing.
+    /// Returns the cluster directory, or `None` if it is not known yet or all firing is on hold.
     pub fn directory_if_firing(&self) -> Option<Arc<Directory>> {
         self.directory().filter(|directory| !directory.holds_firing())
     }
 
-    /// The rules of the directory as this node knows it.
+    /// Returns the rules that every group should have, according to this node's copy of the directory. `None` until the
+    /// directory is known.
     pub fn wanted(&self) -> Option<Arc<RuleSet>> {
         let (directory, mut wanted) = (self.directory()?, self.wanted.lock());
         if wanted.version != directory.revision {
@@ -113,7 +114,8 @@ impl Leader {
         Ok(rules)
     }
 
-    /// Returns whether the operation was done. If it fails, a later round finds the same work.
+    /// Commits an alert operation, and returns whether it succeeded. Callers need not retry, because a later round
+    /// finds the same work.
     pub async fn propose(&self, op: AlertOp) -> bool {
         let op = Op::Alert(Box::new(op));
         self.shared.parts.router.supports_alerts() && self.group.commit(op).await

@@ -25,16 +25,17 @@ use xcron_types::health::HealthFinding;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
 
-/// The pause after a pass, in steps: this many for each step that the pass took, and at most [`PAUSE_STEPS_MAX`].
+/// After a pass through an index, the search pauses this many steps for each step that the pass took, up to
+/// [`PAUSE_STEPS_MAX`].
 const PAUSE_STEPS: u64 = 5;
 const PAUSE_STEPS_MAX: u64 = 30;
-/// The runs and periods that a step may assess for each task of its budget.
+/// Number of assessed runs and periods that cost as much of a step's budget as one task.
 const ITEMS_PER_TASK: usize = 32;
-/// A backlog is compared with its size this long ago, or up to twice as long.
+/// Interval between backlog snapshots. Growth is measured against a snapshot that is one to two intervals old.
 const TREND_MS: u64 = 5 * 60_000;
 /// A run that was due this recently cannot be overdue, so the start of a burst is not read.
 const YOUNG_MS: u64 = 999;
-/// The flows of a group whose backlog is measured.
+/// Maximum number of flows per group whose backlog is measured.
 const BACKLOGS_MAX: usize = 256;
 
 /// The number of due runs that wait in each flow.
@@ -42,18 +43,18 @@ type Backlogs = BTreeMap<Target, i64>;
 
 #[derive(Default)]
 struct Pass {
-    /// `None` between two passes.
+    /// Where the pass resumes in the index. `None` between passes.
     position: Option<IndexPosition>,
     /// The step at which this pass has begun, or at which the next one begins.
     first_step: u64,
-    /// A pass through the due index ends at the time of its own start, so that new runs cannot keep it going for ever.
+    /// Start time of the pass. Runs due later are ignored, so that new runs cannot prolong the pass for ever.
     began_ms: u64,
     backlogs: Backlogs,
 }
 
 struct Search<'l> {
     leader: &'l Leader,
-    /// The backlogs at two earlier instants, the older first.
+    /// Up to two timestamped snapshots of the backlogs, oldest first.
     history: VecDeque<(u64, Backlogs)>,
     recurring: Option<Vec<u8>>,
     own_tasks: OwnTasks,
@@ -68,7 +69,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         own_tasks: OwnTasks::default(),
     };
     let (mut passes, mut step) = (WorkIndex::ALL.map(|index| (index, Pass::default())), 0_u64);
-    // Groups take their steps at different moments, so that together they do not hold up a run.
+    // Stagger the groups, so that their combined scans do not delay a run.
     tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
@@ -83,7 +84,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let Some(around) = now_ms.and_then(|now_ms| parts.router.surveys().surroundings(now_ms)) else {
             continue;
         };
-        // An advance of the test clock reports by itself. This loop could see a run between the jump of the clock and its attempt.
+        // On the test clock, the advance raises overdue alerts instead. This loop could wrongly report a run between a
+        // clock jump and its attempt.
         let may_report = leader.group.store().has_started_ledgers()
             && parts.router.supports(Feature::Overdue)
             && !parts.trusted_clock.is_frozen();
@@ -105,7 +107,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         search.look_ahead(is_slow, &mut reporter).await?;
         reporter.propose().await;
         search.publish();
-        // Long ledgers use up the budget of several steps.
+        // Long ledgers can cost several steps' budget, so sleep for those steps.
         let spent = PAUSE_STEPS_MAX.min((reporter.items / (ITEMS_PER_TASK * search.limit())) as u64);
         for _ in 0..spent {
             tokio::time::sleep(STEP_INTERVAL).await;
@@ -132,7 +134,7 @@ impl Search<'_> {
         );
     }
 
-    /// Makes one step of the pass through an index.
+    /// Inspects the next page of an index. At the end of the index, publishes the findings and schedules the next pass.
     async fn advance(
         &mut self,
         index: WorkIndex,
@@ -238,7 +240,7 @@ impl Search<'_> {
     }
 }
 
-/// The next leader counts the group's work from now on.
+/// Removes the group from this node's overdue counts, because the next leader takes over counting.
 impl Drop for Search<'_> {
     fn drop(&mut self) {
         self.leader
@@ -253,15 +255,15 @@ impl Drop for Search<'_> {
     }
 }
 
-/// Collects what the rules must be told about the tasks of one step.
+/// Collects the overdue work found in one search step, and proposes it as alert events.
 struct Reporter<'g> {
     group: &'g Group,
     around: Surroundings,
     rules: Arc<RuleSet>,
     report: OverdueReport,
-    /// A task can be in several indexes, but must be in a report only once.
+    /// Tasks already handled in this step. A task can be in several indexes, but must be reported only once.
     seen: BTreeSet<TaskKey>,
-    /// The runs and periods that were assessed.
+    /// Number of runs and periods assessed, which is charged to the step's budget.
     items: usize,
 }
 
@@ -287,7 +289,7 @@ impl Reporter<'_> {
         Ok(findings.unwrap_or_default())
     }
 
-    /// If the proposal fails, the next pass finds the same work.
+    /// Writes the collected report to the log. A failure is ignored, because the next pass finds the same work.
     async fn propose(&mut self) {
         if !self.report.is_empty() {
             let op = Op::Alert(Box::new(AlertOp::ReportOverdue(take(&mut self.report))));
@@ -296,7 +298,8 @@ impl Reporter<'_> {
     }
 }
 
-/// Reports all overdue work at once for the test clock, which is about to jump to `until_ms`. Returns when more work becomes overdue.
+/// Reports all overdue work before the test clock jumps to `until_ms`. Returns the next time at which more work becomes
+/// overdue, if any.
 pub(crate) async fn report_now(
     groups: &Groups,
     surveys: &Surveys,

@@ -1,4 +1,5 @@
-//! Keeps a group's copy of the rules up to date, removes the rows of deleted rules, and forwards events to the home of their namespace.
+//! Syncs a group's copy of the alert rules, removes the rows of deleted rules, and forwards events to their namespace's
+//! home group, which sends the messages.
 
 use std::time::Duration;
 
@@ -16,20 +17,21 @@ use xcron_core::op::alert::AlertOp;
 use xcron_core::task::RuleId;
 use xcron_storage::store::StoreError;
 
-/// Outboxes that are forwarded at the same time.
+/// Maximum number of outboxes forwarded concurrently.
 const OUTBOXES_AT_ONCE: usize = 32;
-/// A copy may be newer than this node's directory for so long. After that, the directory's leader is asked.
+/// How long a group's rules may be newer than this node's directory before the directory's leader is asked for the
+/// current rules.
 const AHEAD_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Relay<'l> {
     leader: &'l Leader,
-    /// The versions of the copy and of the directory that were last found to agree.
+    /// The versions of the group's rules and of the directory when their rules last matched.
     agreed: Option<(u64, u64)>,
-    /// Since when the copy is ahead of the directory.
+    /// Monotonic time since which the group's rules have been newer than this node's directory.
     ahead_since: Option<Duration>,
-    /// The version of the copy for which unneeded rows were removed.
+    /// The rule version for which obsolete rows have already been removed.
     tidied: Option<u64>,
-    /// The log position at which there was no event.
+    /// Applied log index at which the outboxes were found empty. They are not read again until the index changes.
     empty_at: Option<u64>,
 }
 
@@ -44,7 +46,7 @@ impl<'l> Relay<'l> {
         }
     }
 
-    /// Ends when there are no rules.
+    /// Syncs rules and forwards events on every tick. Returns once there are no rules.
     pub async fn run(&mut self) -> Result<(), StoreError> {
         while self.keep_rules().await? {
             self.forward_all().await?;
@@ -53,7 +55,8 @@ impl<'l> Relay<'l> {
         Ok(())
     }
 
-    /// Returns whether the group has rules, or should have.
+    /// Syncs the group's rules with the directory, and removes obsolete rows. Returns whether either of them has any
+    /// rules.
     pub async fn keep_rules(&mut self) -> Result<bool, StoreError> {
         let shared = &self.leader.shared;
         let (mut copy, wanted) = (self.leader.rules()?, shared.wanted());
@@ -96,7 +99,8 @@ impl<'l> Relay<'l> {
             self.ahead_since = Some(ahead_since);
             return;
         } else {
-            // A recovery can set the directory back. Read after the copy, it is right whatever its revision is.
+            // A recovery can roll the directory back. Rules fetched after reading the group's copy are current even if
+            // their revision is lower.
             let Some(rules) = parts.router.newest_rules().await.filter(|newest| newest != copy) else {
                 return;
             };
@@ -108,11 +112,11 @@ impl<'l> Relay<'l> {
         }
     }
 
-    /// Removes the rows that these rules do not need. Returns whether none is left.
+    /// Removes alert rows that `rules` no longer need. Returns whether every removal succeeded.
     async fn tidy(&self, rules: &RuleSet) -> Result<bool, StoreError> {
         let store = self.leader.group.store();
         let has_no_rule = |row: &AuxKey| row.order.first_chunk().and_then(|id| rules.get(RuleId(*id))).is_none();
-        // A restore with another number of groups brings the copies of former groups.
+        // A restore into a different number of groups leaves rule copies that belonged to the old groups.
         let mut unneeded = keys(alert_rows::<RuleSet>(store, &[]).await?);
         unneeded.retain(|row| row.home != store.home());
         let outboxes = keys(alert_rows::<Outbox>(store, &[]).await?);
@@ -172,7 +176,8 @@ fn keys<R>(rows: Vec<(AuxKey, R)>) -> Vec<AuxKey> {
     rows.into_iter().map(|(key, _)| key).collect()
 }
 
-/// Hands one batch over. It stays in the outbox until the home has committed it.
+/// Forwards one batch of events to the namespace's home group. The batch stays in the outbox until that group has
+/// committed it.
 async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     let (parts, rules) = (&leader.shared.parts, leader.rules()?);
     let Some(rule) = rules.get(id.rule) else {
@@ -198,7 +203,7 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The same for the events that several rules share.
+/// Like [`forward`], but for an outbox whose events are shared by several rules.
 async fn forward_shared(leader: &Leader, row: AuxKey) -> Result<(), StoreError> {
     let sealed = || {
         Ok::<_, StoreError>(

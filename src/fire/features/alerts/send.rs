@@ -1,4 +1,5 @@
-//! Composes and sends the messages of the namespaces whose home is this group. Each channel gets one at a time, and waits for no other.
+//! Composes and sends alert messages for the namespaces whose home is this group. Each channel sends one message at a
+//! time, independently of other channels.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -24,16 +25,17 @@ use xcron_runtime::metrics::Held;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
 
-/// A little more than the pause between two searches for overdue work.
+/// An overdue alert waits until no new event has arrived for this long. Slightly longer than the pause between two
+/// searches for overdue work.
 const GATHERING_QUIET_MS: u64 = 8_000;
 const GATHERING_MAX: Duration = Duration::from_secs(30);
 
-/// A channel that has a mailbox here.
+/// Sending state of one alert channel that has a mailbox in this group.
 #[derive(Default)]
 struct Outlet {
     pacer: Pacer,
     sending: Option<AbortHandle>,
-    /// Counts it in the metric.
+    /// While set, the channel is counted in the gauge of failing channels.
     failing: Option<Held>,
 }
 
@@ -55,7 +57,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         next_distribution: BTreeMap::new(),
         gathering: BTreeMap::new(),
     };
-    // The log position at which nothing was waiting.
+    // The applied log index at which there was nothing to send. Rows are not read again until it changes.
     let mut idle_at = None;
     loop {
         let position = Some(leader.group.applied_index());
@@ -76,7 +78,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 }
 
 impl Sender<'_> {
-    /// Empties the inboxes. Each namespace then waits in proportion to the mailboxes that this has written. Returns whether any had events.
+    /// Moves events from each namespace's inbox to its channels' mailboxes. To limit writes, the namespace then pauses
+    /// in proportion to the number of mailboxes. Returns whether any inbox had events.
     async fn distribute(&mut self) -> Result<bool, StoreError> {
         let (leader, mut proposals) = (self.leader, Vec::new());
         let (rules, now) = (leader.rules()?, leader.shared.parts.clock.monotonic());
@@ -100,10 +103,11 @@ impl Sender<'_> {
         Ok(!inboxes.is_empty())
     }
 
-    /// Returns whether any event waits.
+    /// Starts a send on each channel that is ready for one. Returns whether any mailbox still has unsent events or a
+    /// recorded failure.
     async fn round(&mut self) -> Result<bool, StoreError> {
         let (leader, parts) = (self.leader, &self.leader.shared.parts);
-        // Before the mailboxes are read, so that they show the result of each finished send.
+        // Collect finished sends before reading the mailboxes, so that the rows include their results.
         for outlet in self.outlets.values_mut() {
             if outlet.sending.take_if(|send| send.is_finished()).is_some() {
                 outlet.pacer.count(parts.clock.monotonic_ms());
@@ -125,7 +129,7 @@ impl Sender<'_> {
             } else if outlet.failing.is_none() {
                 outlet.failing = Some(parts.metrics.alert_channels_failing.hold());
             }
-            // The directory keeps a channel that a rule names, but this node may not know it yet.
+            // A channel used by a rule always exists, but this node's directory may be out of date.
             if let Some(channel) = directory.as_ref().and_then(|directory| directory.channels.get(key))
                 && outlet.sending.is_none()
                 && let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms())
@@ -204,8 +208,10 @@ impl Sender<'_> {
     }
 }
 
-/// While runs are on hold or frozen, messages wait until work becomes overdue, which suggests that the hold was forgotten.
-/// A restore rehearsal never sends any, because its channels are those of production.
+/// Returns whether the mailbox may send, given any hold on firing.
+///
+/// While runs are on hold or frozen, messages wait until work becomes overdue, which suggests that the hold was
+/// forgotten. A restore rehearsal never sends, because it has production's channels.
 fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
     if directory.is_rehearsal() {
         return false;

@@ -1,7 +1,9 @@
-//! Finds the tasks of a group that are late, run too long, or lack a success. No operation would tell of these.
+//! Polls a group for tasks that are late, run too long, or have no recent success. No log operation signals these
+//! conditions.
 //!
-//! Each condition has an index of its candidates, which is read in bounded steps, and only while a rule has the condition. These indexes
-//! hold all namespaces. While one takes several steps, each namespace with such a rule also gets an equal share to go through its own tasks.
+//! Each condition has an index of candidates, which is read in bounded steps while some rule uses the condition. All
+//! namespaces share these indexes. So that one backlog cannot delay everyone's alerts, a pass of several steps also
+//! gives each namespace with such a rule an equal budget to scan its own tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,17 +25,17 @@ use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND
 mod late;
 
 pub(super) const STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a pass is this part of the condition's duration.
+/// The pause between passes is the condition's duration divided by this number.
 const PAUSE_DIVISOR: u64 = 20;
 /// Tasks that are read without yielding to the runs on this thread.
 const TASKS_AT_ONCE: usize = 32;
 
-/// Some candidates, and where the index goes on.
+/// One page of candidate tasks, and the position of the next page (`None` at the end of the index).
 type Step<P> = Result<(Vec<TaskKey>, Option<P>), StoreError>;
 
-/// The passes through one index, whose positions are `P`.
+/// Progress of the repeated scan of one index. `P` is a position in that index.
 struct Pass<P> {
-    /// `None` between two passes.
+    /// Where the scan resumes. `None` between passes.
     next: Option<P>,
     /// When the latest step was made.
     stepped_ms: Option<u64>,
@@ -47,7 +49,8 @@ impl<P> Pass<P> {
         }
     }
 
-    /// `shortest_ms` is the shortest duration that a rule has for the condition.
+    /// Returns whether to scan another page now. `shortest_ms` is the condition's shortest duration in any rule, or
+    /// `None` if no rule uses it.
     fn is_due(&mut self, shortest_ms: Option<u64>, now_ms: u64) -> bool {
         let Some(shortest_ms) = shortest_ms else {
             self.next = None;
@@ -57,7 +60,7 @@ impl<P> Pass<P> {
         self.next.is_some() || self.stepped_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
     }
 
-    /// Makes a step if one is due.
+    /// Reads the next page of candidates if a step is due, and otherwise returns an empty list.
     fn step(
         &mut self,
         shortest_ms: Option<u64>,
@@ -137,7 +140,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     }
 }
 
-/// Where each namespace goes on in the index of its ids.
+/// Each namespace's resume position in a scan of its own tasks by id.
 #[derive(Default)]
 pub(super) struct OwnTasks(BTreeMap<String, Vec<u8>>);
 
@@ -170,7 +173,7 @@ impl OwnTasks {
 }
 
 pub(super) fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>, limit: usize) -> Step<Vec<u8>> {
-    // Only the facets of targets can be too common for the index.
+    // `None` means that a facet is too common to be indexed, which happens only for target facets.
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
         return Ok((Vec::new(), None));
     };
@@ -179,10 +182,10 @@ pub(super) fn with_facet(store: &GroupStore, facet: Facet, from: Option<Vec<u8>>
     Ok((keys.collect(), next.or(rows.stopped_at)))
 }
 
-/// The operation for a task of which a rule has something new to report.
+/// Returns the operation that raises alerts for the task, or `None` if no rule has anything new to report.
 fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
     let window = leader.shared.parts.windows.of(leader.group.id());
-    // Before the state is read: once the request has ended, the state shows it.
+    // Check for a request in flight before reading the state, so that a request that ends in between is not missed.
     let is_sending = window.with(|window| window.has_begun(key)) == Some(true);
     let (store, look) = (leader.group.store(), Look { at_ms, is_sending });
     let Some(state) = store.state(key)? else {

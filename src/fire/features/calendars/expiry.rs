@@ -1,4 +1,5 @@
-//! Tells the alert rules that match tasks of a calendar that it is near or past `valid_until`, or that its holidays run out.
+//! Raises an alert when a calendar is near or past `valid_until`, or its holidays run out. The alert goes to the rules
+//! that match a task using the calendar.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ const HOUR_MS: u64 = 60 * 60 * 1_000;
 /// How often the warning is repeated.
 const REMINDER_MS: u64 = 7 * 24 * HOUR_MS;
 
-/// When the tasks of each version of a calendar were last searched, and under which version of the rules. A search may read all of them.
+/// Maps each calendar version to the time and rule version of the last search for matching tasks. Searches are
+/// throttled because each may read all of the calendar's tasks.
 #[derive(Default)]
 pub(super) struct Looks(BTreeMap<(CalendarId, u64), (u64, u64)>);
 

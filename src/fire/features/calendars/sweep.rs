@@ -16,7 +16,7 @@ use xcron_types::id::TaskKey;
 /// Tasks that are computed without yielding to the runs on this thread.
 const TASKS_AT_ONCE: usize = 8;
 
-/// The passes through the tasks of each calendar that has any behind it.
+/// Scan progress for each calendar that still has tasks scheduled under an older version.
 #[derive(Default)]
 pub(super) struct Sweeps {
     next: BTreeMap<CalendarId, Vec<u8>>,
@@ -24,7 +24,7 @@ pub(super) struct Sweeps {
 }
 
 impl Sweeps {
-    /// Makes one step for each calendar. Returns whether any pass is unfinished.
+    /// Reschedules one page of tasks for each changed calendar. Returns whether any scan is unfinished.
     pub(super) async fn advance(
         &mut self,
         leader: &Leader,
@@ -59,7 +59,7 @@ impl Sweeps {
         Ok(!self.next.is_empty())
     }
 
-    /// Whether a pass has ended with tasks that changed while it went on.
+    /// Returns whether a finished scan left outdated tasks, because they changed during the scan.
     pub(super) fn has_left_any(&self) -> bool {
         self.has_left_any
     }

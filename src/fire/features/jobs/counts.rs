@@ -14,19 +14,19 @@ use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
 use xcron_types::id::GroupId;
 
-/// How long a node still counts the jobs of a group that it no longer leads, in microseconds. The next leader tells the flow's ledger of
-/// them within this time; until then their places must not look free.
+/// How long a node keeps counting the jobs of a group that it no longer leads, in microseconds. The new leader reports
+/// them to the flow's limiter within this time. Until then their concurrency slots must not appear free.
 const LINGER_US: u64 = 3_000_000;
 
-/// The running jobs of a flow in a group. `None` for all flows.
+/// Counts a flow's running jobs in a group. If `flow` is `None`, counts the jobs of all flows.
 pub fn count_jobs(group: &Group, flow: Option<Target>) -> u64 {
-    // A group that cannot be read stops the node by itself.
+    // Read errors can be ignored here, because an unreadable group stops the node anyway.
     let count = |place| group.store().facet_count(Facet::job(flow, place)).ok();
     let counts = (0..=u8::MAX).map_while(count).map(|count| count.tasks);
     counts.take_while(|tasks| *tasks > 0).sum()
 }
 
-/// The groups and flows whose numbers of jobs have changed. A flow is named by the facet of its first jobs.
+/// The group and flow pairs whose cached job count is out of date. A flow is identified by `Facet::job(flow, 0)`.
 #[derive(Debug, Default)]
 pub(crate) struct ChangedJobs(Mutex<BTreeSet<(GroupId, Facet)>>);
 
@@ -41,9 +41,9 @@ impl ChangedJobs {
 pub(crate) struct JobCounts {
     groups: Groups,
     changed: Arc<ChangedJobs>,
-    /// The flows that are counted, with their jobs in each group that has some.
+    /// For each watched flow, the number of running jobs in every group that has any.
     flows: BTreeMap<Facet, (Target, BTreeMap<GroupId, u64>)>,
-    /// The groups that are counted: the generation, and when this node was last seen to lead, in microseconds.
+    /// For each counted group, its leadership generation and the last time this node led it, in microseconds.
     led: BTreeMap<GroupId, (u64, u64)>,
 }
 
@@ -57,7 +57,7 @@ impl JobCounts {
         }
     }
 
-    /// From now on these flows are counted, and no others.
+    /// Replaces the set of flows whose running jobs are counted.
     pub(crate) fn watch(&mut self, flows: impl Iterator<Item = Target>) {
         let mut before = std::mem::take(&mut self.flows);
         for flow in flows {
@@ -74,7 +74,7 @@ impl JobCounts {
         }
     }
 
-    /// Catches up with the applied batches and the leaderships. `now_us` is monotonic.
+    /// Refreshes the counts affected by applied log entries or leadership changes. `now_us` is monotonic.
     pub(crate) fn update(&mut self, now_us: u64) {
         let mut changed = std::mem::take(&mut *self.changed.0.lock());
         if self.flows.is_empty() {

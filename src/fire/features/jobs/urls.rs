@@ -17,13 +17,13 @@ use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::webhook::{JOB_HEARTBEAT, JOB_TIMEOUT};
 
 const TICKET_V1: u8 = 1;
-/// The ticket and its task's namespace.
+/// Version of the token format that also contains the task's namespace.
 const TICKET_V2: u8 = 2;
 
 /// Returns the origins at which receivers reach the cluster, the preferred one first. There is at least one.
 pub type Origins = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// A cheap handle.
+/// Signs and verifies the URLs to which long jobs report. Cheap to clone.
 #[derive(Clone)]
 pub struct ReportUrls {
     pub secret: ClusterSecret,
@@ -38,7 +38,8 @@ impl ReportUrls {
         self.headers_in(None, ticket)
     }
 
-    /// The same with the namespace that is charged for the reports. Only if every node reads `Feature::Charging`.
+    /// Like [`Self::headers`], but the token also names the namespace that is charged for reports. Pass a namespace
+    /// only if every node supports `Feature::Charging`.
     pub(crate) fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
         let (origins, terms) = ((self.origins)(), ticket.terms);
         let origin = origins.first().map_or("", String::as_str);
@@ -65,13 +66,13 @@ impl ReportUrls {
         format!("{}.{signed}", ticket.fire_id())
     }
 
-    /// The ticket in a token that this cluster has made, even if it has expired.
+    /// Verifies that this cluster signed the token, and returns its ticket. Does not check expiry.
     pub fn open(&self, token: &str) -> Option<JobTicket> {
         self.open_restored(token, || 0)
     }
 
-    /// The same, and also of another cluster with this secret, if the run was due before this one was restored from a backup. A restore
-    /// changes the cluster's id, and its jobs must still be able to report.
+    /// Like [`Self::open`], but also accepts a token from another cluster with the same secret if the run was due
+    /// before `restored_ms`. A restore changes the cluster's id, and jobs started earlier must still be able to report.
     pub fn open_restored(&self, token: &str, restored_ms: impl FnOnce() -> u64) -> Option<JobTicket> {
         let (cluster, _, ticket) = self.verified(token)?;
         (cluster == self.cluster || ticket.fire.due_ms < restored_ms()).then_some(ticket)
@@ -132,7 +133,7 @@ mod tests {
         }
     }
 
-    /// URLs outlive an upgrade. Computed with an independent implementation.
+    /// Report URLs must stay valid across upgrades. The expected token was computed by an independent implementation.
     #[test]
     fn the_token_is_frozen() {
         let frozen = "50a80af071b739fea4806967272b5b58.\

@@ -1,4 +1,4 @@
-//! Tells a parent that is unreachable from one whose group has lost its quorum for a moment, which must not raise an alert.
+//! Distinguishes an unreachable parent task from a brief loss of quorum in its group, which must not raise an alert.
 
 use std::collections::BTreeMap;
 

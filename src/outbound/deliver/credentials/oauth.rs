@@ -28,12 +28,13 @@ use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::target::is_callable;
 use xcron_types::limits::{OAUTH_ANSWER_BYTES_MAX, OAUTH_PAUSE_MS};
 
-/// The lifetime of a token whose answer does not tell it.
+/// Assumed lifetime of a token whose response has no `expires_in`.
 const LIFE_UNTOLD: Duration = Duration::from_mins(5);
 const LIFE_MAX: Duration = Duration::from_hours(24);
-/// A token is not used this long before it expires, or in the second half of a short life: it must still hold when it arrives.
+/// A token is retired this long before it expires, or halfway through a short lifetime, so that it is still valid when
+/// it reaches the target.
 const MARGIN: Duration = Duration::from_secs(30);
-/// The errors of RFC 6749, 5.2. Nothing else of an answer is logged, since it may repeat the secret.
+/// The error codes of RFC 6749, 5.2. No other part of a response body is logged, because it may echo the secret.
 const ERRORS: [&str; 6] = [
     "invalid_request",
     "invalid_client",
@@ -44,14 +45,14 @@ const ERRORS: [&str; 6] = [
 ];
 const OWN_PARAMETERS: [&str; 4] = ["grant_type", "scope", "client_id", "client_secret"];
 
-/// The table `oauth2` of an entry of the file.
+/// The `oauth2` table of an entry in the credentials file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Grant {
     token_url: String,
     client_id: String,
     client_secret: String,
-    /// Separated by spaces.
+    /// The scopes to request, separated by spaces.
     scope: Option<String>,
     #[serde(default)]
     auth: Auth,
@@ -69,17 +70,17 @@ enum Auth {
     Body,
 }
 
-/// The value of the header `Authorization`.
+/// An access token, formatted as an `Authorization` header value.
 #[derive(Debug)]
 pub(in crate::deliver) struct Token {
     pub(in crate::deliver) header: HeaderValue,
-    /// The monotonic time from which it is not used.
+    /// Monotonic time at which the token stops being used.
     until: Duration,
 }
 
 type Fetched = Result<Arc<Token>, Failure>;
 
-/// The tokens of one entry.
+/// Fetches and caches the access token for one entry of the credentials file.
 pub(in crate::deliver) struct Tokens {
     url: Url,
     headers: HeaderMap,
@@ -94,7 +95,7 @@ struct State {
     running: Option<watch::Receiver<Option<Fetched>>>,
     /// No request begins before this monotonic time, so that a target that refuses every token does not flood the endpoint.
     next: Duration,
-    /// The latest of so many failures in a row.
+    /// The number of consecutive failed token requests, and the latest failure.
     failed: Option<(u32, Failure)>,
 }
 
@@ -105,7 +106,7 @@ impl fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    /// The error says what is wrong with the table.
+    /// Validates the `oauth2` settings and prepares the token request. The error describes the invalid setting.
     pub(super) fn new(grant: &Grant, clients: Clients) -> Result<Arc<Self>, String> {
         let is_safe = |url: &Url| url.scheme() == "https" || url.host().is_some_and(|h| is_this_machine(&h.to_owned()));
         let url = Url::parse(&grant.token_url).ok().filter(is_callable).filter(is_safe);
@@ -144,7 +145,8 @@ impl Tokens {
         }))
     }
 
-    /// A token that is valid now. If the caller stops waiting, the request continues for the others.
+    /// Returns a valid token, fetching one if necessary. If the caller is cancelled, the fetch continues for other
+    /// waiters.
     pub(in crate::deliver) async fn token(self: &Arc<Self>) -> Fetched {
         let mut running = {
             let now = self.clients.now();
@@ -181,7 +183,7 @@ impl Tokens {
         self.state.lock().token.clone()
     }
 
-    /// The target has refused this token. A newer one stays.
+    /// Discards a token that the target rejected, unless a newer token has already replaced it.
     pub(in crate::deliver) fn forget(&self, refused: &Arc<Token>) {
         self.state.lock().token.take_if(|token| Arc::ptr_eq(token, refused));
     }
@@ -246,7 +248,8 @@ impl Tokens {
     }
 }
 
-/// The pause after a failure that follows so many others.
+/// Returns the delay before the next token request, given the number of earlier `failures` and the server's
+/// `Retry-After` in `asked_ms`.
 fn backoff(failures: u32, asked_ms: Option<u64>) -> Duration {
     let own_ms = OAUTH_PAUSE_MS
         .saturating_mul(2_u64.saturating_pow(failures))
@@ -254,7 +257,8 @@ fn backoff(failures: u32, asked_ms: Option<u64>) -> Duration {
     Duration::from_millis(own_ms.max(asked_ms.unwrap_or(0).min(OAUTH_RETRY_AFTER_MS_MAX)))
 }
 
-/// The header and the lifetime of the token in an answer (RFC 6749, 5.1), or what the endpoint did instead.
+/// Parses a token response (RFC 6749, 5.1) into an `Authorization` value and a lifetime. The error describes what the
+/// endpoint returned instead.
 fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), (Cause, String)> {
     let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).unwrap_or_default();
     if !status.is_success() {
@@ -274,7 +278,7 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
     let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
     let mut header = header.ok_or_else(|| unusable("no JSON with an `access_token` that is valid in a header"))?;
     header.set_sensitive(true);
-    // Apigee writes the second.
+    // Apigee sends `BearerToken` as the type.
     let is_bearer = |kind: &str| kind.eq_ignore_ascii_case("bearer") || kind.eq_ignore_ascii_case("BearerToken");
     if !json["token_type"].as_str().is_none_or(is_bearer) {
         return Err(unusable("a `token_type` other than Bearer"));

@@ -14,7 +14,7 @@ type Handler = fn(u64, u64) -> u64;
 #[derive(Clone, Copy, Debug)]
 struct Scenario {
     nodes: usize,
-    /// Each node starts so much later than the one before.
+    /// Delay between the starts of consecutive nodes.
     stagger_ms: u64,
     runs: u64,
     timeout_ms: u64,
@@ -138,7 +138,7 @@ impl Model {
 }
 
 impl Scenario {
-    /// Sends so many bursts, each after the end of the one before.
+    /// Simulates `bursts` consecutive bursts, and returns the final state of the model.
     fn play(self, bursts: usize, seed: u64) -> Model {
         let mut model = Model {
             random: seed,
@@ -170,7 +170,7 @@ impl Scenario {
         model
     }
 
-    /// The highest figure of any seed.
+    /// Plays the scenario with every seed, and returns the highest value of `figure`.
     fn worst(self, bursts: usize, figure: fn(Model) -> u64) -> u64 {
         SEEDS
             .map(|seed| figure(self.play(bursts, seed)))

@@ -1,7 +1,7 @@
-//! A table of names in which each entry counts for one namespace. When it is full, the namespace with the most entries loses its
-//! oldest.
+//! A cache keyed by host name, in which each entry is charged to one namespace. When the cache is full, the namespace
+//! with the most entries loses its oldest.
 //!
-//! Pure. It does not know what an entry holds.
+//! The cache does no I/O and is generic over its values.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use xcron_types::limits::NAMES_MAX;
 #[derive(Debug, Default)]
 pub(super) struct Cache<T> {
     entries: HashMap<Arc<str>, Entry<T>>,
-    /// Only namespaces with an entry have one.
+    /// Usage per namespace. Namespaces without entries are removed.
     shares: HashMap<Arc<str>, Share>,
     /// The number of entries that are not pinned: at most [`NAMES_MAX`].
     idle: usize,
@@ -22,7 +22,7 @@ pub(super) struct Cache<T> {
 struct Entry<T> {
     value: T,
     owner: Arc<str>,
-    /// Its key in [`Share::idle`]; `None` while it is pinned.
+    /// The entry's key in [`Share::idle`], or `None` while the entry is pinned against eviction.
     rank: Option<u64>,
 }
 
@@ -38,7 +38,7 @@ impl<T: Default> Cache<T> {
         self.entries.get_mut(name).map(|entry| &mut entry.value)
     }
 
-    /// The entry of a name. A new one counts for `namespace`, and is pinned.
+    /// Returns the entry for `name`. A missing entry is created, pinned and charged to `namespace`.
     pub(super) fn entry(&mut self, name: &str, namespace: &str) -> &mut T {
         if !self.entries.contains_key(name) {
             let (value, owner) = (T::default(), namespace.into());
@@ -48,8 +48,8 @@ impl<T: Default> Cache<T> {
         self.get_mut(name).expect("it is there now")
     }
 
-    /// Lets a name that two namespaces use count for the one with fewer names, so that it does not share the fate of the other's
-    /// many names. Returns whether the owner has changed.
+    /// Charges a shared name to `namespace` if that has fewer entries than the current owner, so that the owner's many
+    /// names do not evict it. Returns whether the owner changed.
     pub(super) fn adopt(&mut self, name: &str, namespace: &str) -> bool {
         let count = |namespace: &str| self.shares.get(namespace).map_or(0, |share| share.entries);
         let has_more = |entry: &Entry<T>| *entry.owner != *namespace && count(&entry.owner) > count(namespace) + 1;
@@ -69,7 +69,7 @@ impl<T: Default> Cache<T> {
         self.change(name, |entry| entry.rank = None);
     }
 
-    /// Makes an entry the newest of those that may be removed, and removes one if they are too many.
+    /// Unpins an entry and marks it as most recently used. Evicts one entry if the cache is over its limit.
     pub(super) fn release(&mut self, name: &str) {
         self.next_rank += 1;
         let rank = Some(self.next_rank);

@@ -1,7 +1,7 @@
-//! Shares the permits for running lookups among namespaces. Each lookup needs a socket, so their number is limited.
+//! Shares the permits for DNS lookups among namespaces. Lookups are limited because each needs a socket.
 //!
-//! A free permit goes to the namespace that has the fewest. If none is free, a slow lookup gives way: one of the
-//! namespace that has the most. So a namespace loses lookups only while no other has more.
+//! A free permit goes to the namespace that holds the fewest. If none is free, a slow lookup of the namespace that
+//! holds the most is cancelled. A namespace therefore loses lookups only while no other has more.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
@@ -22,17 +22,17 @@ struct State {
     free: usize,
     /// The number of the next lookup.
     next: u64,
-    /// Only namespaces with a lookup have one.
+    /// Lookups per namespace. Namespaces without lookups are removed.
     shares: HashMap<Arc<str>, Share>,
 }
 
 /// The lookups of one namespace, oldest first.
 #[derive(Debug, Default)]
 struct Share {
-    /// They are notified when they have a permit.
+    /// Lookups waiting for a permit. Each is notified when it gets one.
     waiting: BTreeMap<u64, Arc<Notify>>,
     running: BTreeSet<u64>,
-    /// The running ones that may have to give way. They are notified when they have lost their permit.
+    /// Running lookups that are slow enough to be preempted. Each is notified if it loses its permit.
     slow: BTreeMap<u64, Arc<Notify>>,
 }
 
@@ -52,7 +52,7 @@ impl Permits {
         }))
     }
 
-    /// Waits for a permit, and runs the lookup with it. `None` if it had to give way.
+    /// Waits for a permit and runs the lookup. Returns `None` if the lookup was slow and another one preempted it.
     pub(super) async fn run<T>(&self, namespace: Arc<str>, lookup: impl Future<Output = T>) -> Option<T> {
         let signal = Arc::new(Notify::new());
         let ticket = self.ticket(namespace);
@@ -113,7 +113,7 @@ impl Drop for Ticket<'_> {
 }
 
 impl State {
-    /// Gives a free permit to a waiting lookup, if there are both.
+    /// Gives a free permit to a waiting lookup. Returns `false` if there is no free permit or no waiter.
     fn start_one(&mut self) -> bool {
         if self.free == 0 {
             return false;
@@ -130,14 +130,14 @@ impl State {
         true
     }
 
-    /// Frees the permit of a slow lookup, if a waiting one has a right to it.
+    /// Preempts a slow lookup if a waiting one is entitled to its permit. Returns whether a permit was freed.
     fn stop_one(&mut self) -> bool {
         let waiting = self.shares.values().filter(|share| !share.waiting.is_empty());
         let Some(fewest) = waiting.map(|share| share.running.len()).min() else {
             return false;
         };
         let most = self.shares.values().map(|share| share.running.len()).max();
-        // A difference of one is even: a permit that changed hands for it would change back.
+        // A difference of one permit counts as fair. Otherwise the permit would move back and forth.
         let gives_way = |share: &&mut Share| {
             let has = share.running.len();
             let is_needed = has > fewest + 1 || !share.waiting.is_empty();

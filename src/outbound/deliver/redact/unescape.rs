@@ -1,5 +1,5 @@
-//! Brings a text into one form, whichever escapes of JSON, HTML and URLs it has, and however they are nested. Only for comparing: it
-//! drops backslashes, and takes `+` for a space.
+//! Decodes JSON, HTML and URL escapes, however they are nested. The result is only fit for comparison, because
+//! backslashes are dropped and `+` becomes a space.
 
 /// The longest escape: a surrogate pair.
 const ESCAPE_BYTES_MAX: usize = 12;
@@ -16,7 +16,7 @@ const NAMED: [(&str, char); 10] = [
     ("lowbar", '_'),
 ];
 
-/// The plain bytes, and where each of them begins in `text`.
+/// Returns the unescaped bytes, and the offset in `text` that each came from.
 pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
     let (mut plain, mut starts) = (Vec::with_capacity(text.len()), Vec::with_capacity(text.len()));
     for (at, byte) in text.iter().enumerate() {
@@ -41,7 +41,7 @@ pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
     kept
 }
 
-/// The length and the meaning of the escape with which `text` ends.
+/// If `text` ends with an escape sequence, returns its length and decoded bytes.
 fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
     let number = |digits: &[u8], radix| {
         digits.iter().try_fold(0_u32, |sum, digit| {
@@ -76,7 +76,8 @@ fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
     Some((length, char::from_u32(code)?.to_string().into_bytes()))
 }
 
-/// A text that was cut, without what may be the start of an escape. Of `\u`, [`unescaped`] has left the letter.
+/// Strips a possibly incomplete escape from the end of a truncated text. Searches for `u` rather than `\u`, because
+/// [`unescaped`] has removed backslashes.
 pub(super) fn without_open_escape(text: &[u8]) -> &[u8] {
     let open = text.iter().rev().take(6).rposition(|byte| b"%&u".contains(byte));
     &text[..text.len() - open.map_or(0, |after| after + 1)]

@@ -1,6 +1,8 @@
-//! Picks the candidates for `late` from the overdue part of the due index, with an equal share for each namespace that has such a rule.
+//! Selects candidates for `late` alerts from the overdue part of the due index, with an equal budget for each namespace
+//! that has such a rule.
 //!
-//! An entry tells its flow, and a flow belongs to one namespace. So a backlog is passed over without reading its tasks.
+//! Each index entry names its flow, and a flow belongs to one namespace, so a backlog can be skipped without reading
+//! its tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +19,10 @@ type Position = (u64, TaskKey);
 
 #[derive(Default)]
 pub(super) struct LateRuns {
-    /// Where this pass goes on.
+    /// Where the current pass resumes in the due index. `None` between passes.
     next: Option<Position>,
-    /// Where a namespace had used up its share in the previous pass, and in this one. It goes on there in the next.
+    /// Where each namespace ran out of budget in the previous pass, and so resumes in this one. `stopped` collects
+    /// these positions for the next pass.
     resumed: BTreeMap<String, Position>,
     stopped: BTreeMap<String, Position>,
     owners: BTreeMap<Target, String>,
@@ -52,7 +55,7 @@ impl LateRuns {
         while work < limit * ALERT_SWEEP_ROWS_PER_TASK
             && let Some(from) = self.next.take().filter(|from| from.0 < before_ms)
         {
-            // The next scan begins with the entry that is read in addition.
+            // Read one extra entry, at which the next scan starts.
             let dues = store.dues_bounded(from, before_ms, ROWS_AT_ONCE + 1)?;
             self.next = dues
                 .found

@@ -1,7 +1,7 @@
-//! Reads `/etc/resolv.conf` and `/etc/hosts` as glibc does (resolv.conf(5), hosts(5)). Pure.
+//! Parses `/etc/resolv.conf` and `/etc/hosts` as glibc does (resolv.conf(5), hosts(5)), without I/O.
 //!
-//! The crates for these files accept and drop other lines than glibc, and then a callback goes to another host. One difference is
-//! intended: a file may have a byte order mark and CR LF.
+//! Existing crates disagree with glibc about which lines are valid, which could send a callback to a different host.
+//! The one intended difference here is that a byte order mark and CR LF are accepted.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ const SERVERS_MAX: usize = 3;
 /// glibc lowers a higher `ndots` to this.
 const DOTS_MAX: usize = 15;
 
-/// What the process adds to the file.
+/// Environment variables that override `resolv.conf`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Environment {
     /// `LOCALDOMAIN`: replaces the search list.
@@ -23,7 +23,7 @@ pub(super) struct Environment {
 /// The meaning of `resolv.conf`. `timeout`, `attempts` and `rotate` are not used: `servers.rs` has its own schedule.
 #[derive(Debug, Default)]
 pub(super) struct Conf {
-    /// Each with the interface that follows a `%`.
+    /// Name server addresses, each with the interface given after `%`, if any.
     pub(super) servers: Vec<(IpAddr, Option<String>)>,
     /// The domains in which a name is looked up, in order. The root is the empty text.
     pub(super) search: Vec<String>,
@@ -31,14 +31,15 @@ pub(super) struct Conf {
     pub(super) dots: usize,
     /// `no-tld-query`: a name without a dot is tried only in the search domains.
     pub(super) needs_domain: bool,
-    /// `no-aaaa`
+    /// `no-aaaa`: IPv6 addresses are not looked up.
     pub(super) is_ipv4_only: bool,
-    /// `use-vc`
+    /// `use-vc`: queries use TCP instead of UDP.
     pub(super) is_tcp_only: bool,
 }
 
 impl Conf {
-    /// `own_domain`: what follows the first dot in the name of this machine.
+    /// Parses `resolv.conf`. `own_domain`, the part of this machine's name after the first dot, is the default search
+    /// domain.
     pub(super) fn new(file: &[u8], environment: &Environment, own_domain: Option<String>) -> Self {
         let mut conf = Self {
             dots: 1,
@@ -86,7 +87,8 @@ fn server(word: &str) -> Option<(IpAddr, Option<String>)> {
     Some((parts.next()?.parse().ok()?, parts.next().map(str::to_owned)))
 }
 
-/// The first domain counts even if it is empty, so an empty variable turns the search off.
+/// Splits `LOCALDOMAIN` into search domains. The first counts even if it is empty, so an empty variable disables the
+/// search.
 fn local_domains(variable: &str) -> Vec<String> {
     let mut words = variable.lines().next().unwrap_or_default().split([' ', '\t']);
     let first = words.next().into_iter();
@@ -112,7 +114,7 @@ pub(super) fn hosts(file: &[u8]) -> HashMap<Box<str>, Vec<IpAddr>> {
     hosts
 }
 
-/// Invalid bytes affect only the word that contains them.
+/// Decodes a file as UTF-8 without its byte order mark. Invalid bytes affect only the word that contains them.
 fn text(file: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file))
 }
