@@ -14,7 +14,7 @@ use crate::harness::sink::Sink;
 mod sdk_timers;
 
 impl Setup {
-    /// The default rule, and a task `t` that is due at 01:00, with this merge patch.
+    /// Starts a node with the default alert rule and a task `t`, due daily at 01:00 and modified by the merge patch.
     async fn watching(path: &str, patch: Value) -> Self {
         let setup = Self::new().await;
         setup.alert(Value::Null).await;
@@ -34,7 +34,8 @@ impl Setup {
         self.health().await["overdue"].clone()
     }
 
-    /// The numbers of overdue items and of reminded periods. A failure that follows them proves that all have arrived.
+    /// Returns the numbers of `overdue` and `still_overdue` events received. First causes one more failure and waits
+    /// for its alert, which proves that all earlier alerts have arrived.
     async fn reported(&self) -> [u64; 2] {
         self.task("last", json!({"after": "1s"}), "/fail/last").await;
         eventually("the last alert", async || {

@@ -1,4 +1,5 @@
-//! A round trip between two nodes takes longer than a ping may. The health report must not send the operator to the firewall.
+//! The round trip between two nodes exceeds the ping timeout. The health report must call the link slow, and not blame
+//! a firewall.
 
 use hyper::Method;
 

@@ -4,7 +4,7 @@
 use crate::options::Options;
 use crate::stage::{Act, Stage};
 
-/// The zone of each node, and the number of replicas.
+/// Cluster layouts to test: a string with one zone letter per node, and the replication factor.
 const LAYOUTS: [(&str, u8); 7] = [
     ("abca", 3),
     ("abcab", 3),

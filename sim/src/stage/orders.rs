@@ -19,7 +19,7 @@ impl Stage {
         ids
     }
 
-    /// Checks that each order has reached its receiver within so many seconds of its due time.
+    /// Checks that each order reached its receiver within `within_secs` of its due time.
     pub fn demand_delivered(&self, orders: &[String], within_secs: u64) {
         let is_late = |id: &&String| {
             let sent = self.attempts(id).into_iter().find(|attempt| attempt.is_sent);

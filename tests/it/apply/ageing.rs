@@ -1,4 +1,4 @@
-//! Definitions and calendars as time passes. The clock starts on 1 January 2027.
+//! Tests that task definitions and calendars stay usable as their dates pass. The clock starts on 1 January 2027.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,8 @@ fn apply(setup: &Setup, tasks: &[Value], part: &str) {
     setup.types(&format!("apply --yes -f {}", place.path("f.json").display()), 0, part);
 }
 
-/// The new cluster takes over at a random time. From then on it must send exactly what the old one sends if it goes on.
+/// Moves tasks to a new cluster at a random time. From then on, the new cluster must send exactly the runs that the old
+/// one would have sent.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_accepted_definition_can_be_edited_moved_and_applied_at_any_later_time() {
     let mut random = random(76);

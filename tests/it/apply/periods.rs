@@ -23,7 +23,7 @@ fn file(tasks: &[Value]) -> String {
     json!({"tasks": tasks}).to_string()
 }
 
-/// The task `parent`, and a task `child` that needs it.
+/// Builds an apply file with the task `parent`, and a task `child` that depends on it.
 fn family(parent: &str, url: &str) -> String {
     file(&[
         daily(parent, url, &json!({})),

@@ -101,7 +101,7 @@ impl Site {
         Follower::spawn(command)
     }
 
-    /// Creates a task, and saves a new series that has it.
+    /// Creates a task and saves a new backup series that contains it. Returns the path of the series.
     pub(super) async fn save(&self, id: &str, backup: &str) -> PathBuf {
         order(self.node.client(), id).await;
         let mut follower = self.follow(&format!("{backup} --new-base"));

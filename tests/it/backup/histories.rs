@@ -15,7 +15,7 @@ use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 
-/// A cluster, and its backup, which has one task.
+/// Starts a cluster with one task and backs it up. Returns the cluster and the backup's path.
 async fn production() -> (Site, String) {
     let site = Site::start(Place::new()).await;
     let backup = site.path("backup");
@@ -145,7 +145,7 @@ async fn the_latest_series_does_not_depend_on_directory_names() {
     let renamed = site.place.path("backup/2020-01-01T00-00-00.000Z-continuous");
     fs::rename(site.save("second", &backup).await, renamed).expect("writable");
     has_tasks(&backup, 2);
-    // Release 0.3.0 wrote no such files.
+    // Imitate release 0.3.0, which did not write `series.json`.
     for series in fs::read_dir(&backup).expect("there").flatten() {
         fs::remove_file(series.path().join("series.json")).expect("there");
     }

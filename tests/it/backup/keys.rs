@@ -8,7 +8,8 @@ use crate::harness::node::Place;
 
 const PEM: &str = "-----BEGIN PUBLIC KEY-----\nc29tZSBtYWRlLXVwIGJ5dGVzIGZvciBhIHRlc3Q=\n-----END PUBLIC KEY-----\n";
 
-/// A cluster, and a location with the flag for the file `key`.
+/// Starts a cluster and writes `key` to a file. Also returns the command-line arguments for a backup location that uses
+/// this key file.
 async fn site_with_key(key: &str) -> (Site, String) {
     let site = Site::start(Place::new()).await;
     fs::write(site.path("key"), key).expect("writable");

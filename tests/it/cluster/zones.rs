@@ -17,7 +17,7 @@ async fn a_cluster_that_says_it_can_lose_any_zone_survives_the_loss_of_the_large
     for index in 0..4 {
         cluster.ready(index).await;
     }
-    // Not `at_rest`, which waits for even shares of the replicas.
+    // `at_rest` cannot be used here, because it waits for replicas to be spread evenly over the nodes.
     eventually("every group has its planned voters", async || {
         let view = cluster.view(2).await?;
         let is_planned = view

@@ -13,7 +13,7 @@ use crate::harness::command::{ends, xcron};
 use crate::harness::node::Place;
 use crate::harness::{eventually, wall_ms};
 
-/// An export that stands for the backup.
+/// An export file that these tests use in place of a backup.
 struct Backup<'s> {
     setup: &'s Setup,
     place: Place,

@@ -1,8 +1,9 @@
-//! The judge of deploys: changing a task's definition never destroys or contradicts its history.
+//! Randomised test that changing a task's definition never destroys or contradicts its history.
 //!
-//! A team keeps a clearing and its statement in a file (`deploys/file.rs`). A seed draws two weeks of renames, prunes, rollbacks, end
-//! dates and moves to a new cluster (`deploys/script.rs`), which `deploys/operator.rs` carries out. The bank (`deploys/bank.rs`) keeps
-//! its books by date, whatever the task is called, and holds the law.
+//! A team defines a clearing task and a statement task in a file (`deploys/file.rs`). A seed generates two weeks of
+//! renames, prunes, rollbacks, end dates and moves to a new cluster (`deploys/script.rs`), which `deploys/operator.rs`
+//! carries out. The receiving bank (`deploys/bank.rs`) records work by date, whatever the task is called, and checks
+//! the invariants.
 
 mod bank;
 mod file;
@@ -29,7 +30,7 @@ use bank::{Bank, FAULTS};
 use operator::Operator;
 use script::{CALM_TICK, LAST_TICK, MOVE_TICK, Script, Step, draw, time_of};
 
-/// Each round repairs one period of each team, and no team has as many periods.
+/// Upper bound on repair rounds. Each round repairs one period per team, and every team has fewer periods than this.
 const REPAIR_ROUNDS: usize = 24;
 const WORTH_REACHING: &str = "Edit, Rename, Prune, RollBack, RollForward, OldClient, ForgetHolidays, End, Move, safe rename, \
     in doubt and booked, resolved without its task, report after a delete, last day run by name, statement after the end";
@@ -55,7 +56,8 @@ fn moves(script: &Script) -> bool {
     script.steps.iter().any(|(_, step)| matches!(step, Step::Move { .. }))
 }
 
-/// The teams that move share one node, which is stopped at the move, and the others share a second one.
+/// Plays the scripts and returns their transcripts. Teams that move to a new cluster share one node, which is stopped
+/// at the move; the others share a second node.
 async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
     let (moving, staying): (Vec<_>, Vec<_>) = scripts.iter().partition(|script| moves(script));
     let (staying, moving) = tokio::join!(play_together(&staying), play_together(&moving));

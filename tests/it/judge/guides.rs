@@ -31,7 +31,8 @@ fn find(start: &str) -> Vec<String> {
     arguments(rest.split(['`', '#', '\n']).next().unwrap_or(rest))
 }
 
-/// The same command for another task and period. It has the form `task VERB ID`, then `--period LABEL` if there is a period.
+/// Finds the manual's command that begins with `start`, and substitutes `task` and `period`. The command must have the
+/// form `task VERB ID`, followed by `--period LABEL` if a period is given.
 fn adapt(start: &str, task: &str, period: Option<&str>) -> Vec<String> {
     let mut words = find(start);
     task.clone_into(&mut words[2]);

@@ -37,7 +37,8 @@ const TURN: SignedDuration = SignedDuration::from_mins(2);
 const WORTH_REACHING: &str = "Pause, PauseFor, Resume, PauseFlow, SkipNext, Move, Relabel, Cancel, Retry, Resolve, Redrive, Delete, \
     FollowAdvice, alert overdue, alert still_overdue, alert failed, exempt job, exempt pause, exempt parent, retry between attempts";
 
-/// An alert or a request has failed to arrive. The test fails in any case, so later ticks need not wait as long.
+/// Set once a wait for an alert or request has timed out. The test will fail anyway, so later waits use a shorter
+/// timeout.
 static HAS_WAITED_IN_VAIN: AtomicBool = AtomicBool::new(false);
 
 struct Receivers {
@@ -110,7 +111,7 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
     let (own, mut operators) = (listener.local_addr().expect("it listens"), Vec::new());
     let is_old_release = health(node, "").await.is_null();
     for (seat, mut script) in scripts.iter().cloned().enumerate() {
-        // So that an earlier release can be judged by what it has.
+        // Leave out settings that earlier releases lack, so that the test can run against them too.
         if is_old_release {
             (script.settings.overdue_mins, script.settings.is_muted) = (None, false);
         }
@@ -144,7 +145,7 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
         }
         each(&mut operators, async |one| one.finish_jobs(now).await).await;
     }
-    // The node has one group, so its events keep their order: a chat that has heard of a last failure will hear of nothing earlier.
+    // With one group, alerts arrive in order. Once the alert for this final failure arrives, all earlier ones have too.
     each(&mut operators, Operator::cause_last_failure).await;
     let is_failing = HAS_WAITED_IN_VAIN.load(Ordering::Relaxed);
     let has_ended = wait_for(clock, [now, now + TURN], &operators, |records| {

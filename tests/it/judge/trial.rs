@@ -1,4 +1,5 @@
-//! Plays the seeds of a law whose scripts are lists of steps, shrinks each kind of fault, and prints what was counted.
+//! Runner for randomised scenario tests: plays one script per seed, shrinks a failing script for each kind of fault,
+//! and prints statistics.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -14,7 +15,7 @@ const SCRIPTS_PER_NODE: usize = 128;
 /// Operators start processes, so only a few of one node act at the same time.
 const OPERATORS_AT_ONCE: usize = 8;
 
-/// Any subset of a script's steps is a script too.
+/// A scenario generated from a seed. Any subset of its steps must be valid too, so that failures can be shrunk.
 #[derive(Clone, Debug)]
 pub struct Script<Settings, Step> {
     pub seed: u64,
@@ -29,7 +30,7 @@ impl<Settings: Clone, Step: Copy> Script<Settings, Step> {
         steps.map(|(_, step)| *step).collect()
     }
 
-    /// The script without each one of its steps, and without random sets of them.
+    /// Returns candidates for shrinking: copies of the script with one step, or a random set of steps, removed.
     fn shorter(&self) -> Vec<Self> {
         let (mut all, mut random) = (Vec::new(), StdRng::seed_from_u64(self.seed));
         for index in 0..self.steps.len() {
@@ -44,13 +45,13 @@ impl<Settings: Clone, Step: Copy> Script<Settings, Step> {
     }
 }
 
-/// What happened while one script was played.
+/// The log, coverage counts and faults from playing one script.
 #[derive(Clone, Default)]
 pub struct Transcript {
     lines: Vec<String>,
     /// How often each situation was reached.
     reached: BTreeMap<String, usize>,
-    /// How often the law was broken, by kind of fault.
+    /// Number of invariant violations, by kind of fault.
     faults: BTreeMap<&'static str, usize>,
 }
 
@@ -60,7 +61,7 @@ impl Transcript {
         self.lines.push(format!("  {now} {what}"));
     }
 
-    /// Counts `what`, without the arguments that the `Debug` form of a step has.
+    /// Counts the situation `what` as covered, ignoring any arguments in a step's `Debug` output.
     pub fn reach(&mut self, what: &str) {
         let name = what.split(['(', '{']).next().unwrap_or(what).trim_end();
         *self.reached.entry(name.to_owned()).or_default() += 1;
@@ -107,7 +108,7 @@ pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
     let count = seeds.len();
     let mut played = play_all(seeds.into_iter().map(draw).collect()).await;
     assert!(!played.is_empty(), "no script got all its responses");
-    // Only then is the same reached in every run.
+    // Coverage is reproducible only if all default seeds were played.
     let is_complete = first == 1 && (1..=SEEDS).all(|seed| played.iter().any(|(script, _)| script.seed == seed));
     let mut reached = BTreeMap::<String, usize>::new();
     for (what, times) in played.iter().flat_map(|(_, transcript)| &transcript.reached) {

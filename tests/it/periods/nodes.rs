@@ -1,4 +1,4 @@
-//! What needs a real node instead of the test clock: a restore, and the bound that each of many groups enforces.
+//! Period tests that cannot use the test clock: a restore, and the per-group limit on retired ledgers.
 
 use hyper::Method;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! What an operator can do about work that is late: retry or resolve it between attempts, resume it, and redrive it.
+//! Tests an operator's remedies for late work: retry or resolve between attempts, resume, and redrive.
 
 use hyper::Method;
 use serde_json::{Value, json};

@@ -113,7 +113,8 @@ async fn retries_the_failed_period(saved: &Value, node: &Node, sink: &Sink, sour
     );
 }
 
-/// The base of each continuous backup is empty, so a restore replays every operation that the release logged.
+/// Restores the release's continuous backup and checks the result. The backup's base is empty, so every logged
+/// operation is replayed.
 async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
     fixture.unpack(name);
     let backup = format!("{} {key_option}", fixture.place.path(name).display());

@@ -17,7 +17,7 @@ use crate::harness::node::Node;
 use crate::harness::sink::Sink;
 use crate::worker::fixture::{Worker, written};
 
-/// Where the stored tasks and channels lead.
+/// The receiver address in the URLs of the fixtures' tasks and channels.
 const RECEIVER: &str = "127.0.24.9:9000";
 
 /// Declares each test once for each of these releases.
@@ -48,7 +48,7 @@ for_each_release! {
     a_worker_reports_its_open_runs_and_repeats_none,
 }
 
-/// With a secret of its own, a new node founds a cluster by itself.
+/// Starts an empty node at the fixture's time. The node has its own secret, so it initialises a new cluster.
 async fn start_empty(fixture: &Fixture) -> Node {
     fixture
         .clock
@@ -154,7 +154,7 @@ pub(super) async fn goes_on(fixture: &Fixture, node: &Node, source: Source) {
     ledgers::go_on(fixture, node, &sink, source).await;
 }
 
-/// What an import keeps of each line of an export, by kind, namespace and name.
+/// Extracts from each line of an export the fields that an import preserves, keyed by kind, namespace and name.
 pub(super) fn by_name(export: &str) -> BTreeMap<String, Value> {
     let entry = |line: &str| {
         let mut line: Value = line.parse().expect("JSON");

@@ -1,4 +1,5 @@
-//! The receiver's books, and the law: each owed period is booked once, a statement follows its days, and until then xcron lists it.
+//! A model receiver that checks the invariants: each owed period is booked once, a statement runs after its days, and
+//! xcron lists every unfinished period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -45,14 +46,14 @@ pub struct Job {
 }
 
 pub struct Bank {
-    /// The time that the clock shows, or is on its way to.
+    /// The test clock's current time, or the time that it is advancing to.
     pub now: Timestamp,
     /// The file that is deployed.
     pub file: File,
     pub mood: Mood,
     /// The `webhook-id` under which each label was booked. Days, weeks and months have different labels.
     booked: BTreeMap<String, String>,
-    /// The labels that xcron knows to be done. They must not come again, even under the same id.
+    /// Periods that xcron knows are done. These must never be sent again, even under the same id.
     confirmed: BTreeSet<String>,
     pub jobs: Vec<Job>,
     pub transcript: Transcript,
@@ -92,7 +93,7 @@ impl Bank {
         self.confirmed.extend(is_confirmed.then(|| label.to_owned()));
     }
 
-    /// Returns the status of the response.
+    /// Checks and records a callback, and returns the HTTP status to respond with.
     pub fn receive(&mut self, headers: &HeaderMap, body: &Value) -> u16 {
         let [task, id, period] = ["xcron-task-id", "webhook-id", "xcron-period"].map(|name| header(headers, name));
         let (label, mood) = (text(&body["label"]), self.mood);
@@ -101,7 +102,7 @@ impl Bank {
         if self.confirmed.contains(label) || self.booked.get(label).is_some_and(|booked| booked != id) {
             self.fail(TWICE, label);
         }
-        // A task without `period` promises neither of these.
+        // Only tasks with `period` guarantee that the work is owed and that its dependencies are done.
         if !period.is_empty() {
             self.check_start(task, label);
         }
@@ -174,7 +175,7 @@ impl Bank {
             .collect()
     }
 
-    /// After the last repair, everything that is due must be booked.
+    /// Records a fault for each due period that is still not booked after the last repair, and returns the transcript.
     pub fn close(&mut self) -> Transcript {
         for task in [&self.file.clearing_id(), STATEMENT] {
             for label in self.unfinished(task, self.now) {

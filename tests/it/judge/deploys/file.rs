@@ -1,4 +1,5 @@
-//! The team's file of tasks, and the periods that it owes. The judge has its own arithmetic of dates.
+//! The team's apply file, and the periods that its tasks must run. Dates are computed independently of the product's
+//! code.
 
 use jiff::civil::Date;
 use jiff::{SignedDuration, Timestamp, ToSpan};
@@ -24,12 +25,12 @@ pub struct File {
     pub holidays_from: Date,
 }
 
-/// The id of the clearing after so many renames.
+/// Returns the id of the clearing task after `renames` renames.
 pub fn clearing_id(renames: usize) -> String {
     format!("clearing-{renames}")
 }
 
-/// Both tasks run at 01:00.
+/// Returns 01:00 on `day`, the time at which both tasks run.
 fn run_on(day: Date) -> Timestamp {
     midnight_before(day) + SignedDuration::from_hours(1)
 }
@@ -64,7 +65,8 @@ impl File {
             }
     }
 
-    /// A holiday stays a day off after the calendar has forgotten it.
+    /// Returns whether `day` must be cleared. A holiday stays a day off even after it is removed from the deployed
+    /// calendar.
     fn is_working_day(&self, day: Date) -> bool {
         !self.settings.has_calendar || day.weekday().to_monday_zero_offset() < 5 && !HOLIDAYS.contains(&day)
     }
@@ -100,7 +102,8 @@ impl File {
             .collect()
     }
 
-    /// `plain_label` is the placeholder with which the task named its work before it had `period`.
+    /// Builds a task definition. `plain_label` is the template placeholder that identifies the work when the task has
+    /// no `period`.
     fn task(&self, id: &str, url: &str, cron: &str, period: Value, plain_label: &str) -> Value {
         let mut task = json!({
             "id": id,

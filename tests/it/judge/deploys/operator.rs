@@ -123,7 +123,7 @@ impl Operator {
             }
             Step::RollBack if is_endless => file.has_periods = false,
             Step::RollForward => (file.has_clearing, file.has_statement, file.has_periods) = (true, true, true),
-            // Only once the run after the holiday is over, because `{{due-1bd}}` would name the holiday.
+            // Remove a holiday only after the following run, because `{{due-1bd}}` would otherwise name the holiday.
             Step::ForgetHolidays => file.holidays_from = ZONE.1.to_datetime(now - SignedDuration::from_hours(2)).date(),
             Step::End(hours) if is_complete && file.end_at.is_none_or(|end| now < end) => {
                 let end = midnight_before(ZONE.1.to_datetime(now).date()) + SignedDuration::from_hours(hours);
@@ -242,7 +242,8 @@ impl Operator {
                 .lock()
                 .check_listing(&ids[0], &listed, self.watched_until[index]);
         }
-        // A tick comes many hours after the latest due time, so only a running job is an excuse.
+        // A tick comes many hours after the latest due time, so unfinished work must be reported unless a job is
+        // running.
         if has_unfinished && self.bank.lock().jobs.is_empty() {
             let report = self.api.own_part(health);
             let is_warning = |finding: &Value| finding["kind"] == "overdue" || finding["kind"] == "open_failures";
@@ -304,12 +305,13 @@ impl Operator {
         self.is_repairing = false;
     }
 
-    /// Deploys the file that was refused before the repair. Now nothing may stand in its way.
+    /// Deploys again the file that was refused before the repair. A second refusal is a fault.
     pub async fn deploy_again(&mut self) {
         let (old, Some(mut file)) = (self.file(), self.refused.take()) else {
             return;
         };
-        // The failures of plain runs keep `period` from returning. Their days come back as periods in doubt.
+        // Open failures of plain runs block adding `period` again, so resolve them. Their days return as periods in
+        // doubt.
         for failure in self
             .api
             .open_failures()

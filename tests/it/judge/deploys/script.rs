@@ -1,4 +1,4 @@
-//! What a seed decides: the units of the two tasks, the team's deploys, and how the bank responds.
+//! Generates a scenario from a seed: the period units of the two tasks, the team's deploys, and the bank's responses.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::judge::trial;
 /// The first day that is owed, a Monday.
 pub const FIRST: Date = date(2100, 3, 22);
 pub const HOLIDAYS: [Date; 2] = [date(2100, 3, 24), date(2100, 3, 30)];
-/// Noon on Monday, 29 March.
+/// The tick at which teams move to a new cluster: noon on Monday, 29 March.
 pub const MOVE_TICK: usize = 14;
 /// On 3 April the team deploys its complete file for the last time.
 pub const CALM_TICK: usize = 24;

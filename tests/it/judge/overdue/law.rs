@@ -1,4 +1,4 @@
-//! One team's receiver and chat, and the law that compares their records with each other and with the health report.
+//! Records one team's callbacks and alerts, and checks them against each other and against the health report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,7 +174,7 @@ impl Records {
         named.into_iter().zip(0..count).map(|((index, _), _)| index).collect()
     }
 
-    /// Whether the item had such a verdict at `at`, before or after any of the changes at that instant.
+    /// Returns whether the item had one of the `wanted` verdicts at `at`, before or after any change at that instant.
     fn had_verdict(&self, index: usize, at: Timestamp, wanted: &[Verdict]) -> bool {
         let first = self.history.partition_point(|(until, _)| *until < at);
         let last = self.history.partition_point(|(until, _)| *until <= at);
@@ -235,7 +235,7 @@ impl Records {
             if !self.is_known(index) {
                 return Some((index, MISSING_ALERT));
             }
-            // The day may count from the deadline of a period that failed before it.
+            // If a period failed before its deadline, the 24 hours until its reminder may count from the deadline.
             let is_stale =
                 self.told_at[item.task as usize]?.max(item.due[1] + self.work.overdue_after()) + DAY + SLACK <= now;
             (is_stale && item.period.is_some() && !is_muted).then_some((index, MISSING_REMINDER))

@@ -87,7 +87,7 @@ impl Operator {
         self.api.put("/v1/tasks/last", &task).await;
     }
 
-    /// Reports the success of each job that has taken its time, even after its timeout.
+    /// Reports success for each job that has run for its scripted duration, even if it has already timed out.
     pub async fn finish_jobs(&mut self, now: Timestamp) {
         let takes = SignedDuration::from_mins(self.script.settings.job_mins.unwrap_or(0));
         let jobs = self.records.lock().jobs.clone();
@@ -205,7 +205,7 @@ impl Operator {
                 post("pause", json!({}))
             }
             Action::PauseFor(hours) if !is_finished => {
-                // Whole hours would end it at the instant of another step.
+                // Add three minutes, so that the pause does not end at the same instant as another step.
                 let end = now + SignedDuration::from_mins(60 * hours + 3);
                 (controls.paused_until, controls.timed_pause_end) = (end, end);
                 post("pause", json!({"until": end.to_string()}))
@@ -257,7 +257,7 @@ enum Request {
     Command(Vec<String>),
 }
 
-/// After a resume or a change of the schedule, work whose time has passed starts at once.
+/// Records which overdue items must start at once after a resume or a schedule change.
 fn expect_catch_up(records: &mut Records, task: Task, action: Action, now: Timestamp) {
     // Resuming a flow does not bring back a period that was skipped.
     let stays_skipped = matches!(action, Action::ResumeFlow) && records.work.controls[task as usize].has_skipped;

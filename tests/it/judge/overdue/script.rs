@@ -1,4 +1,5 @@
-//! What a seed decides: the settings of five tasks, and a few mishaps with their repairs, over three nights at the end of a month.
+//! Generates a scenario from a seed: the settings of five tasks, and a few incidents with their repairs, over three
+//! nights at the end of a month.
 
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
@@ -14,7 +15,7 @@ pub const NIGHTS: i64 = 3;
 const TICKS_OF_A_NIGHT: [(i64, i64); 7] = [(0, 30), (1, 10), (1, 20), (1, 50), (2, 20), (3, 30), (9, 0)];
 pub const JOB_TIMEOUT: SignedDuration = SignedDuration::from_hours(2);
 
-/// Night 0 is that of 31 March.
+/// Returns the time of `hour` in the given night. Night 0 is the early morning of 31 March.
 pub fn time_of(night: i64, hour: i64) -> Timestamp {
     START + SignedDuration::from_hours(12 + 24 * night + hour)
 }

@@ -1,4 +1,5 @@
-//! The work that one team is owed, as its receiver and its operator know it, and the definition of "overdue".
+//! A reference model of one team's expected runs and periods, which decides independently of xcron which of them are
+//! overdue.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -35,12 +36,12 @@ pub struct Item {
     pub period: Option<&'static str>,
     /// The `webhook-id`, once a request has arrived.
     pub id: Option<String>,
-    /// After an edit or a redrive, more than one time can fairly be called its due time. These are the earliest and the latest.
+    /// The earliest and latest acceptable due time of the item. The two can differ after an edit or a redrive.
     pub due: [Timestamp; 2],
     pub state: State,
     /// When the next attempt is due, while it is `Retrying`.
     pub retry_at: Timestamp,
-    /// How often the operator has started it again after a failure.
+    /// Number of times the operator has restarted the item after a failure.
     pub redrives: usize,
 }
 
@@ -88,13 +89,13 @@ impl Item {
     }
 }
 
-/// What has been done to one task.
+/// The pauses, deletion and other conditions that the script has applied to one task.
 #[derive(Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent switches")]
 pub struct Controls {
     /// The end of the latest pause, which may lie in the past. `Timestamp::MAX` during a pause without an end.
     pub paused_until: Timestamp,
-    /// The end of the latest pause that was given one.
+    /// The end of the latest pause that had an explicit end time.
     pub timed_pause_end: Timestamp,
     pub is_flow_paused: bool,
     pub is_deleted: bool,
@@ -107,7 +108,7 @@ pub enum Verdict {
     OnTime,
     /// Late, but excused under the default `overdue_after`, for this reason.
     Exempt(&'static str),
-    /// The definition allows both answers, for example within the check interval.
+    /// Both overdue and not overdue are acceptable, for example within the check interval.
     Either,
     Overdue,
     /// Reported as a failure rather than as overdue.
@@ -117,7 +118,8 @@ pub enum Verdict {
 #[derive(Clone)]
 pub struct Work {
     pub settings: Settings,
-    /// A run of the nightly report is added when it first arrives, because a pause skips it on purpose.
+    /// All expected runs and periods. Runs of the nightly report are added only on arrival, because a pause skips them
+    /// by design.
     pub items: Vec<Item>,
     pub controls: [Controls; Task::ALL.len()],
 }
@@ -188,7 +190,7 @@ impl Work {
         days.filter(|day| item.task == Task::Statement && day.night <= item.night)
     }
 
-    /// A parent that is deleted is never met.
+    /// Returns whether the item is unsent and blocked by its parent task. A deleted parent blocks it for ever.
     fn waits_for_parent(&self, item: &Item) -> bool {
         let is_deleted = self.controls[Task::Clearing as usize].is_deleted;
         item.state == State::Unsent && self.parents(item).any(|day| is_deleted || day.closed_at().is_none())
@@ -199,7 +201,7 @@ impl Work {
         self.of(task).any(|(_, item)| matches!(item.state, State::Running(_)))
     }
 
-    /// Whether nothing that the manual names keeps the item from being sent now.
+    /// Returns whether the item can be sent now: no pause, delete, ordering rule, parent or running job blocks it.
     pub fn is_free(&self, item: &Item, now: Timestamp) -> bool {
         let controls = self.controls[item.task as usize];
         let mut earlier = self.of(item.task).filter(|(_, other)| other.night < item.night);
