@@ -62,6 +62,7 @@ const STRANDED_POLLS: u32 = 10;
 
 mod ahead;
 mod attempt;
+mod attempt_report;
 mod batch;
 mod bursts;
 mod calendar;
@@ -69,7 +70,6 @@ mod count;
 mod enqueue;
 mod fired;
 mod jobs;
-mod made;
 mod outcomes;
 mod pacing;
 mod prepare;

@@ -6,7 +6,7 @@
 //! after the mark of its target's lane or of its namespace. The window holds nothing after its end, and a lane holds nothing after its mark. So
 //! entries may be dropped only at the end or at a mark, because only those are scanned again. An entry that is no longer in the
 //! index does no harm: the task is read before anything is fired.
-//! `window/lanes.rs` holds the entries, `window/scan.rs` reads them from the index, and `window/crowds.rs` shares the lanes
+//! `window/lanes.rs` holds the entries, `window/scan.rs` reads them from the index, and `window/lane_shares.rs` shares the lanes
 //! among namespaces. `window/sends.rs` tells a delete who won, and `window/ahead.rs` what is due soon.
 
 use std::collections::{BTreeMap, HashMap, hash_map};
@@ -19,8 +19,8 @@ use xcron_types::id::TaskKey;
 use lanes::{Lanes, lane_of};
 
 mod ahead;
-mod crowds;
 mod jobs;
+mod lane_shares;
 mod lanes;
 mod scan;
 mod sends;
@@ -118,7 +118,7 @@ pub struct Window {
     /// Number of entries in the `again` lists of all busy tasks.
     held: usize,
     scans: scan::Scans,
-    crowds: crowds::Crowds,
+    lane_shares: lane_shares::LaneShares,
     sends: sends::Sends,
     ahead: ahead::Ahead,
     /// The latest instant for which an entry was taken.
@@ -175,7 +175,7 @@ impl Window {
             next_number: 0,
             held: 0,
             scans: scan::Scans::default(),
-            crowds: crowds::Crowds::default(),
+            lane_shares: lane_shares::LaneShares::default(),
             sends: sends::Sends::new(generation),
             ahead: ahead::Ahead::default(),
             taken_to_ms: 0,
@@ -280,7 +280,7 @@ impl Window {
     fn give_back(&mut self, lane: Target) {
         self.lanes.give_back(lane);
         if !self.lanes.has_taken(lane) {
-            self.crowds.leave(lane);
+            self.lane_shares.leave(lane);
         }
     }
 
@@ -320,10 +320,10 @@ impl Window {
             }
         }
         while taken.len() < limit {
-            let (most, crowds, entries_max) = (self.taken_max(), &self.crowds, self.entries_max);
+            let (most, lane_shares, entries_max) = (self.taken_max(), &self.lane_shares, self.entries_max);
             let quota = |target| match quota(target) {
                 asked if asked <= most => asked,
-                asked => asked.min(most.max(crowds.taken_max(target, entries_max))),
+                asked => asked.min(most.max(lane_shares.taken_max(target, entries_max))),
             };
             let Some((at, entry)) = self.lanes.take(now_ms, quota) else {
                 break;
@@ -335,7 +335,7 @@ impl Window {
 
     /// Takes up to `limit` due fires of one lane, which start at once. `quota` is how many of it may be taken at the same time.
     pub fn take_due_of(&mut self, lane: Target, now_ms: u64, limit: usize, quota: usize) -> Vec<Ticket> {
-        let most = self.taken_max().max(self.crowds.taken_max(lane, self.entries_max));
+        let most = self.taken_max().max(self.lane_shares.taken_max(lane, self.entries_max));
         let mut taken = Vec::new();
         while taken.len() < limit
             && let Some((at, entry)) = self.lanes.take_of(lane, now_ms, quota.min(most))
@@ -504,7 +504,7 @@ impl Window {
             .lanes
             .oldest()
             .into_iter()
-            .chain(self.crowds.oldest())
+            .chain(self.lane_shares.oldest())
             .map(|at| at.0);
         let dispatched = self.busy.values().filter(|busy| busy.is_dispatched);
         let busy = dispatched.flat_map(|busy| busy.again.iter().map(|(at_ms, _)| *at_ms).chain([busy.at_ms]));

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep, Requeue};
 use crate::dispatch::fired::{Fired, Settled};
-use crate::dispatch::made::{Blocked, Made, Requeue, Then};
 use crate::dispatch::read::Step;
 use crate::dispatch::record::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
@@ -30,19 +30,24 @@ const LOCAL_GRACE_MS: u64 = 60_000;
 impl Dispatcher {
     /// Makes the due attempts, one after the other: attempts of one task never overlap. Each outcome except the last is reported
     /// before the next attempt starts.
-    pub(super) async fn attempts(&self, group: &Group, fire: Queued, first: Box<Fired>) -> Result<Made, Requeue> {
+    pub(super) async fn attempts(
+        &self,
+        group: &Group,
+        fire: Queued,
+        first: Box<Fired>,
+    ) -> Result<AttemptReport, Requeue> {
         let mut first = Some(first);
         for _ in 0..=LIVE_FIRES_MAX {
             let Some(task) = first
                 .take()
                 .map_or_else(|| self.read(group, fire), |task| Ok(Some(task)))?
             else {
-                return Ok(Made::default());
+                return Ok(AttemptReport::default());
             };
             let (attempt, is_last) = match self.step(group, fire, &task).await {
                 Step::Due { attempt, is_last } => (attempt, is_last),
                 Step::Again => continue,
-                Step::Done(made) => return Ok(made),
+                Step::Done(report) => return Ok(report),
             };
             let task = task.requesting(attempt.fire, self.searches()).await;
             let claim = if task.at_most_once && attempt.skip.is_none() {
@@ -55,7 +60,7 @@ impl Dispatcher {
                 Some(reason) => self.skip(fire, &task, attempt, reason).into(),
                 None => match self.attempt(group, fire, &task, attempt).await {
                     Ok(settle) => settle,
-                    Err(then) => return Ok(Made::nothing(then)),
+                    Err(next_step) => return Ok(AttemptReport::nothing(next_step)),
                 },
             };
             // The target may have ended the task. Then nothing else is due.
@@ -63,12 +68,12 @@ impl Dispatcher {
                 // The request counts for its flow's concurrency until the job does.
                 if settle.job.is_some() && self.0.queues.lock().needs_permit(fire.target) {
                     let is_recorded = self.report(group, fire, Some(&settle)).await;
-                    return is_recorded.then(Made::default).ok_or(Requeue);
+                    return is_recorded.then(AttemptReport::default).ok_or(Requeue);
                 }
-                return Ok(Made {
+                return Ok(AttemptReport {
                     may_wait: task.may_wait(&settle),
                     settle: Some(settle),
-                    then: Then::Nothing,
+                    next_step: NextStep::Nothing,
                     claim,
                 });
             }
@@ -80,28 +85,34 @@ impl Dispatcher {
             }
         }
         // Other tasks wait for their turn too. This one goes to the end of the queue, without a pause.
-        Ok(Made::nothing(Then::Defer(0)))
+        Ok(AttemptReport::nothing(NextStep::Defer(0)))
     }
 
     /// Whether the attempt may start: returns the current time, or what happens to the task instead. Claims an at-most-once fire.
-    async fn admit(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<u64, Then> {
+    async fn admit(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<u64, NextStep> {
         if self.0.is_stopping.load(Ordering::SeqCst) {
-            return Err(Then::Nothing);
+            return Err(NextStep::Nothing);
         }
         let now_ms = self
             .look(fire, attempt, || group.may_fire())
-            .map_err(|blocked| blocked.then(fire, &task.state))?;
+            .map_err(|blocked| blocked.next_step(fire, &task.state))?;
         if !task.at_most_once {
             return Ok(now_ms);
         }
         if !self.claim(group, fire, &task.state, attempt, now_ms).await {
-            return Err(Then::Requeue);
+            return Err(NextStep::Requeue);
         }
         self.admit_claimed(group, fire, task, attempt).await
     }
 
     /// The same for a claimed fire. It waits until the attempt may start, since no other node may make it.
-    async fn admit_claimed(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<u64, Then> {
+    async fn admit_claimed(
+        &self,
+        group: &Group,
+        fire: Queued,
+        task: &Fired,
+        attempt: DueAttempt,
+    ) -> Result<u64, NextStep> {
         loop {
             // A transfer of leadership waits for this fire. So the transfer must not prevent the attempt.
             match self.look(fire, attempt, || group.may_act()) {
@@ -110,12 +121,12 @@ impl Dispatcher {
                     // Without effect if another node leads now, or if the task was deleted or replaced.
                     self.report(group, fire, Some(&self.released(fire, task, attempt).into()))
                         .await;
-                    return Err(Then::Nothing);
+                    return Err(NextStep::Nothing);
                 }
                 // The commit took longer than the lease, or the clock is not trusted at the moment.
                 Err(Blocked::Unsure) => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
                 // The claim has changed the task's entries in the index: they must be read again.
-                Err(Blocked::Early) => return Err(Then::Requeue),
+                Err(Blocked::Early) => return Err(NextStep::Requeue),
             }
         }
     }
@@ -161,11 +172,17 @@ impl Dispatcher {
     }
 
     /// Makes one attempt if it is allowed. Returns the report for the log, or what happens to the task instead.
-    async fn attempt(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<Settled, Then> {
+    async fn attempt(
+        &self,
+        group: &Group,
+        fire: Queued,
+        task: &Fired,
+        attempt: DueAttempt,
+    ) -> Result<Settled, NextStep> {
         // This comes before the claim. While a name server has not answered, the task leaves its permit to others and comes back
         // later.
         if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
-            return Err(Then::Requeue);
+            return Err(NextStep::Requeue);
         }
         let mut now_ms = self.admit(group, fire, task, attempt).await?;
         loop {
@@ -194,7 +211,7 @@ impl Dispatcher {
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
                     if !task.at_most_once {
-                        return Err(Then::Requeue);
+                        return Err(NextStep::Requeue);
                     }
                     tokio::time::sleep(LOCAL_LIMIT_PAUSE).await;
                 }
@@ -202,7 +219,7 @@ impl Dispatcher {
                 Delivered::Withdrawn if task.at_most_once => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
                 Delivered::Withdrawn => {
                     let blocked = self.look(fire, attempt, || group.may_fire()).err();
-                    return Err(blocked.unwrap_or(Blocked::Unsure).then(fire, &task.state));
+                    return Err(blocked.unwrap_or(Blocked::Unsure).next_step(fire, &task.state));
                 }
             }
             now_ms = self.admit_claimed(group, fire, task, attempt).await?;

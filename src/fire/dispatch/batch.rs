@@ -6,8 +6,8 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
-use crate::dispatch::made::{Made, Then};
 use crate::dispatch::outcomes::Begun;
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
@@ -195,8 +195,8 @@ impl Dispatcher {
             Pressure::Calm
         };
         let pressure = self.finish(fire).max(own);
-        for (begun, made) in ended {
-            self.end(begun, Ok(made), pressure);
+        for (begun, report) in ended {
+            self.end(begun, Ok(report), pressure);
         }
     }
 
@@ -241,22 +241,22 @@ impl Dispatcher {
     /// Turns the task's next attempt into a batch member. If there is nothing to send now, ends the fire and returns
     /// `None`.
     async fn member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
-        let made = match self.step(&begun.group, begun.fire, &task).await {
+        let report = match self.step(&begun.group, begun.fire, &task).await {
             Step::Due { attempt, is_last } => {
                 // A task's attempts never overlap, so its next one joins a later batch.
-                let then = if is_last { Then::Nothing } else { Then::Defer(0) };
+                let next_step = if is_last { NextStep::Nothing } else { NextStep::Defer(0) };
                 let Some(reason) = attempt.skip else {
-                    return Some(Member::new(begun, task, attempt, then));
+                    return Some(Member::new(begun, task, attempt, next_step));
                 };
-                Made {
+                AttemptReport {
                     settle: Some(self.skip(begun.fire, &task, attempt, reason).into()),
-                    ..Made::nothing(then)
+                    ..AttemptReport::nothing(next_step)
                 }
             }
-            Step::Again => Made::nothing(Then::Defer(0)),
-            Step::Done(made) => made,
+            Step::Again => AttemptReport::nothing(NextStep::Defer(0)),
+            Step::Done(report) => report,
         };
-        self.end(begun, Ok(made), Pressure::Calm);
+        self.end(begun, Ok(report), Pressure::Calm);
         None
     }
 }

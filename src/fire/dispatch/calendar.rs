@@ -1,7 +1,7 @@
 //! Checks before each attempt that a task has the present version of its calendar (doc/decisions/059-calendars.md).
 
+use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
-use crate::dispatch::made::{Made, Then};
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
@@ -24,7 +24,9 @@ impl Dispatcher {
     /// Brings the task up to date with its calendar, and returns the step to take instead of an attempt. `None` means
     /// that the attempt may proceed: no later calendar version can change what is due at `now_ms`.
     pub(super) async fn follow_calendar(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Step> {
-        let (seen, later) = (task.calendar()?, || Some(Step::Done(Made::nothing(Then::Requeue))));
+        let (seen, later) = (task.calendar()?, || {
+            Some(Step::Done(AttemptReport::nothing(NextStep::Requeue)))
+        });
         // Check pending proposals before the stored calendar. A change stays pending until it is applied, so this order
         // cannot miss one.
         let proposed = group.proposed_calendar(seen.id, fire.generation, now_ms);

@@ -50,13 +50,13 @@ impl Dispatcher {
             window.released(&fire.ticket(), Next::Nothing, now_ms);
         }
         fires.retain(|fire| !gone.contains(fire));
-        let crowded: Option<Vec<_>> = window.with(|window| {
+        let over_share: Option<Vec<_>> = window.with(|window| {
             let refused = |(target, owner): &(&Target, &FlowOwner<_>)| !window.admit(**target, &owner.namespace);
             owners.iter().filter(refused).collect()
         });
         self.push(&fires, &owners);
         self.start_allowed();
-        for (target, owner) in crowded.unwrap_or_default() {
+        for (target, owner) in over_share.unwrap_or_default() {
             let waiting = self
                 .0
                 .queues

@@ -9,8 +9,8 @@
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
+use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::fired::Settled;
-use crate::dispatch::made::{Made, Requeue, Then};
 use crate::dispatch::responses::attempted;
 use crate::dispatch::{Dispatcher, Pressure, Queued, REQUEUE_MS};
 use crate::outbox::TICK;
@@ -30,7 +30,7 @@ pub(super) struct Begun {
 pub(super) struct Pending {
     begun: Begun,
     settled: Settled,
-    then: Then,
+    next_step: NextStep,
     _claim: Option<FireGuard>,
 }
 
@@ -55,20 +55,20 @@ impl Dispatcher {
 
     /// Queues the fire's last outcome for recording, after which the task is released. Without an outcome, releases the
     /// task at once.
-    pub(super) fn end(&self, begun: Begun, made: Result<Made, Requeue>, pressure: Pressure) {
-        let made = made.unwrap_or(Made::nothing(Then::Requeue));
-        let Some(settled) = made.settle else {
-            return self.release(begun, made.then, self.0.parts.trusted_clock.best_ms());
+    pub(super) fn end(&self, begun: Begun, report: Result<AttemptReport, Requeue>, pressure: Pressure) {
+        let report = report.unwrap_or(AttemptReport::nothing(NextStep::Requeue));
+        let Some(settled) = report.settle else {
+            return self.release(begun, report.next_step, self.0.parts.trusted_clock.best_ms());
         };
         let (fire, at_ms) = (begun.fire, settled.settle.at_ms);
         let pending = Pending {
             begun,
             settled,
-            then: made.then,
-            _claim: made.claim,
+            next_step: report.next_step,
+            _claim: report.claim,
         };
         let mut outbox = self.0.outbox.lock();
-        if made.may_wait && pressure > Pressure::Calm && outbox.has_room() {
+        if report.may_wait && pressure > Pressure::Calm && outbox.has_room() {
             let (window, has_backlog) = (self.0.parts.windows.of(fire.group), pressure == Pressure::Backlog);
             window.set_aside(&fire.ticket(), has_backlog, at_ms);
             if outbox.hold(fire.group, pending, has_backlog, self.0.parts.clock.monotonic()) {
@@ -140,31 +140,33 @@ impl Dispatcher {
             let replies = self.record_all(&group, fire, &ops).await;
             let now_ms = self.0.parts.trusted_clock.best_ms();
             for (place, pending) in outcomes.drain(..ops.count()).enumerate() {
-                let then = replies.as_ref().map_or(Then::Requeue, |replies| {
+                let next_step = replies.as_ref().map_or(NextStep::Requeue, |replies| {
                     self.note_reply(pending.begun.fire, replies[place]);
                     self.tell_settled(&group, &pending.settled);
-                    pending.then
+                    pending.next_step
                 });
-                self.release(pending.begun, then, now_ms);
+                self.release(pending.begun, next_step, now_ms);
             }
         }
     }
 
     /// Returns the task to its group's window, which schedules it according to `next_step`.
-    fn release(&self, begun: Begun, then: Then, now_ms: u64) {
+    fn release(&self, begun: Begun, next_step: NextStep, now_ms: u64) {
         let (fire, target) = (begun.fire, begun.fire.target);
         let kind = if fire.is_result {
             TimerKind::Result
         } else {
             TimerKind::Retry
         };
-        let next = match then {
-            Then::Nothing => Next::Nothing,
-            Then::PutBack(entries) => Next::PutBack(entries),
+        let next = match next_step {
+            NextStep::Nothing => Next::Nothing,
+            NextStep::PutBack(entries) => Next::PutBack(entries),
             // A frozen test clock would never reach `now_ms + 1`.
-            Then::Defer(0) if self.0.parts.trusted_clock.is_frozen() => Next::Defer(now_ms, DueEntry { kind, target }),
-            Then::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
-            Then::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
+            NextStep::Defer(0) if self.0.parts.trusted_clock.is_frozen() => {
+                Next::Defer(now_ms, DueEntry { kind, target })
+            }
+            NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
+            NextStep::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };
         self.0
             .parts

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue, put_back};
 use crate::dispatch::fired::Fired;
-use crate::dispatch::made::{Made, Requeue, Then, put_back};
 use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
@@ -23,7 +23,7 @@ pub(super) enum Step {
     },
     /// The task's state has changed and must be read again.
     Again,
-    Done(Made),
+    Done(AttemptReport),
 }
 
 impl Dispatcher {
@@ -87,7 +87,7 @@ impl Dispatcher {
     /// Opens due periods in the task's ledger, and returns the step to take instead of an attempt. `None` means that
     /// the ledger needs no change.
     async fn open_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
-        let later = Step::Done(Made::nothing(Then::Requeue));
+        let later = Step::Done(AttemptReport::nothing(NextStep::Requeue));
         let Ok(restored) = RestoredLedgers::read(group.store().as_ref()) else {
             return Some(later);
         };
@@ -110,21 +110,21 @@ impl Dispatcher {
 
     pub(super) async fn step(&self, group: &Group, fire: Queued, task: &Fired) -> Step {
         let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
-            return Step::Done(Made::nothing(Then::Requeue));
+            return Step::Done(AttemptReport::nothing(NextStep::Requeue));
         };
         let look = |window: &mut Window| window.may_start(&fire.ticket()).then(|| window.note_firing(now_ms));
         // Find since when this node has been able to fire the group. Stop if leadership has ended or the task has
         // changed.
         let Some(firing_since_ms) = self.0.parts.windows.of(fire.group).with(look).flatten() else {
-            return Step::Done(Made::default());
+            return Step::Done(AttemptReport::default());
         };
         if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
             // The claimed attempt ended without a recorded outcome. If it were still running, the task would be marked
             // busy.
             let withheld = self.withhold(group, fire, task, DueAttempt::of(claim, &task.state));
-            return Step::Done(withheld.unwrap_or_else(|| Made {
+            return Step::Done(withheld.unwrap_or_else(|| AttemptReport {
                 settle: Some(self.unknown(fire, task, claim).into()),
-                ..Made::nothing(Then::Requeue)
+                ..AttemptReport::nothing(NextStep::Requeue)
             }));
         }
         if task.state.extract.calendar.is_some()
@@ -143,9 +143,9 @@ impl Dispatcher {
             return instead;
         }
         if task.at_most_once
-            && let Some(made) = Box::pin(self.withhold_missed(group, fire, task, now_ms)).await
+            && let Some(report) = Box::pin(self.withhold_missed(group, fire, task, now_ms)).await
         {
-            return Step::Done(made);
+            return Step::Done(report);
         }
         let due = if fire.is_result {
             due_results(&task.state, now_ms)
@@ -159,20 +159,20 @@ impl Dispatcher {
         let Some(&attempt) = due.attempts.first() else {
             // Nothing is due: the run must wait, the clock was set back, or another node has already recorded the
             // outcome.
-            let then = due
+            let next_step = due
                 .waits_until_ms
-                .map_or_else(|| put_back(fire, &task.state), Then::Defer);
-            return Step::Done(Made::nothing(then));
+                .map_or_else(|| put_back(fire, &task.state), NextStep::Defer);
+            return Step::Done(AttemptReport::nothing(next_step));
         };
         if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
             // A task with a ledger sends only periods, never plain scheduled runs.
-            return Step::Done(Made::nothing(Then::Requeue));
+            return Step::Done(AttemptReport::nothing(NextStep::Requeue));
         }
         if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {
-            return Step::Done(Made::nothing(Then::Requeue));
+            return Step::Done(AttemptReport::nothing(NextStep::Requeue));
         }
-        if let Some(made) = self.withhold(group, fire, task, attempt) {
-            return Step::Done(made);
+        if let Some(report) = self.withhold(group, fire, task, attempt) {
+            return Step::Done(report);
         }
         // If each missed due time is fired, there may be another after this one.
         let is_each = task.rules.misfire.policy == MisfirePolicy::All;

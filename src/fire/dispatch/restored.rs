@@ -1,7 +1,7 @@
 //! Marks or withholds the runs that the old cluster may have done between a backup and its restore.
 
+use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
-use crate::dispatch::made::{Made, Then};
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
 use xcron_core::directory::Restored;
@@ -40,7 +40,13 @@ impl Dispatcher {
 
     /// After a restore, withholds an at-most-once task's next due time if the old cluster may have sent it. Each such
     /// due time gets its own failure, because a misfire would wrongly suggest that it was never sent.
-    pub(super) async fn withhold_missed(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Made> {
+    pub(super) async fn withhold_missed(
+        &self,
+        group: &Group,
+        fire: Queued,
+        task: &Fired,
+        now_ms: u64,
+    ) -> Option<AttemptReport> {
         self.0
             .restored
             .read()
@@ -57,7 +63,13 @@ impl Dispatcher {
     }
 
     /// Returns an open failure to record instead of sending the attempt, if a restore requires the run to be withheld.
-    pub(super) fn withhold(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Option<Made> {
+    pub(super) fn withhold(
+        &self,
+        group: &Group,
+        fire: Queued,
+        task: &Fired,
+        attempt: DueAttempt,
+    ) -> Option<AttemptReport> {
         let result = self.0.restored.read().as_ref().and_then(|restored| {
             let scheduled_ms = scheduled_ms(&task.state, attempt.fire).filter(|_| attempt.attempt == 1);
             let not_before_ms = scheduled_ms.unwrap_or(attempt.not_before_ms);
@@ -82,9 +94,9 @@ impl Dispatcher {
             expire_ms: skipped.expire_ms.max(skipped.at_ms + parts.failed_retention_ms),
             ..skipped
         };
-        Some(Made {
+        Some(AttemptReport {
             settle: Some(settle.into()),
-            ..Made::nothing(Then::Defer(0))
+            ..AttemptReport::nothing(NextStep::Defer(0))
         })
     }
 }

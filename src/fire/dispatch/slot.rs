@@ -4,9 +4,9 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::dispatch::attempt_report::{AttemptReport, Requeue};
 use crate::dispatch::batch::Waiting;
 use crate::dispatch::fired::Fired;
-use crate::dispatch::made::{Made, Requeue};
 use crate::dispatch::outcomes::Begun;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
 
@@ -72,7 +72,7 @@ impl Dispatcher {
     }
 
     /// Ends a fire. Returns the next one of its flow, if that has got its permit and nothing else may start.
-    fn succeed(&self, begun: Begun, made: Result<Made, Requeue>) -> Option<Started> {
+    fn succeed(&self, begun: Begun, report: Result<AttemptReport, Requeue>) -> Option<Started> {
         let next = (self.may_begin()).then(|| self.0.queues.lock().succeed(begun.fire.target));
         let next = next.flatten();
         let pressure = if next.is_some() {
@@ -80,7 +80,7 @@ impl Dispatcher {
         } else {
             self.finish(begun.fire)
         };
-        self.end(begun, made, pressure);
+        self.end(begun, report, pressure);
         self.start_fire(next?.fire)
     }
 
@@ -94,10 +94,10 @@ impl Dispatcher {
                     None
                 }
                 Ok(Some(task)) => {
-                    let made = self.attempts(&begun.group, begun.fire, task).await;
-                    self.succeed(begun, made)
+                    let report = self.attempts(&begun.group, begun.fire, task).await;
+                    self.succeed(begun, report)
                 }
-                Ok(None) => self.succeed(begun, Ok(Made::default())),
+                Ok(None) => self.succeed(begun, Ok(AttemptReport::default())),
                 Err(Requeue) => self.succeed(begun, Err(Requeue)),
             };
             if next.is_none() {

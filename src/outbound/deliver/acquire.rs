@@ -11,7 +11,7 @@ use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
-use crate::deliver::endpoint::{Endpoint, Link, Permit, Probe, Turn};
+use crate::deliver::endpoint::{Endpoint, Link, Permit, Probe, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::limiter::{Demand, Outcome};
 use crate::deliver::site::Site;
@@ -37,31 +37,31 @@ pub(super) struct Acquiring<'a> {
 impl Acquiring<'_> {
     /// Waits for a permit and a connection. Returns `None` if the wait times out because the target is still busy with
     /// this node's other requests.
-    pub(super) async fn run(self, mut taken: Option<Turn>) -> Result<Option<(Link, Permit)>, Failure> {
+    pub(super) async fn run(self, mut taken: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
         let (mut stalls, mut since) = (0, self.clients.now());
         let mut patience = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
         loop {
-            let turn = if let Some(turn) = taken.take() {
-                turn
+            let slot = if let Some(slot) = taken.take() {
+                slot
             } else {
                 tokio::select! {
                     biased;
                     () = &mut patience => return Ok(None),
-                    turn = self.endpoint.turn(self.demand, self.needs_new) => turn,
+                    slot = self.endpoint.wait_for_slot(self.demand, self.needs_new) => slot,
                 }
             };
-            if matches!(&turn, Turn::Send(link, _) if link.is_on_trial) {
+            if matches!(&slot, RequestSlot::Send(link, _) if link.is_on_trial) {
                 sleep(TRIAL).await;
             }
             let now = self.clients.now();
             *self.deadline += now.saturating_sub(std::mem::replace(&mut since, now));
-            let mut permit = match turn {
-                Turn::Probe(probe) => {
+            let mut permit = match slot {
+                RequestSlot::Probe(probe) => {
                     self.probe(probe).await;
                     continue;
                 }
-                Turn::Connect(permit) => permit,
-                Turn::Send(mut link, permit) => {
+                RequestSlot::Connect(permit) => permit,
+                RequestSlot::Send(mut link, permit) => {
                     if link.connection.is_usable() {
                         return Ok(Some((link, permit)));
                     }

@@ -62,11 +62,11 @@ enum Reuse {
 struct Waiter {
     demand: Demand,
     needs_new: bool,
-    turn: oneshot::Sender<Turn>,
+    slot: oneshot::Sender<RequestSlot>,
 }
 
 /// An attempt's permission to leave the target's queue: to send on an open connection, to connect, or to probe.
-pub(super) enum Turn {
+pub(super) enum RequestSlot {
     Send(Link, Permit),
     Connect(Permit),
     /// The attempt opens a probe, and queues again.
@@ -254,26 +254,28 @@ impl Endpoint {
     }
 
     /// An open connection, if the request need not wait for the limit or for earlier attempts.
-    pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<Turn> {
+    pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<RequestSlot> {
         let (now, mut state) = (self.clock.monotonic(), self.state.lock());
         let link = (state.waiting.is_empty() && state.limiter.has_room(demand, 0)).then(|| state.take(now))??;
         Some(self.admit(&mut state, demand, Some(link), now))
     }
 
-    fn admit(self: &Arc<Self>, state: &mut State, demand: Demand, link: Option<Link>, now: Duration) -> Turn {
+    fn admit(self: &Arc<Self>, state: &mut State, demand: Demand, link: Option<Link>, now: Duration) -> RequestSlot {
         let mut permit = Permit {
             endpoint: self.clone(),
             ticket: state.limiter.admit(demand, now),
             outcome: Outcome::Unknown,
         };
-        let Some(link) = link else { return Turn::Connect(permit) };
+        let Some(link) = link else {
+            return RequestSlot::Connect(permit);
+        };
         state.limiter.connect(&mut permit.ticket, self.has_tls);
-        Turn::Send(link, permit)
+        RequestSlot::Send(link, permit)
     }
 
     /// Waits in the queue, which is ordered by precedence and then by age.
-    pub(super) async fn turn(self: &Arc<Self>, demand: Demand, needs_new: bool) -> Turn {
-        let (turn, mut given) = oneshot::channel();
+    pub(super) async fn wait_for_slot(self: &Arc<Self>, demand: Demand, needs_new: bool) -> RequestSlot {
+        let (slot, mut given) = oneshot::channel();
         {
             let mut state = self.state.lock();
             let index = state
@@ -284,15 +286,15 @@ impl Endpoint {
                 Waiter {
                     demand,
                     needs_new,
-                    turn,
+                    slot,
                 },
             );
         }
         loop {
             // Poll periodically, because no event signals that a probe is due.
             self.serve(self.state.lock());
-            if let Ok(turn) = timeout(PROBE_INTERVAL, &mut given).await {
-                return turn.expect("only a waiter that has left is dropped");
+            if let Ok(slot) = timeout(PROBE_INTERVAL, &mut given).await {
+                return slot.expect("only a waiter that has left is dropped");
             }
         }
     }
@@ -302,16 +304,16 @@ impl Endpoint {
         if state.waiting.is_empty() {
             return;
         }
-        let (now, mut turns, mut index) = (self.clock.monotonic(), Vec::new(), 0);
+        let (now, mut slots, mut index) = (self.clock.monotonic(), Vec::new(), 0);
         let mut coming = state.coming;
         while let Some(waiter) = state.waiting.get(index) {
             let (demand, needs_new) = (waiter.demand, waiter.needs_new);
-            let turn = if waiter.turn.is_closed() {
+            let slot = if waiter.slot.is_closed() {
                 None
             } else if !state.limiter.has_room(demand, 0) {
                 let probe = (!self.has_tls).then(|| state.limiter.begin_probe(demand, now));
                 let Some(position) = probe.flatten() else { break };
-                Some(Turn::Probe(Probe {
+                Some(RequestSlot::Probe(Probe {
                     endpoint: self.clone(),
                     position,
                     was_taken: false,
@@ -326,12 +328,12 @@ impl Endpoint {
             } else {
                 Some(self.admit(&mut state, demand, None, now))
             };
-            turns.extend(state.waiting.remove(index).zip(turn));
+            slots.extend(state.waiting.remove(index).zip(slot));
         }
         // Unlock first: dropping a slot whose waiter has gone takes the same lock.
         drop(state);
-        for (waiter, turn) in turns {
-            drop(waiter.turn.send(turn));
+        for (waiter, slot) in slots {
+            drop(waiter.slot.send(slot));
         }
     }
 

@@ -17,7 +17,7 @@ use crate::deliver::answer::summary;
 use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
-use crate::deliver::endpoint::{Endpoint, Turn};
+use crate::deliver::endpoint::{Endpoint, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
 use crate::deliver::limiter::{Demand, Outcome};
@@ -237,7 +237,7 @@ impl Sending<'_> {
     ) -> Result<Option<Answered>, Failure> {
         let (demand, needs_new) = (self.demand, self.attempt.needs_own_connection);
         let acquired = match (!needs_new).then(|| endpoint.take(demand)).flatten() {
-            Some(Turn::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
+            Some(RequestSlot::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
             taken => {
                 let (clients, deadline) = (self.clients, &mut self.deadline);
                 // Boxed, so that the future of all other attempts stays small.

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
+use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep};
 use crate::dispatch::fired::{Ended, Fired, Settled};
-use crate::dispatch::made::{Blocked, Made, Then};
 use crate::dispatch::outcomes::Begun;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
@@ -33,7 +33,7 @@ pub(super) struct Member {
     attempt: DueAttempt,
     id: FireId,
     /// The task's next step once this run's outcome is recorded.
-    then: Then,
+    next_step: NextStep,
 }
 
 /// The runs of a batch that belong to one group, as input for the pre-send check.
@@ -43,14 +43,14 @@ struct Checked {
 }
 
 impl Member {
-    pub(super) fn new(begun: Begun, task: Box<Fired>, attempt: DueAttempt, then: Then) -> Self {
+    pub(super) fn new(begun: Begun, task: Box<Fired>, attempt: DueAttempt, next_step: NextStep) -> Self {
         let id = task.state.run(attempt.fire).id(begun.fire.key);
         Self {
             begun,
             task,
             attempt,
             id,
-            then,
+            next_step,
         }
     }
 
@@ -65,15 +65,15 @@ impl Member {
         }
     }
 
-    fn unsent(self, then: Then) -> (Begun, Made) {
-        (self.begun, Made::nothing(then))
+    fn unsent(self, next_step: NextStep) -> (Begun, AttemptReport) {
+        (self.begun, AttemptReport::nothing(next_step))
     }
 }
 
 impl Dispatcher {
     /// Sends the members in one request, and returns each run's outcome and next step. `holder` is the fire that holds
     /// the concurrency permit.
-    pub(super) async fn send_batch(&self, holder: Queued, mut members: Vec<Member>) -> Vec<(Begun, Made)> {
+    pub(super) async fn send_batch(&self, holder: Queued, mut members: Vec<Member>) -> Vec<(Begun, AttemptReport)> {
         let (parts, mut ended) = (&self.0.parts, Vec::with_capacity(members.len()));
         members.sort_by_key(|member| member.begun.fire.group);
         for _ in 0..ROUNDS_MAX {
@@ -94,7 +94,7 @@ impl Dispatcher {
                 (Delivered::Ended { answer, is_sent }, captured) => {
                     parts.metrics.batches.inc();
                     if self.must_split(holder, &members, answer) {
-                        ended.extend(members.into_iter().map(|member| member.unsent(Then::Defer(0))));
+                        ended.extend(members.into_iter().map(|member| member.unsent(NextStep::Defer(0))));
                         return ended;
                     }
                     let runs = members.len() as u64;
@@ -108,8 +108,8 @@ impl Dispatcher {
                     for member in members.extract_if(.., |_| refused.next().unwrap_or(true)) {
                         let Begun { fire, group, .. } = &member.begun;
                         let blocked = self.look(*fire, member.attempt, || group.may_fire()).err();
-                        let then = blocked.unwrap_or(Blocked::Unsure).then(*fire, &member.task.state);
-                        ended.push(member.unsent(then));
+                        let next_step = blocked.unwrap_or(Blocked::Unsure).next_step(*fire, &member.task.state);
+                        ended.push(member.unsent(next_step));
                     }
                 }
                 (Delivered::NotTried(limit), _) => {
@@ -118,7 +118,7 @@ impl Dispatcher {
                 }
             }
         }
-        ended.extend(members.into_iter().map(|member| member.unsent(Then::Requeue)));
+        ended.extend(members.into_iter().map(|member| member.unsent(NextStep::Requeue)));
         ended
     }
 
@@ -220,13 +220,13 @@ impl Dispatcher {
         all: Ended,
         batched: Option<&Batched>,
         captured: Option<&Captured>,
-    ) -> (Begun, Made) {
+    ) -> (Begun, AttemptReport) {
         let Member {
             begun,
             task,
             attempt,
             id,
-            then,
+            next_step,
         } = member;
         let (mut ended, mut rejection, mut is_kept) = (all, None, task.reading.capture != Capture::Never);
         if let TargetAnswer::Status { code, .. } = all.answer {
@@ -247,11 +247,11 @@ impl Dispatcher {
             captured,
             job: None,
         };
-        let made = Made {
-            may_wait: matches!(then, Then::Nothing) && task.may_wait(&settled),
+        let report = AttemptReport {
+            may_wait: matches!(next_step, NextStep::Nothing) && task.may_wait(&settled),
             settle: Some(settled),
-            ..Made::nothing(then)
+            ..AttemptReport::nothing(next_step)
         };
-        (begun, made)
+        (begun, report)
     }
 }

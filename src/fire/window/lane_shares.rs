@@ -25,7 +25,7 @@ const PROBE_MS: u64 = 1_000;
 const PROBE_ROWS: usize = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct Crowds {
+pub(super) struct LaneShares {
     /// The lanes that count towards a share, each with its namespace.
     admitted: FastMap<Target, Arc<str>>,
     lanes: FairShare<Arc<str>>,
@@ -44,7 +44,7 @@ struct Dropped {
     read_ms: u64,
 }
 
-impl Crowds {
+impl LaneShares {
     /// Removes a lane from its namespace's share, once the dispatcher holds none of its fires.
     pub(super) fn leave(&mut self, lane: Target) {
         if let Some(namespace) = self.admitted.remove(&lane) {
@@ -83,13 +83,13 @@ impl Window {
     /// Counts the lane towards its namespace's share. Returns `false` if the share is full; the caller must then pass
     /// the lane's queued fires to [`Self::drop_waiting`].
     pub fn admit(&mut self, lane: Target, namespace: &Arc<str>) -> bool {
-        if self.crowds.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
+        if self.lane_shares.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
             return true;
         }
-        let (has, most) = self.crowds.share(namespace, self.entries_max);
+        let (has, most) = self.lane_shares.share(namespace, self.entries_max);
         if has < most {
-            self.crowds.admitted.insert(lane, namespace.clone());
-            self.crowds.lanes.add(namespace.clone(), 1);
+            self.lane_shares.admitted.insert(lane, namespace.clone());
+            self.lane_shares.lanes.add(namespace.clone(), 1);
             self.lanes.forget_quota(lane);
         }
         has < most
@@ -103,8 +103,8 @@ impl Window {
         };
         if busy.ticket == *ticket && busy.phase == Phase::Queued {
             let at = (busy.at_ms, ticket.work.key);
-            let dropped = self.crowds.dropped.entry(namespace.clone()).or_insert(Dropped {
-                read_ms: self.crowds.read_ms,
+            let dropped = self.lane_shares.dropped.entry(namespace.clone()).or_insert(Dropped {
+                read_ms: self.lane_shares.read_ms,
                 ..Dropped::default()
             });
             dropped.mark = Some(dropped.mark.map_or(at, |mark| mark.min(at)));
@@ -113,20 +113,20 @@ impl Window {
 
     /// Whether a namespace has dropped fires, and room for them.
     pub(super) fn can_read_dropped(&self) -> bool {
-        let has_room = |namespace: &Arc<str>| self.crowds.room(namespace, self.entries_max).is_some();
-        self.crowds.dropped.keys().any(has_room)
+        let has_room = |namespace: &Arc<str>| self.lane_shares.room(namespace, self.entries_max).is_some();
+        self.lane_shares.dropped.keys().any(has_room)
     }
 
     /// Begins to read the dropped fires of the namespace that has waited longest.
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
-        let due = self.crowds.dropped.iter().filter_map(|(namespace, dropped)| {
-            let room = self.crowds.room(namespace, self.entries_max);
+        let due = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
+            let room = self.lane_shares.room(namespace, self.entries_max);
             let is_due = room.is_some() || now_ms.abs_diff(dropped.read_ms) >= PROBE_MS;
             is_due.then(|| (dropped.read_ms, namespace.clone(), room))
         });
         let (_, namespace, room) = due.min()?;
-        let dropped = self.crowds.dropped.get_mut(&namespace)?;
-        (dropped.read_ms, self.crowds.read_ms) = (now_ms, now_ms);
+        let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
+        (dropped.read_ms, self.lane_shares.read_ms) = (now_ms, now_ms);
         let (from, to_ms) = dropped
             .pass
             .or_else(|| Some((dropped.mark.take()?, self.taken_to_ms + 1)))?;
@@ -142,14 +142,14 @@ impl Window {
 
     /// Adds reloaded entries to the window. The index has no namespaces, so some entries may already be in the window.
     pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
-        let Some(dropped) = self.crowds.dropped.get_mut(namespace) else {
+        let Some(dropped) = self.lane_shares.dropped.get_mut(namespace) else {
             return;
         };
         let last = entries.last().filter(|_| entries.len() >= refill.limit);
         let rest = refill.stopped_at.or(last.map(|(at_ms, key, _)| after((*at_ms, *key))));
         dropped.pass = rest.map(|at| (at, refill.to_ms));
         if dropped.pass.is_none() && dropped.mark.is_none() {
-            self.crowds.dropped.remove(namespace);
+            self.lane_shares.dropped.remove(namespace);
         }
         for &(at_ms, key, entry) in entries {
             let busy = self.busy.get(&Work::of(key, entry));

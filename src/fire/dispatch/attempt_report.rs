@@ -11,20 +11,20 @@ pub(super) struct Requeue;
 
 /// What remains to be done after the attempts of one task.
 #[derive(Default)]
-pub(super) struct Made {
+pub(super) struct AttemptReport {
     /// The last outcome, which is not reported yet.
     pub(super) settle: Option<Settled>,
-    pub(super) then: Then,
+    pub(super) next_step: NextStep,
     /// Held until the outcome is recorded.
     pub(super) claim: Option<FireGuard>,
     /// The outcome may wait for the end of a burst.
     pub(super) may_wait: bool,
 }
 
-impl Made {
-    pub(super) fn nothing(then: Then) -> Self {
+impl AttemptReport {
+    pub(super) fn nothing(next_step: NextStep) -> Self {
         Self {
-            then,
+            next_step,
             ..Self::default()
         }
     }
@@ -32,7 +32,7 @@ impl Made {
 
 /// What happens to the task after its outcome is recorded.
 #[derive(Default)]
-pub(super) enum Then {
+pub(super) enum NextStep {
     #[default]
     Nothing,
     /// It is not due yet: these are its entries in the index.
@@ -54,18 +54,18 @@ pub(super) enum Blocked {
 
 impl Blocked {
     /// What happens to a task that is not claimed.
-    pub(super) fn then(self, fire: Queued, state: &TaskState) -> Then {
+    pub(super) fn next_step(self, fire: Queued, state: &TaskState) -> NextStep {
         match self {
-            Self::Ended => Then::Nothing,
+            Self::Ended => NextStep::Nothing,
             Self::Early => put_back(fire, state),
-            Self::Unsure => Then::Requeue,
+            Self::Unsure => NextStep::Requeue,
         }
     }
 }
 
 /// The entries of the task in the index that are for the same work.
-pub(super) fn put_back(fire: Queued, state: &TaskState) -> Then {
+pub(super) fn put_back(fire: Queued, state: &TaskState) -> NextStep {
     let is_its = |entry: &DueEntry| entry.kind != TimerKind::Job && fire.is_result == (entry.kind == TimerKind::Result);
     let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
-    Then::PutBack(entries.collect())
+    NextStep::PutBack(entries.collect())
 }
