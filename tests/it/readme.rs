@@ -1,4 +1,4 @@
-//! Runs the commands of README.md and doc/troubleshooting.md against fresh nodes, and compares the output.
+//! Runs the commands of README.md, the guides and doc/troubleshooting.md against fresh nodes, and compares the output.
 
 use std::path::Path;
 use std::process::Command;
@@ -50,7 +50,25 @@ async fn the_guides_show_the_real_output() {
         )
     };
     assert_eq!(of("guides"), of("zh"));
-    follow(of("guides")).await;
+    let migration = transcript(include_str!("../../doc/guides/migrate.md"));
+    follow([of("guides"), migration].concat()).await;
+}
+
+/// The Python SDK's tests run every example of its README, so an exact quotation is tested too.
+#[test]
+fn python_examples_are_quoted_from_the_sdk_readme() {
+    let tested = include_str!("../../src/sdk/python/README.md");
+    for page in [
+        include_str!("../../README.md"),
+        include_str!("../../doc/zh/README.md"),
+        include_str!("../../doc/timers.md"),
+        include_str!("../../doc/receivers/README.md"),
+    ] {
+        for block in page.split("```python\n").skip(1) {
+            let (code, _) = block.split_once("```").expect("the block ends");
+            assert!(tested.contains(code), "not in the SDK's README:\n{code}");
+        }
+    }
 }
 
 async fn follow(steps: Vec<(String, String)>) {
