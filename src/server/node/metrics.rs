@@ -41,11 +41,11 @@ declare! {
         forwarded: Counters = "forwarded_calls", "result";
         /// The generation of up to 64 groups that are led here.
         generation: Gauges = "group_generation", "group";
-        /// Their last applied log entry.
+        /// The last applied log entry of up to 64 groups that are led here.
         applied_index: Gauges = "group_applied_index", "group";
-        /// Their voters.
+        /// The voters of up to 64 groups that are led here.
         voters: Gauges = "group_voters", "group";
-        /// Their learners.
+        /// The learners of up to 64 groups that are led here.
         learners: Gauges = "group_learners", "group";
     }
 }

@@ -231,8 +231,8 @@ fn assert_values(metrics: &AllMetrics, expected: &[(&str, &str)]) {
     }
 }
 
-#[test]
-fn names_types_and_help_are_stable() {
+/// Metrics with a series in each family that [`DESCRIBED`] lists.
+fn with_series() -> AllMetrics {
     let metrics = AllMetrics::default();
     // A family without a series is not written.
     metrics.api.answered("createTask", 0, Duration::ZERO);
@@ -245,7 +245,12 @@ fn names_types_and_help_are_stable() {
     metrics.membership.dropped.inc("magic");
     metrics.trusted_clock.accepted.inc("time");
     metrics.fire.preconnect_failures.inc("refused");
-    let text = metrics.encode();
+    metrics
+}
+
+#[test]
+fn names_types_and_help_are_stable() {
+    let text = with_series().encode();
     let described: Vec<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# "))
@@ -395,10 +400,19 @@ fn gauges_and_histograms_show_what_they_were_given() {
 
 #[test]
 fn the_page_of_metrics_is_current() {
+    let metrics = with_series();
+    let (node, fire) = (&metrics.node, &metrics.fire);
+    for family in [&node.generation, &node.applied_index, &node.voters, &node.learners, &fire.due_soon] {
+        family.of("any").set(0_u64);
+    }
+    node.forwarded.inc("ok");
+    fire.alert_messages.inc("sent");
+    let page = xcron_runtime::metrics::PageFormat::OpenMetrics.page(&metrics.encode(), true);
     let mut rows = Vec::new();
-    for metric in DESCRIBED.split("HELP ").skip(1) {
+    for metric in page.split("# HELP ").skip(1) {
         let (name, rest) = metric.split_once(' ').expect("a name");
-        let (help, kind) = rest.trim().split_once(&format!("\nTYPE {name} ")).expect("a type");
+        let (help, rest) = rest.split_once(&format!("\n# TYPE {name} ")).expect("a type");
+        let kind = rest.lines().next().expect("a type");
         let suffix = match kind {
             "counter" => "_total",
             "info" => "_info",
