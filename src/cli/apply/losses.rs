@@ -68,12 +68,22 @@ async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String
             left.unwrap_or("keeps its ledger for 90 days, for this id only".to_owned()),
         ]);
     }
-    // Count an error as no open failures, because release 0.2.0 cannot filter them by task.
-    let open = client
+    let open = match client
         .list_open_failures(&FailedFilter::default())
         .param("task", &task.id)
         .await
-        .map_or(0, |page| page.fires.len());
+    {
+        Ok(page) => page.fires.len(),
+        // Release 0.2.0 cannot filter open failures by task, and earlier ones have none.
+        Err(error)
+            if error
+                .status()
+                .is_some_and(|status| matches!(status.as_u16(), 400 | 404)) =>
+        {
+            0
+        }
+        Err(error) => return Err(error.into()),
+    };
     let callback = &task.definition.callback;
     let text = if callback.template == Some(true) && task.definition.schedule.is_recurring() {
         serde_json::to_string(callback)?.replace(' ', "")
