@@ -6,6 +6,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("api", "server::http"),
     ("api::reference::routes", "server::http::routes"),
     ("cli", "cli"),
+    ("cli::worker::ledger", "cli::worker::run_store"),
     ("cluster", "cluster::admin"),
     ("config", "server::config"),
     ("fire", "fire"),
