@@ -249,22 +249,22 @@ impl Receiver {
     /// progress or comes from a former leader.
     fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, StatusCode> {
         let mut memory = locked(&self.memory);
-        let highest = memory.generations.of(&format!("{namespace}/{}", run.task));
-        *highest = run.generation.max(*highest);
-        let is_stale = run.generation < *highest;
-        match memory.runs.of(&run.id) {
-            Some(true) => Err(StatusCode::OK),
-            Some(false) => Err(StatusCode::CONFLICT),
-            None if is_stale => Err(StatusCode::CONFLICT),
-            state => {
-                *state = Some(false);
-                Ok(Reservation {
-                    receiver: self,
-                    id: run.id.clone(),
-                    is_done: false,
-                })
-            }
+        let memory = &mut *memory;
+        let state = memory.runs.of(&run.id);
+        // The generation is not signed, so a replayed request must not raise it.
+        if let Some(is_done) = *state {
+            return Err(if is_done { StatusCode::OK } else { StatusCode::CONFLICT });
         }
+        let highest = memory.generations.of(&format!("{namespace}/{}", run.task));
+        if run.generation < *highest {
+            return Err(StatusCode::CONFLICT);
+        }
+        (*highest, *state) = (run.generation, Some(false));
+        Ok(Reservation {
+            receiver: self,
+            id: run.id.clone(),
+            is_done: false,
+        })
     }
 }
 
@@ -375,6 +375,14 @@ mod tests {
             [Some(500), Some(200), Some(200)]
         );
         assert_eq!(calls.into_inner(), 2);
+    }
+
+    #[test]
+    fn a_replay_with_a_higher_generation_blocks_no_later_run() {
+        let receiver = Receiver::unsigned();
+        let statuses = [("a", "1"), ("a", "99"), ("b", "1")]
+            .map(|(id, generation)| send(&receiver, id, generation, || ready(Ok(()))));
+        assert_eq!(statuses, [Some(200); 3]);
     }
 
     #[test]
