@@ -18,7 +18,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use crate::backup::history::{directory_in, lineage_of};
 use crate::backup::key::{BackupKey, KeyFile, PUBLIC_KEY_WARNING, pem_refusal};
@@ -33,6 +33,7 @@ use crate::exit::{CliError, Exit};
 use xcron_client::Client;
 use xcron_core::backup::BackupPart;
 use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
+use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::backup::BackupLogRequest;
 use xcron_types::id::GroupId;
 use xcron_types::instant::rfc3339_ms;
@@ -54,6 +55,7 @@ struct Follower {
     /// The backup encryption keys. New series are encrypted with the first one.
     keys: Vec<BackupKey>,
     new_base: bool,
+    clock: SystemClock,
     problems: Problems,
     progress: Progress,
     /// Wakes the polling loop early, so that a failed base snapshot is reported at once.
@@ -82,8 +84,8 @@ struct Progress {
     /// The new series whose base snapshot is not finished yet, and the background task that writes it.
     forming: Option<(OpenSeries, Background)>,
     pruning: Option<Background>,
-    base_failed: Option<Instant>,
-    files_checked: Option<Instant>,
+    base_failed: Option<Duration>,
+    files_checked: Option<Duration>,
 }
 
 async fn read(client: &Client, request: &BackupLogRequest) -> anyhow::Result<LogRead> {
@@ -116,12 +118,13 @@ pub(super) async fn run(
         keep,
         keys,
         new_base,
+        clock: SystemClock::default(),
         problems: Problems::default(),
         progress: Progress::default(),
         wake: Rc::default(),
     };
     loop {
-        let next = Instant::now() + INTERVAL;
+        let next = follower.clock.monotonic() + INTERVAL;
         if !follower.progress.cluster.is_empty() {
             follower.adopt_keys(if is_reloadable {
                 key_file.read()
@@ -138,7 +141,11 @@ pub(super) async fn run(
             Err(error) if is_fatal(&error) => return Err(error),
             Err(error) => complain(&format!("warning: cannot read the cluster; retrying: {error:#}")),
         }
-        let _ = timeout_at(next, follower.wake.notified()).await;
+        let _ = timeout(
+            next.saturating_sub(follower.clock.monotonic()),
+            follower.wake.notified(),
+        )
+        .await;
     }
 }
 
@@ -320,7 +327,7 @@ impl Follower {
             && self
                 .progress
                 .base_failed
-                .is_none_or(|failed| failed.elapsed() >= BASE_PAUSE)
+                .is_none_or(|failed| self.clock.monotonic() >= failed + BASE_PAUSE)
     }
 
     async fn begin_series(&mut self, from: &LogRead) -> anyhow::Result<()> {
@@ -379,7 +386,7 @@ impl Follower {
     fn give_up(&mut self, forming: OpenSeries, why: &str) {
         self.problems
             .set(Work::Base, format!("the new base failed; retrying in a minute: {why}"));
-        self.progress.base_failed = Some(Instant::now());
+        self.progress.base_failed = Some(self.clock.monotonic());
         forming.discard();
     }
 
@@ -400,11 +407,11 @@ impl Follower {
         if self
             .progress
             .files_checked
-            .is_none_or(|checked| checked.elapsed() >= CHECK_INTERVAL)
+            .is_none_or(|checked| self.clock.monotonic() >= checked + CHECK_INTERVAL)
             && is_intact
         {
             is_intact = !series.location.lacks_files(series.length).await?;
-            self.progress.files_checked = Some(Instant::now());
+            self.progress.files_checked = Some(self.clock.monotonic());
         }
         if !is_intact {
             let text = format!(

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::complain;
 use xcron_client::Client;
+use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::backup::BackupLogRequest;
 
 /// An unchanged report is repeated this often, in case the cluster could not record it.
@@ -27,7 +26,8 @@ pub(super) enum Work {
 pub(super) struct Problems {
     current: BTreeMap<Work, String>,
     /// When the problems were last sent to the cluster. `None` if they have changed since, or were never sent.
-    sent: Option<Instant>,
+    sent: Option<Duration>,
+    clock: SystemClock,
 }
 
 impl Problems {
@@ -48,12 +48,15 @@ impl Problems {
     /// Sends the problems to the cluster if they have changed or a repeat is due. This is a separate request, because
     /// nodes of release 0.3.0 refuse any request with the `problem` field.
     pub(super) async fn publish(&mut self, client: &Client, cluster: &str) {
-        if self.sent.is_none_or(|sent| sent.elapsed() >= REPEAT_INTERVAL) {
+        if self
+            .sent
+            .is_none_or(|sent| self.clock.monotonic() >= sent + REPEAT_INTERVAL)
+        {
             let mut request = BackupLogRequest::default();
             cluster.clone_into(&mut request.cluster);
             request.problem = Some(self.current.values().map(String::as_str).collect::<Vec<_>>().join("; "));
             drop(client.backup_log(&request).await);
-            self.sent = Some(Instant::now());
+            self.sent = Some(self.clock.monotonic());
         }
     }
 }

@@ -5,6 +5,7 @@
 const TARGETS: &[(&str, &str)] = &[
     ("api", "server::http"),
     ("api::reference::routes", "server::http::routes"),
+    ("api::server::door", "server::http::server::admission"),
     ("cli", "cli"),
     ("cli::worker::ledger", "cli::worker::run_store"),
     ("cluster", "cluster::admin"),
