@@ -14,7 +14,7 @@ use crate::backup::Point;
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
 use crate::online::{Api, Online};
-use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, ledger_text, limit_lines, text};
+use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, ledger_text, limit_lines_of, text};
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
@@ -249,7 +249,7 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
             Ok(lines) => lines,
         };
         write_limits(
-            &(limit_lines(directory) + &alerting),
+            &(limit_lines_of(directory, None) + &alerting),
             directory.tokens.len(),
             args.all,
             out,

@@ -2,6 +2,7 @@
 //! `router` takes a request to its group, and `admin` serves the operator.
 
 pub mod admin;
+mod compat;
 pub mod format1;
 pub mod gossip;
 pub mod net;

@@ -60,7 +60,8 @@ pub mod testing;
 mod tests;
 
 pub use bar::Bar;
-pub use compact::{compact_followed_logs, compact_logs};
+pub use compact::compact_followed_logs;
+pub use crate::compat::compact_logs;
 pub use error::{ChangeError, ProposeError, StartError};
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};

@@ -1,5 +1,5 @@
 //! The writes that clients ask for. The accepting node checks the form and sends the intent to the group's leader. The leader
-//! turns it into an operation or a [`Rejection`] ([`decide()`]).
+//! turns it into an operation or a [`Rejection`] ([`decide_with`]).
 
 mod budget;
 mod decide;
@@ -7,8 +7,9 @@ mod rehearse;
 mod reject;
 
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
-pub use decide::{Decision, Moment, Sends, Undecided, decide, decide_unread, decide_with, is_past, passed};
-pub use rehearse::{rehearse, rehearse_over, rehearse_with};
+pub use decide::{Decision, Moment, Sends, Undecided, decide_unread, decide_with, is_past, passed};
+pub use rehearse::rehearse_over;
+pub use crate::compat::{decide, rehearse, rehearse_with};
 pub use reject::Rejection;
 
 use serde::{Deserialize, Serialize};

@@ -25,6 +25,7 @@ mod zone_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use crate::compat::next_step;
 use safety::Change;
 use xcron_types::id::NodeId;
 
@@ -79,11 +80,6 @@ pub enum Step {
     /// Transfer leadership to this voter.
     TransferLeadership(NodeId),
     Wait,
-}
-
-/// The next step in a cluster without zones.
-pub fn next_step(situation: &Situation) -> Step {
-    next_step_across_zones(situation, &BTreeMap::new())
 }
 
 /// The next step, given the zone of each node. Nodes that are not listed count as having no zone.

@@ -27,12 +27,8 @@ const FOLLOWER_GONE_MS: u64 = 3_600_000;
 const SKEW_MS: u64 = 2_000;
 const SAMPLES_MAX: usize = 64;
 
-/// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
-pub async fn compact_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {
-    compact_followed_logs(groups, is_short, || None).await;
-}
-
-/// The same, but keeps what a continuous backup lacks. It has saved everything up to the instant `saved_ms`.
+/// Shortens the logs of this node's groups, until the future is dropped or the store fails. Keeps the entries after
+/// `saved_ms`, the instant up to which a continuous backup has saved everything.
 pub async fn compact_followed_logs(
     groups: Groups,
     is_short: impl Fn() -> bool + Send,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use crate::compat::replay_entries;
 use crate::raft::error::StartError;
 use crate::raft::hook::AppliedHook;
 use crate::raft::log::Log;
@@ -113,17 +114,8 @@ pub fn replay(wal: &Wal, kv: &Arc<dyn Kv>, count: GroupCount) -> Result<(), Star
     result
 }
 
-/// Applies the entries of a backup, the first of which has the index `first`. Blocks.
-pub fn replay_entries(
-    store: &GroupStore,
-    meta: &mut GroupMeta,
-    first: u64,
-    entries: &[Bytes],
-) -> Result<(), StoreError> {
-    replay_entries_with(store, meta, first, entries, None)
-}
-
-/// Like [`replay_entries`], and passes each task that the entries delete to `on_delete`, as it was just before.
+/// Applies the entries of a backup, the first of which has the index `first`. Passes each task that they delete to
+/// `on_delete`, as it was just before. Blocks.
 pub fn replay_entries_with(
     store: &GroupStore,
     meta: &mut GroupMeta,

@@ -15,11 +15,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Group {
-    /// The name that [`Self::probe_members`] has in 0.1.0.
-    pub async fn call_the_roll(&self, standing: &Standing) -> Result<(), ChangeError> {
-        self.probe_members(standing).await
-    }
-
     /// Succeeds when every member that seems alive and caught up has answered a request that was sent after this call.
     pub async fn probe_members(&self, standing: &Standing) -> Result<(), ChangeError> {
         let began = self.parts().clock.monotonic();

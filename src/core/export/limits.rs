@@ -62,13 +62,8 @@ impl QuotaLine {
     pub const DEFAULT: &str = "*";
 }
 
-/// The newline-terminated export lines of all flows, quotas and calendars.
-pub fn limit_lines(directory: &Directory) -> String {
-    limit_lines_of(directory, None)
-}
-
-/// The newline-terminated export lines of the flows, quotas and calendars in the namespace `only`, or in all
-/// namespaces. A single namespace's export omits the default quota.
+/// Returns the export lines of the flows, quotas and calendars of the namespace `only`, or of all namespaces. The
+/// default quota belongs to no namespace.
 pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
     let flows = directory.user_flows().filter(|(key, _)| is_wanted(parts_of(key).0));

@@ -68,12 +68,8 @@ impl<E> From<Rejection> for Undecided<E> {
     }
 }
 
-/// The decision in a cluster that must stay readable for release 0.1.0: a delete has no verdict.
-pub fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Result<Decision, Undecided<V::Error>> {
-    decide_with(request, view, at, None)
-}
-
-/// With `sends`, every node can read the operations and rejections of this release. Only a delete and a resolve use its content.
+/// Turns a request into an operation or a rejection. `sends` is `None` while the cluster must stay readable by release
+/// 0.1.0. Only a delete and a resolve use its content.
 pub fn decide_with<V: View>(
     request: &Request,
     view: &V,
@@ -119,10 +115,10 @@ pub fn decide_with<V: View>(
 }
 
 /// The decision for a create whose id nobody has used, as nearly all are. So the task is not read. If it exists after all, apply does
-/// nothing, and the leader decides again with [`decide()`]. `None`: this one must be read first.
+/// nothing, and the leader decides again with [`decide_with`]. `None`: this one must be read first.
 pub fn decide_unread(request: &Request, at: Moment) -> Option<Decision> {
     let is_create = matches!(request.intent, Intent::Create(_));
-    let decided = is_create.then(|| decide(request, &Unused, at))?;
+    let decided = is_create.then(|| decide_with(request, &Unused, at, None))?;
     decided.ok()
 }
 

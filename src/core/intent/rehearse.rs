@@ -8,7 +8,7 @@ use crate::apply::{Batch, GroupState, View};
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow, LedgersKept};
 use crate::directory::Directory;
 use crate::features::calendars::{CalendarCopy, CalendarId};
-use crate::intent::decide::{Decision, Moment, Undecided, decide};
+use crate::intent::decide::{Decision, Moment, Undecided, decide_with};
 use crate::intent::{Rejection, Request};
 use crate::op::{Op, Reply};
 use crate::stored;
@@ -46,22 +46,8 @@ impl View for Stored<'_> {
     }
 }
 
-/// The task as it would be after the request. `None`: there would be none.
-pub fn rehearse(request: &Request, stored: Option<TaskView>, now_ms: u64) -> Result<Option<TaskView>, Rejection> {
-    rehearse_with(request, stored, &Directory::default(), now_ms)
-}
-
-/// The same with the calendars of this directory.
-pub fn rehearse_with(
-    request: &Request,
-    stored: Option<TaskView>,
-    directory: &Directory,
-    now_ms: u64,
-) -> Result<Option<TaskView>, Rejection> {
-    rehearse_over(request, (stored, None), directory, now_ms)
-}
-
-/// Like [`rehearse_with`], but a new task continues the ledger of the `deleted` one, as if its id were free again.
+/// Returns the task as it would be after the request, or `None` if there would be none. `directory` supplies the
+/// calendars. A new task continues the ledger of the `deleted` one, as if its id were free again.
 pub fn rehearse_over(
     request: &Request,
     (mut stored, mut deleted): (Option<TaskView>, Option<TaskState>),
@@ -90,7 +76,7 @@ pub fn rehearse_over(
         retention_ms: 0,
     };
     let view = Stored(stored.as_ref(), directory, deleted.as_ref());
-    let op = match decide(request, &view, moment) {
+    let op = match decide_with(request, &view, moment, None) {
         Ok(Decision::Already(_)) => return Ok(stored),
         Ok(Decision::Propose(op, _)) => op,
         Err(Undecided::Rejected(rejection)) => return Err(rejection),
@@ -119,7 +105,7 @@ pub fn rehearse_over(
         .zip(state.or(old_state))
         .map(|(task, state)| TaskView { task, state });
     if is_review {
-        rehearse_with(request, view, directory, now_ms)
+        rehearse_over(request, (view, None), directory, now_ms)
     } else {
         Ok(view)
     }
@@ -128,6 +114,7 @@ pub fn rehearse_over(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::rehearse;
     use crate::intent::{Condition, Intent};
     use crate::task::testing::{once, task, view};
     use xcron_types::id::TaskId;

@@ -390,10 +390,6 @@ impl PeriodLedger {
         }
     }
 
-    /// For a ledger inherited from a deleted task, the label of the next period to open. `None` for any other ledger.
-    pub fn continues_at(&self) -> Option<String> {
-        (self.reserved_ms != 0).then(|| self.unit.label(self.next))
-    }
 }
 
 impl Entry {

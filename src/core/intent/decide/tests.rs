@@ -8,6 +8,7 @@ mod replay;
 mod updates;
 
 use super::*;
+use crate::compat::decide;
 use crate::apply::{Batch, GroupState};
 use crate::form::invalid::Fault;
 use crate::intent::When;

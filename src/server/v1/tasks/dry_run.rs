@@ -17,7 +17,7 @@ use xcron_cluster::router::NotDone;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::features::periods::effect;
 use xcron_core::form;
-use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_over, rehearse_with};
+use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_over};
 use xcron_core::quota::Exceeded;
 use xcron_core::release::Feature;
 use xcron_core::task::{Definition, FireKey, Task, TaskView};
@@ -158,7 +158,7 @@ pub(super) async fn delete(
         intent: Intent::Delete(condition),
     };
     let search = move || {
-        let deleted = rehearse_with(&request, Some(stored.clone()), &directory, now_ms);
+        let deleted = rehearse_over(&request, (Some(stored.clone()), None), &directory, now_ms);
         let deleted = deleted.map_err(|why| words("deleted").error(Failed::Rejected(why)))?;
         Ok(deleted
             .map(|view| effect::of_write(&view, true, now_ms))
