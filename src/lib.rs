@@ -17,7 +17,11 @@ pub use xcron_types::{id, limits, signature, webhook};
 /// The domain of xcron without any I/O.
 pub mod core {
     pub use xcron_core::secondary_index as facet;
-    pub use xcron_core::{access, activity, address, apply, auxiliary, backup, batch, burst, directory, drift, due, explain, export, features, flow, forecast, form, intent, op, origin, plan, quota, reason, reconcile, release, retry, secondary_index, share, stored, target, task, template, verify, alert, channel, rule, calendar, job, runs, schedule};
+    pub use xcron_core::{
+        access, activity, address, alert, apply, auxiliary, backup, batch, burst, calendar, channel, directory, drift,
+        due, explain, export, features, flow, forecast, form, intent, job, op, origin, plan, quota, reason, reconcile,
+        release, retry, rule, runs, schedule, secondary_index, share, stored, target, task, template, verify,
+    };
     pub use xcron_types::{instant, language, text};
 
     /// The steps by which a group reaches its members.
@@ -30,5 +34,9 @@ pub mod core {
 /// The replication of groups.
 pub mod raft {
     pub use xcron_cluster::raft::compact_logs as shorten_logs;
-    pub use xcron_cluster::raft::{records, recover, wire, Bar, compact_followed_logs, compact_logs, ChangeError, ProposeError, StartError, FireGuard, Group, Leadership, Groups, AppliedHook, Unrecorded, MemberState, Members, Standing, Metrics, LogSteps, RaftParts, ApplyProgress, DRAIN_TIMEOUT, TransferMode, BACKLOG_FULL};
+    pub use xcron_cluster::raft::{
+        AppliedHook, ApplyProgress, BACKLOG_FULL, Bar, ChangeError, DRAIN_TIMEOUT, FireGuard, Group, Groups,
+        Leadership, LogSteps, MemberState, Members, Metrics, ProposeError, RaftParts, Standing, StartError,
+        TransferMode, Unrecorded, compact_followed_logs, compact_logs, records, recover, wire,
+    };
 }

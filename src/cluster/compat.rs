@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::raft::{ChangeError, Group, Groups, Standing, compact_followed_logs};
 use crate::raft::recover::replay_entries_with;
+use crate::raft::{ChangeError, Group, Groups, Standing, compact_followed_logs};
 use xcron_storage::store::{GroupMeta, GroupStore, StoreError};
 
 /// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.

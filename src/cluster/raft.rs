@@ -11,7 +11,6 @@
 //! - `verifier.rs` has groups verified, `verify.rs` compares the replicas of one, `checking.rs` checks one replica.
 //! - `recover.rs` restores a cluster whose majority is lost permanently.
 mod applier;
-mod bar;
 mod calendar;
 mod changes;
 mod checking;
@@ -21,6 +20,7 @@ mod demand;
 mod departing;
 mod engine;
 mod error;
+mod fence;
 mod fires;
 mod graceful_shutdown;
 mod group;
@@ -59,10 +59,12 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use bar::Bar;
-pub use compact::compact_followed_logs;
 pub use crate::compat::compact_logs;
+pub use compact::compact_followed_logs;
 pub use error::{ChangeError, ProposeError, StartError};
+pub use fence::SendFence;
+#[doc(hidden)]
+pub use fence::SendFence as Bar;
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};
 pub use groups::Groups;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept};
 use crate::directory::Directory;
 use crate::features::runs::HourCounts;
-use crate::flow::FlowTurns;
+use crate::flow::RateLimitSlots;
 use crate::op::{Op, Reply};
 use crate::stored::{RecordError, decode_state, decode_task};
 use crate::task::{HistoryPage, Life, Task, TaskState};
@@ -226,8 +226,8 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Calendar(op) => self.calendar(op),
             Op::With(terms, op) => self.with_terms(terms, op),
             Op::Turn(turn) => {
-                let key = FlowTurns::row(self.view.home());
-                let turns: FlowTurns = self.row(&key)?.unwrap_or_default();
+                let key = RateLimitSlots::row(self.view.home());
+                let turns: RateLimitSlots = self.row(&key)?.unwrap_or_default();
                 self.put_row(key, &turns.with(*turn)).map(|()| Reply::Done)
             }
             Op::Reschedule(moved) => self.reschedule(moved),

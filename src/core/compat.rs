@@ -6,9 +6,9 @@ use crate::apply::View;
 use crate::directory::Directory;
 use crate::export::limit_lines_of;
 use crate::features::periods::ledger::PeriodLedger;
+use crate::form::feature::of_patch;
 use crate::intent::{Decision, Moment, Rejection, Request, Undecided, decide_with, rehearse_over};
 use crate::reconcile::{Situation, Step, next_step_across_zones};
-use crate::form::feature::of_patch;
 use crate::release::FIRST;
 use crate::task::{Bounds, Callback, Definition, Schedule, TaskView};
 

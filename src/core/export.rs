@@ -11,10 +11,10 @@ mod limits;
 mod plan;
 mod revivable;
 
+pub use crate::compat::limit_lines;
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines_of};
-pub use crate::compat::limit_lines;
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 pub use revivable::RevivableTask;
 

@@ -18,7 +18,9 @@ mod ledger;
 mod turns;
 
 pub use ledger::{Ask, FlowLedger, Grant, TELL_US};
-pub use turns::{FlowTurn, FlowTurns};
+pub use turns::{RateLimitSlot, RateLimitSlots};
+#[doc(hidden)]
+pub use turns::{RateLimitSlot as FlowTurn, RateLimitSlots as FlowTurns};
 
 /// So many callbacks in a time, evenly spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ mod decide;
 mod rehearse;
 mod reject;
 
+pub use crate::compat::{decide, rehearse, rehearse_with};
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
 pub use decide::{Decision, Moment, Sends, Undecided, decide_unread, decide_with, is_past, passed};
 pub use rehearse::rehearse_over;
-pub use crate::compat::{decide, rehearse, rehearse_with};
 pub use reject::Rejection;
 
 use serde::{Deserialize, Serialize};

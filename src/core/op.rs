@@ -28,7 +28,7 @@ pub(crate) use lifecycle::Continuation;
 pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
 
 use crate::directory::Edit;
-use crate::flow::FlowTurn;
+use crate::flow::RateLimitSlot;
 use crate::stored::raw_cow;
 use crate::target::Target;
 use crate::task::{Captured, FireKey, TaskState};
@@ -103,7 +103,7 @@ pub enum Op<'a> {
     /// Another operation, on further terms.
     With(Box<calendar::Terms>, #[serde(borrow)] Box<Op<'a>>),
     /// Records the turn that a slow flow has got, so that the next leader keeps its rate.
-    Turn(FlowTurn),
+    Turn(RateLimitSlot),
     Tracking(Box<tracking::TrackingOp>),
     /// Replaces a definition by one with another schedule. Its runs keep their ids.
     ChangeSchedule(#[serde(borrow)] Replace<'a>, Box<tracking::ScheduleChange>),

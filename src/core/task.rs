@@ -41,7 +41,9 @@ pub use handling::{BodyFault, Completion, Handling, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use job::{EndedJob, JobTerms, LongJob, TaskJobs};
 pub use outcome::{GONE, Outcome, Verdicts};
-pub use outset::Outset;
+pub use outset::InitialState;
+#[doc(hidden)]
+pub use outset::InitialState as Outset;
 pub use pause::PauseState;
 pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};

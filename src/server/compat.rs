@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::Shared;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::compat::envelope::{Data, Success};
 use crate::compat::request::{CreateBody, CreateRequest, in_seconds};
 use crate::compat::schema::{CreateTask, TaskIdBody};
@@ -152,12 +152,12 @@ async fn get(
     context: Context,
     QueryFirst(query): QueryFirst<ReadQuery>,
     namespace: Namespace,
-    sight: Sight,
+    visibility: UrlVisibility,
     QueriedId(id): QueriedId,
 ) -> Result<Success, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let view = show(&api, context.limit, id.within(&namespace), consistency, "task_id").await?;
-    Ok(Success::new(Some(Data::task(&view, sight)?), context.id))
+    Ok(Success::new(Some(Data::task(&view, visibility)?), context.id))
 }
 
 /// The task id in the query string, or else in the body.

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::raft::bar::Bar;
 use crate::raft::error::ProposeError;
+use crate::raft::fence::SendFence;
 use xcron_core::op::{self, EncodedOps, Reply};
 use xcron_types::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX};
 
@@ -17,15 +17,15 @@ pub(super) struct Proposal {
     pub ops: EncodedOps,
     /// Its places among the open proposals of the group.
     pub places: OwnedSemaphorePermit,
-    /// The bars of its deletes. They last until it is applied or this node has stopped leading, even if the caller stops waiting.
-    pub bars: Vec<Bar>,
+    /// The fences of its deletes. They last until it is applied or this node has stopped leading, even if the caller stops waiting.
+    pub fences: Vec<SendFence>,
     pub reply: oneshot::Sender<Result<Vec<Reply>, ProposeError>>,
 }
 
 impl Proposal {
     pub fn answer(self, result: Result<Vec<Reply>, ProposeError>) {
         // First, so that the caller's next read does not find it open.
-        drop((self.places, self.bars));
+        drop((self.places, self.fences));
         // The caller may have stopped waiting.
         drop(self.reply.send(result));
     }

@@ -9,9 +9,9 @@ use super::wire::{self, Body, Election, Message, RaftAnswer, RaftRequest};
 use super::{Groups, Standing, TransferMode};
 use xcron_types::id::NodeId;
 
-mod bars;
 mod catching_up;
 mod damaged;
+mod fences;
 mod removed;
 
 const SHORT: Duration = Duration::from_millis(50);

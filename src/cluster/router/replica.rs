@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::raft::{Bar, Group, Groups, ProposeError};
+use crate::raft::{Group, Groups, ProposeError, SendFence};
 use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::flows::FlowLedgers;
@@ -129,10 +129,10 @@ impl Replicas {
                 if let Some(start) = self.0.hints.start_op(&group).map(Box::new) {
                     Box::pin(self.propose(&group, &start)).await?;
                 }
-                let mut bars = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
-                let decided = Box::pin(self.decide(&group, request, bars.sends(0))).await?;
+                let mut fences = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
+                let decided = Box::pin(self.decide(&group, request, fences.sends(0))).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
-                let bar = bars.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));
+                let bar = fences.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));
                 (decided, bar)
             };
             let refused = match decided {
@@ -140,8 +140,8 @@ impl Replicas {
                     self.take_quota(&group, &op, written, request)?;
                     group.store().header_keys.seal(&mut op);
                     self.limits().check(&op)?;
-                    let bars = bar.into_iter().collect();
-                    if self.propose_barred(&group, EncodedOps::one(&op), bars).await? == [Reply::Done] {
+                    let fences = bar.into_iter().collect();
+                    if self.propose_barred(&group, EncodedOps::one(&op), fences).await? == [Reply::Done] {
                         return before_freeze(&group, written);
                     }
                     // The task has changed since it was read, or exists. An entry that was applied after the request came is as good as
@@ -231,15 +231,20 @@ impl Replicas {
         self.propose_barred(group, ops, Vec::new()).await
     }
 
-    /// The same with the bars of their deletes.
-    async fn propose_barred(&self, group: &Group, ops: EncodedOps, bars: Vec<Bar>) -> Result<Vec<Reply>, Refusal> {
+    /// The same with the fences of their deletes.
+    async fn propose_barred(
+        &self,
+        group: &Group,
+        ops: EncodedOps,
+        fences: Vec<SendFence>,
+    ) -> Result<Vec<Reply>, Refusal> {
         if !ops.fits_entry() {
             let what = format!("the task is {} bytes, too large for a log entry", ops.bytes());
             return Err(Refusal::Failed(what));
         }
         replied(
             group,
-            while_leading(group, self.0.deadline, pin!(group.propose_barred(ops, bars))).await,
+            while_leading(group, self.0.deadline, pin!(group.propose_barred(ops, fences))).await,
         )
     }
 

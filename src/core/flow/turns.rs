@@ -11,7 +11,7 @@ use xcron_types::limits::FLOWS_MAX;
 /// A rate-limit slot that a flow used at `at_ms`. Stored in the log, so the encoding is frozen. Times are in
 /// milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FlowTurn {
+pub struct RateLimitSlot {
     pub flow: Target,
     pub at_ms: u64,
     /// When the rate-limit interval that began with this slot ends.
@@ -20,13 +20,13 @@ pub struct FlowTurn {
 
 /// The latest rate-limit slot of each slow flow, oldest first. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FlowTurns(Vec<FlowTurn>);
+pub struct RateLimitSlots(Vec<RateLimitSlot>);
 
-impl AuxRow for FlowTurns {
+impl AuxRow for RateLimitSlots {
     const KIND: AuxKind = AuxKind::FlowTurns;
 }
 
-impl FlowTurns {
+impl RateLimitSlots {
     pub fn row(home: TaskKey) -> AuxKey {
         Self::key([], home)
     }
@@ -36,7 +36,7 @@ impl FlowTurns {
     }
 
     #[must_use]
-    pub fn with(mut self, new: FlowTurn) -> Self {
+    pub fn with(mut self, new: RateLimitSlot) -> Self {
         self.0.retain(|turn| turn.flow != new.flow && turn.until_ms > new.at_ms);
         self.0.push(new);
         self.0.drain(..self.0.len().saturating_sub(FLOWS_MAX));

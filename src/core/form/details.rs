@@ -3,17 +3,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::task::secret::Sight;
+use crate::task::secret::UrlVisibility;
 use crate::task::{AttemptDetail, AttemptRecord, BodyFault, Captured, StoredReport};
 use xcron_types::fires::{Attempt, AttemptError, AttemptReport, AttemptResponse, ReportedStatus};
 use xcron_types::id::NodeHex;
 use xcron_types::json::Timestamp;
 
-/// Converts an attempt to its API form. With [`Sight::Masked`], all text written by the target or the job is omitted.
-pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Sight) -> Attempt {
-    let is_whole = sight == Sight::Whole;
+/// Converts an attempt to its API form. With [`UrlVisibility::Masked`], all text written by the target or the job is omitted.
+pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
+    let is_whole = visibility == UrlVisibility::Whole;
     let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, is_whole));
-    let (response, error, fault) = captured(detail.and_then(|detail| detail.captured.as_ref()), sight);
+    let (response, error, fault) = captured(detail.and_then(|detail| detail.captured.as_ref()), visibility);
     Attempt {
         attempt: record.number,
         started_at: Timestamp::from_millis(record.at_ms.saturating_sub(record.took_ms)),
@@ -35,9 +35,9 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Si
 /// body was rejected if it was.
 pub fn captured(
     kept: Option<&Captured>,
-    sight: Sight,
+    visibility: UrlVisibility,
 ) -> (Option<AttemptResponse>, Option<AttemptError>, Option<BodyFault>) {
-    let is_whole = sight == Sight::Whole;
+    let is_whole = visibility == UrlVisibility::Whole;
     match kept {
         Some(Captured::Response {
             status,
@@ -90,7 +90,7 @@ mod tests {
     use crate::reason::Reason;
     use crate::task::FireKey;
 
-    fn shown(captured: Captured, sight: Sight) -> Value {
+    fn shown(captured: Captured, visibility: UrlVisibility) -> Value {
         let record = AttemptRecord {
             fire: FireKey::scheduled(1),
             number: 1,
@@ -114,7 +114,7 @@ mod tests {
             report: Some(report.clone()),
             late_report: Some(report),
         };
-        json!(attempt(&record, Some(&detail), sight))
+        json!(attempt(&record, Some(&detail), visibility))
     }
 
     fn response(body: &'static [u8]) -> Captured {
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_body_is_text_if_it_is_utf_8_and_otherwise_base64() {
-        let text = shown(response("账".as_bytes()), Sight::Whole);
+        let text = shown(response("账".as_bytes()), UrlVisibility::Whole);
         assert_eq!(
             text["response"],
             json!({"status": 200, "body": "账", "truncated": false})
@@ -138,7 +138,7 @@ mod tests {
         let at = "1970-01-01T00:00:00.000Z";
         let report = json!({"at": at, "status": "failed", "progress": 0.4, "message": "hush", "output": "hush!"});
         assert_eq!([&text["report"], &text["late_report"]], [&report; 2]);
-        let binary = shown(response(b"\xff"), Sight::Whole);
+        let binary = shown(response(b"\xff"), UrlVisibility::Whole);
         assert_eq!(
             binary["response"],
             json!({"status": 200, "body_base64": "/w==", "truncated": false})
@@ -152,7 +152,7 @@ mod tests {
             address: None,
         };
         for captured in [response(b"hush"), response(b"\xff"), error] {
-            let text = shown(captured, Sight::Masked).to_string();
+            let text = shown(captured, UrlVisibility::Masked).to_string();
             assert!(!text.contains("hush") && !text.contains("body"), "{text}");
             assert!(text.contains(r#""progress":0.4"#), "{text}");
         }

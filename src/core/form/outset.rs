@@ -1,6 +1,6 @@
 //! Checks `paused` and `progress` of a new task.
 
-use crate::task::{Definition, Outset};
+use crate::task::{Definition, InitialState};
 use xcron_types::json::{Invalid, RawJson, Timestamp, must_be, parse};
 use xcron_types::limits::NOTE_CHARS_MAX;
 use xcron_types::task::Progress;
@@ -13,7 +13,7 @@ struct Paused {
 
 /// Converts `paused` and `progress` to a new task's initial state. `None` if the task starts unpaused and without
 /// progress.
-pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Result<Option<Box<Outset>>, Invalid> {
+pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Result<Option<Box<InitialState>>, Invalid> {
     let request = match paused.map(RawJson::as_str) {
         None | Some("false") if progress.is_none() => return Ok(None),
         None | Some("false") => None,
@@ -26,7 +26,7 @@ pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Resu
         runs,
         last_success,
     } = progress.unwrap_or_default();
-    Ok(Some(Box::new(Outset {
+    Ok(Some(Box::new(InitialState {
         pause: request.map(|request| pause(request, "paused.note")).transpose()?,
         created_ms: created_at.map(Timestamp::as_millis),
         runs: runs.unwrap_or(0),
@@ -44,7 +44,7 @@ pub fn pause(PauseRequest { until, note }: PauseRequest, note_field: &str) -> Re
     Ok((until.map(Timestamp::as_millis), note))
 }
 
-pub(super) fn check(outset: &Outset, definition: &Definition) -> Result<(), Invalid> {
+pub(super) fn check(outset: &InitialState, definition: &Definition) -> Result<(), Invalid> {
     if (1..=outset.runs).contains(&definition.bounds.runs_max) {
         return Err(must_be("progress.runs", "less than `schedule.max_runs`"));
     }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::features::calendars::CalendarId;
-use crate::task::Outset;
+use crate::task::InitialState;
 use xcron_schedule::BusinessDays;
 use xcron_types::id::TaskKey;
 
@@ -68,5 +68,5 @@ pub struct Terms {
     /// has changed.
     pub calendar: Option<SeenCalendar>,
     /// The task's initial state and the time of the request, if the operation creates the task.
-    pub outset: Option<(Outset, u64)>,
+    pub outset: Option<(InitialState, u64)>,
 }

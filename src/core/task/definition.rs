@@ -10,7 +10,7 @@ use crate::features::periods::rule::PeriodRule;
 use crate::retry::RetryPolicy;
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
-use crate::task::outset::Outset;
+use crate::task::outset::InitialState;
 use crate::task::policy::Misfire;
 use xcron_schedule::{
     Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, split_timezone,
@@ -41,7 +41,7 @@ pub struct Definition {
     /// How long the task is kept after its end, in milliseconds. `None`: the nodes' setting `retention_secs`.
     pub retention_ms: Option<u64>,
     /// Only in a request, for the case that it creates the task. It is not stored.
-    pub outset: Option<Box<Outset>>,
+    pub outset: Option<Box<InitialState>>,
     pub period: Option<Box<PeriodRule>>,
     /// How long after its due time unfinished work is overdue, in milliseconds. `None` means the default, with its exemptions.
     pub overdue_after_ms: Option<u64>,

@@ -29,13 +29,17 @@ pub fn is_secret(header: &str) -> bool {
 
 /// Whether a caller sees a task's URLs in full, or with their secrets masked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum UrlVisibility {
     Whole,
     /// The secrets in the query are hidden.
     Masked,
 }
 
-impl Sight {
+// The name of earlier releases.
+#[doc(hidden)]
+pub use UrlVisibility as Sight;
+
+impl UrlVisibility {
     pub fn url(self, url: &str) -> Cow<'_, str> {
         match self {
             Self::Whole => url.into(),

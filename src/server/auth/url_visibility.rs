@@ -1,13 +1,13 @@
-//! How much a caller sees of a task's URLs. Every response that has such a URL needs a [`Sight`], so no handler can forget it.
+//! How much a caller sees of a task's URLs. Every response that has such a URL needs a [`UrlVisibility`], so no handler can forget it.
 
 use crate::auth::access::Caller;
 use crate::http::error::ApiError;
 use crate::http::input::{Incoming, Input};
 use xcron_core::access::Scope;
 
-pub(crate) use xcron_core::task::secret::Sight;
+pub(crate) use xcron_core::task::secret::UrlVisibility;
 
-impl Input for Sight {
+impl Input for UrlVisibility {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         let may_write = Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.scope >= Scope::Write);
         Ok(if may_write { Self::Whole } else { Self::Masked })

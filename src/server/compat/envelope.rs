@@ -16,7 +16,7 @@ use crate::http::signature::JSON;
 use crate::http::{ApiError, Output, Signature};
 use xcron_core::form::schedule::TIMEZONE_DEFAULT;
 use xcron_core::form::show;
-use xcron_core::task::secret::Sight;
+use xcron_core::task::secret::UrlVisibility;
 use xcron_core::task::{BodyForm, Bounds, Delivery, Schedule, TaskView};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
@@ -103,7 +103,7 @@ struct OriginalCallback<'a> {
 }
 
 impl<'a> OriginalTask<'a> {
-    fn new(view: &'a TaskView, sight: Sight) -> Result<Self, ApiError> {
+    fn new(view: &'a TaskView, visibility: UrlVisibility) -> Result<Self, ApiError> {
         let TaskView { task, state } = view;
         let definition = &task.definition;
         // The instant of a one-shot. Rounded up, so that a client that reads only `format` does not expect the callback too early.
@@ -157,7 +157,7 @@ impl<'a> OriginalTask<'a> {
             delivery: at_most_once.then_some(definition.delivery),
             skipped_count: at_most_once.then_some(state.counts.skipped),
             callback: OriginalCallback {
-                url: sight.url(&definition.callback.url),
+                url: visibility.url(&definition.callback.url),
                 body,
                 body_base64: (!is_object).then(|| STANDARD.encode(&definition.callback.body)),
             },
@@ -174,8 +174,8 @@ impl<'a> Data<'a> {
         Self::Deleted(OriginalDeletion { fired })
     }
 
-    pub(super) fn task(view: &'a TaskView, sight: Sight) -> Result<Self, ApiError> {
-        OriginalTask::new(view, sight).map(|task| Self::Task(Box::new(task)))
+    pub(super) fn task(view: &'a TaskView, visibility: UrlVisibility) -> Result<Self, ApiError> {
+        OriginalTask::new(view, visibility).map(|task| Self::Task(Box::new(task)))
     }
 }
 

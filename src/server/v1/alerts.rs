@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use axum::extract::State;
 
 use crate::Shared;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
@@ -72,7 +72,7 @@ async fn messages(
     Path(Name(name, _)): Path<Name<Rule>>,
     editor: Editor,
 ) -> Result<Json<AlertMessageList>, ApiError> {
-    let (limit, sight) = (editor.limit, editor.sight);
+    let (limit, visibility) = (editor.limit, editor.visibility);
     let call = editor.reading(api.clone(), name).await?;
     call.find::<Rule>()?;
     let kept = within(limit, api.alerts.messages(call.editor.namespace.as_str(), &call.name)).await;
@@ -85,7 +85,7 @@ async fn messages(
             .events
             .samples
             .iter_mut()
-            .filter(|_| sight == Sight::Masked)
+            .filter(|_| visibility == UrlVisibility::Masked)
         {
             event.excerpt.clear();
         }
@@ -93,7 +93,7 @@ async fn messages(
             channel: kept.channel,
             sent_at: kept.sent_ms.map(Timestamp::from_millis),
             error: kept.failure.map(|cause| {
-                if sight == Sight::Masked {
+                if visibility == UrlVisibility::Masked {
                     xcron_core::features::alerts::channel::without_reply(&cause).to_owned()
                 } else {
                     cause

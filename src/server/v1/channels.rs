@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::State;
 
 use crate::auth::audit::Change;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Extended, Json, JsonBytes, Operation, Path, Routes};
 use crate::v1::directory::{Editor, ResourceCall};
@@ -139,11 +139,11 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
 }
 
 /// Removes the services' replies from delivery errors, unless the caller may see the responses to callbacks.
-pub(super) fn redacted_for(mut deliveries: Vec<Delivery>, sight: Sight) -> Vec<Delivery> {
+pub(super) fn redacted_for(mut deliveries: Vec<Delivery>, visibility: UrlVisibility) -> Vec<Delivery> {
     for failure in deliveries
         .iter_mut()
         .flat_map(|delivery| &mut delivery.failure)
-        .filter(|_| sight == Sight::Masked)
+        .filter(|_| visibility == UrlVisibility::Masked)
     {
         failure.cause = channel::without_reply(&failure.cause).to_owned();
     }
@@ -176,7 +176,7 @@ impl Served for channel::Channel {
             let Some(Ok(all)) = within(call.editor.limit, call.api.alerts.deliveries(namespace)).await else {
                 return;
             };
-            sending = redacted_for(all, call.editor.sight);
+            sending = redacted_for(all, call.editor.visibility);
         }
         for Owned { resource: shown, .. } in shown {
             let own = || sending.iter().filter(|delivery| delivery.channel == shown.name);

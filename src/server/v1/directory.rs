@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::ApiState;
 use crate::auth::access::Caller;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::within;
 use crate::http::{ApiError, Incoming, Input, Signature};
 use xcron_cluster::router::{Failed, NotDone};
@@ -42,7 +42,7 @@ pub(crate) struct Editor {
     pub(crate) namespace: Namespace,
     /// The namespace of the caller's token, if it is restricted to one.
     pub(crate) team: Option<Namespace>,
-    pub(crate) sight: Sight,
+    pub(crate) visibility: UrlVisibility,
     pub(crate) limit: Option<Duration>,
 }
 
@@ -56,7 +56,7 @@ impl Input for Editor {
             namespace: Namespace::extract(request).await?,
             team: Caller::extract(request).await?.namespace,
             limit: request.context.limit,
-            sight: Sight::extract(request).await?,
+            visibility: UrlVisibility::extract(request).await?,
         })
     }
 }

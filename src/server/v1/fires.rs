@@ -3,7 +3,7 @@
 use axum::extract::State;
 use hyper::Uri;
 
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{self, timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{
@@ -44,7 +44,7 @@ async fn history(
     State(api): Shared,
     Context { limit, .. }: Context,
     uri: Uri,
-    sight: Sight,
+    visibility: UrlVisibility,
     TaskInPath(id): TaskInPath,
     Query(page): Query<PageQuery>,
 ) -> Result<Page<Json<FirePage<TrackedOutcome>>>, ApiError> {
@@ -60,7 +60,7 @@ async fn history(
         .await?
         .state;
     let log = |attempts: &[AttemptRecord]| {
-        let shown = |attempt| details::attempt(attempt, found.detail(attempt), sight);
+        let shown = |attempt| details::attempt(attempt, found.detail(attempt), visibility);
         attempts.iter().map(shown).collect()
     };
     let open = |fire: &OpenFire| in_progress(fire, &id, log(&fire.attempts));

@@ -9,7 +9,7 @@ use futures_util::future::{OptionFuture, join, join_all, join5};
 
 use crate::auth::access::Caller;
 use crate::auth::audit::Change;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Routes};
 use crate::v1::backup::{of_groups, own_fingerprints};
 use crate::v1::channels::redacted_for;
@@ -47,7 +47,7 @@ static REPORT: Operation = Operation {
 async fn report(
     State(api): Shared,
     caller: Caller,
-    sight: Sight,
+    visibility: UrlVisibility,
     only: Option<Namespace>,
 ) -> Result<Json<HealthReport>, ApiError> {
     let (only, sees_cluster) = (only.as_ref().map(Namespace::as_str), caller.namespace.is_none());
@@ -61,7 +61,7 @@ async fn report(
     let settings = join_all(
         configured
             .into_iter()
-            .map(|name| of_settings(&api, &directory, name, sight)),
+            .map(|name| of_settings(&api, &directory, name, visibility)),
     );
     // Bypass the status cache for operators, because they stop the next node as soon as this report is clean.
     let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
@@ -212,7 +212,12 @@ fn of_cluster(api: &ApiState, directory: &Directory, status: &ClusterStatus, see
 }
 
 /// Returns findings for a namespace's calendars that are running out of dates, and for its failing alert channels.
-async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sight: Sight) -> Vec<HealthFinding> {
+async fn of_settings(
+    api: &ApiState,
+    directory: &Directory,
+    namespace: &str,
+    visibility: UrlVisibility,
+) -> Vec<HealthFinding> {
     let (mut findings, now_ms) = (Vec::new(), api.clock.wall_ms());
     for (name, calendar) in directory.calendars_of(namespace).collect::<Vec<_>>() {
         let Some(warning) = running_out_warning(name, &calendar.days, now_ms, Language::English) else {
@@ -237,7 +242,7 @@ async fn of_settings(api: &ApiState, directory: &Directory, namespace: &str, sig
     }
     let about_channels = |line: &str| HealthFinding::new(FindingKind::Channel, Some(namespace), line);
     match api.alerts.deliveries(namespace).await {
-        Ok(deliveries) => findings.extend(redacted_for(deliveries, sight).into_iter().filter_map(|delivery| {
+        Ok(deliveries) => findings.extend(redacted_for(deliveries, visibility).into_iter().filter_map(|delivery| {
             let mut finding = about_channels(&delivery.problem()?);
             finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
             (finding.name, finding.reason) = (Some(delivery.channel), Some(delivery.failure?.cause));

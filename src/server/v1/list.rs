@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::Uri;
 
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, JsonBytes, Operation, Page, Query, READS, Routes, next_page};
@@ -132,7 +132,7 @@ async fn list(
     State(api): Shared,
     Context { limit, .. }: Context,
     uri: Uri,
-    sight: Sight,
+    visibility: UrlVisibility,
     namespace: Namespace,
     Query(filter): Query<tasks::Filter>,
     Query(page): Query<PageQuery>,
@@ -155,7 +155,7 @@ async fn list(
     let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
     let views = page.tasks.iter().map(|(_, view)| view).collect();
     let mut outcomes = details::outcomes(&api, views, details).await.into_iter();
-    let show = |view: &TaskView| details::task(&api, view, outcomes.next().flatten(), details, sight);
+    let show = |view: &TaskView| details::task(&api, view, outcomes.next().flatten(), details, visibility);
     let (json, token) = encode(page, &tokens, show)?;
     Ok(Page(JsonBytes::new(json), token.map(|token| next_page(&uri, &token))))
 }

@@ -6,7 +6,7 @@ use axum::extract::State;
 use futures_util::future::join_all;
 
 use crate::auth::audit::Change;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
 use crate::v1::channels::redacted_for;
 use crate::v1::directory::{edit_for, known};
@@ -49,10 +49,14 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/namespaces")
 };
 
-async fn list(State(api): Shared, sight: Sight, only: Option<Namespace>) -> Result<Json<MeasuredNamespaces>, ApiError> {
+async fn list(
+    State(api): Shared,
+    visibility: UrlVisibility,
+    only: Option<Namespace>,
+) -> Result<Json<MeasuredNamespaces>, ApiError> {
     let directory = known(&api)?;
     if let Some(only) = only {
-        let namespaces = vec![status(&api, &directory, only.as_str(), sight).await];
+        let namespaces = vec![status(&api, &directory, only.as_str(), visibility).await];
         return Ok(Json(MeasuredNamespaces { namespaces }));
     }
     let with_quotas = directory.with_quotas();
@@ -66,7 +70,7 @@ async fn list(State(api): Shared, sight: Sight, only: Option<Namespace>) -> Resu
         .chain(blocked.iter().map(|(name, _)| name.as_str()))
         .chain(with_quotas.iter().map(|name| name.as_str()))
         .collect();
-    let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name, sight))).await;
+    let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name, visibility))).await;
     namespaces.retain(|MeasuredNamespace { status: namespace, .. }| {
         with_quotas.contains(&namespace.name) || !namespace.problems.is_empty()
     });
@@ -82,7 +86,7 @@ static GET: Operation = Operation {
 
 async fn get(
     State(api): Shared,
-    sight: Sight,
+    visibility: UrlVisibility,
     Path(name): Path<Namespace>,
     only: Option<Namespace>,
 ) -> Result<Json<MeasuredNamespace>, ApiError> {
@@ -90,7 +94,7 @@ async fn get(
         let message = format!("the request is restricted to namespace {only}, but its path names {name}");
         return Err(ApiError::new(Code::NotAllowed, message));
     }
-    let mut shown = status(&api, &*known(&api)?, name.as_str(), sight).await;
+    let mut shown = status(&api, &*known(&api)?, name.as_str(), visibility).await;
     let measured = api.cluster.measure(name.as_str()).await;
     (shown.output_bytes, shown.output_bytes_max) = (measured.output_bytes.into_iter().sum(), measured.output_bytes_max);
     Ok(Json(shown))
@@ -117,7 +121,7 @@ async fn put(
     Json(quota): Json<SetQuota>,
 ) -> Result<Extended<Json<MeasuredNamespace>, Change>, ApiError> {
     let change = set(&api, &context, Some(&name), quota).await?;
-    let status = status(&api, &*known(&api)?, name.as_str(), Sight::Whole).await;
+    let status = status(&api, &*known(&api)?, name.as_str(), UrlVisibility::Whole).await;
     Ok(Extended(Json(status), Some(change)))
 }
 
@@ -172,18 +176,18 @@ async fn set(
     Ok(Change::of("quota", &wanted))
 }
 
-async fn status(api: &ApiState, directory: &Directory, name: &str, sight: Sight) -> MeasuredNamespace {
+async fn status(api: &ApiState, directory: &Directory, name: &str, visibility: UrlVisibility) -> MeasuredNamespace {
     NamespaceStatus {
         name: name.to_owned(),
         quota: public(directory.own_quota(name)),
         effective: Some(public(directory.quota(name))),
         pending: api.tasks.pending_of(name),
-        problems: problems(api, directory, name, sight).await,
+        problems: problems(api, directory, name, visibility).await,
     }
     .into()
 }
 
-async fn problems(api: &ApiState, directory: &Directory, name: &str, sight: Sight) -> Vec<String> {
+async fn problems(api: &ApiState, directory: &Directory, name: &str, visibility: UrlVisibility) -> Vec<String> {
     let expiry = |(name, calendar): (&str, &Calendar)| {
         expiry_warning(name, &calendar.days, api.clock.wall_ms(), Language::English)
     };
@@ -197,7 +201,11 @@ async fn problems(api: &ApiState, directory: &Directory, name: &str, sight: Sigh
     );
     if directory.rules_of(name).next().is_some() {
         match api.alerts.deliveries(name).await {
-            Ok(deliveries) => problems.extend(redacted_for(deliveries, sight).iter().filter_map(Delivery::problem)),
+            Ok(deliveries) => problems.extend(
+                redacted_for(deliveries, visibility)
+                    .iter()
+                    .filter_map(Delivery::problem),
+            ),
             Err(_) => problems.push("Alerts may be delayed: the group that sends them is unavailable".to_owned()),
         }
     }

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::Uri;
 
 use crate::Shared;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes, next_page};
@@ -38,7 +38,7 @@ async fn list(
     State(api): Shared,
     Context { limit, .. }: Context,
     uri: Uri,
-    sight: Sight,
+    visibility: UrlVisibility,
     namespace: Namespace,
     Query(filter): Query<RunFilter>,
     Query(page): Query<PageQuery>,
@@ -54,7 +54,11 @@ async fn list(
     let RunList { found, missing } = list.map_err(|failed| read_error(failed, "task"))?;
     let now_ms = api.clock.wall_ms();
     let page = RunPage {
-        runs: found.runs.into_iter().map(|run| show(run, sight, now_ms)).collect(),
+        runs: found
+            .runs
+            .into_iter()
+            .map(|run| show(run, visibility, now_ms))
+            .collect(),
         next_page_token: found.next.map(|next| tokens.token(&URL_SAFE_NO_PAD.encode(next))),
         truncated_before: (found.truncated_ms > selection.since_ms).then(|| Timestamp::from_millis(found.truncated_ms)),
         incomplete: incomplete(&missing),
@@ -93,7 +97,7 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
     })
 }
 
-fn show(ListedRun { summary, stage, .. }: ListedRun, sight: Sight, now_ms: u64) -> Run {
+fn show(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
     let (fire, revision, attempts, outcome, progress) = match stage {
         RunStage::Finished(outcome) => (
             outcome.fire,
@@ -135,6 +139,6 @@ fn show(ListedRun { summary, stage, .. }: ListedRun, sight: Sight, now_ms: u64) 
         retry_at: retry_ms.map(at),
         progress: progress.map(|millionths| f64::from(millionths) / 1e6),
         target: summary.origin,
-        excerpt: Some(summary.excerpt).filter(|text| sight == Sight::Whole && !text.is_empty()),
+        excerpt: Some(summary.excerpt).filter(|text| visibility == UrlVisibility::Whole && !text.is_empty()),
     }
 }

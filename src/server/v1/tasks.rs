@@ -7,7 +7,7 @@ use axum::extract::State;
 use responses::{TaskDeleted, WriteResponse};
 use sizes::SizeLimits;
 
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{self, random_id, random_key, write};
 use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
@@ -113,13 +113,13 @@ static GET: Operation = Operation {
 async fn get(
     State(api): Shared,
     context: Context,
-    sight: Sight,
+    visibility: UrlVisibility,
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
 ) -> Result<Tagged<Json<TaskInfo<TrackedOutcome>>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
-    let task = view::described(&api, &stored, sight, query.describe)?;
+    let task = view::described(&api, &stored, visibility, query.describe)?;
     Ok(Tagged(task.revision, Json(task)))
 }
 

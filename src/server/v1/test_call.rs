@@ -23,7 +23,7 @@ use xcron_core::origin::origin_text;
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::target_of;
-use xcron_core::task::secret::Sight;
+use xcron_core::task::secret::UrlVisibility;
 use xcron_core::task::{BodyFault, Callback, Captured, FireKey, JobTerms, Task, TaskState, TaskView, Trigger};
 use xcron_core::{batch, template};
 use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Pacing, Precedence, Reading};
@@ -184,7 +184,7 @@ async fn test(
     if rejection.is_some() {
         answer = answer.rejected();
     }
-    let (response, error, fault) = details::captured(captured.as_deref(), Sight::Whole);
+    let (response, error, fault) = details::captured(captured.as_deref(), UrlVisibility::Whole);
     let result = TestCallResult {
         delivered: is_success && rejection.is_none(),
         reason: answer.reason().name().into_owned(),

@@ -7,7 +7,7 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
 use xcron_core::apply::View;
-use xcron_core::flow::{FlowLedger, FlowTurn, FlowTurns, Grant};
+use xcron_core::flow::{FlowLedger, Grant, RateLimitSlot, RateLimitSlots};
 use xcron_core::op::Op;
 use xcron_core::release::Feature;
 use xcron_core::target::Target;
@@ -38,7 +38,7 @@ impl Replicas {
         if !FlowLedger::needs_record(asked.pace) || !self.0.hints.supports(Feature::FlowTurns) {
             return Ok(self.0.flows.grant(home, flow, asked, None, clock));
         }
-        let turns: FlowTurns = store.row(&FlowTurns::row(store.home()))?.unwrap_or_default();
+        let turns: RateLimitSlots = store.row(&RateLimitSlots::row(store.home()))?.unwrap_or_default();
         let ago_ms = turns
             .last_ms(flow)
             .map(|last_ms| clock.wall_ms().saturating_sub(last_ms));
@@ -46,7 +46,9 @@ impl Replicas {
         if grant.count > 0 {
             let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
             let until_ms = at_ms + grant.interval_us / 1_000;
-            let recorded = self.propose(group, &Op::Turn(FlowTurn { flow, at_ms, until_ms })).await;
+            let recorded = self
+                .propose(group, &Op::Turn(RateLimitSlot { flow, at_ms, until_ms }))
+                .await;
             // If the commit fails, release the slot, so that the flow does not wait a whole interval for a slot that
             // was never granted.
             recorded.inspect_err(|_| self.0.flows.forget(flow))?;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
 
-use crate::raft::{Bar, Group};
+use crate::raft::{Group, SendFence};
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
@@ -24,7 +24,7 @@ use xcron_types::id::{GroupId, TaskKey};
 struct EntryPart {
     ops: EncodedOps,
     writes: Vec<(usize, Written)>,
-    bars: Vec<Bar>,
+    fences: Vec<SendFence>,
 }
 
 /// The writes of one group, and the results so far.
@@ -81,10 +81,10 @@ impl Replicas {
         let mut waits_until = None;
         for _ in 0..READS_MAX {
             let is_open = |place: usize| batch.results[place].is_none();
-            let bars = self.bar(&group, &batch.requests, is_open, &mut waits_until).await;
-            let (entries, needs_barrier) = batch.decide(self, &group, bars, &mut *spent.lock().await).await;
+            let fences = self.bar(&group, &batch.requests, is_open, &mut waits_until).await;
+            let (entries, needs_barrier) = batch.decide(self, &group, fences, &mut *spent.lock().await).await;
             let proposed = entries.into_iter().map(async |entry| {
-                let replies = self.propose_barred(&group, entry.ops, entry.bars).await;
+                let replies = self.propose_barred(&group, entry.ops, entry.fences).await;
                 (entry.writes, replies.and_then(|replies| before_freeze(&group, replies)))
             });
             for (writes, replies) in join_all(proposed).await {
@@ -114,7 +114,7 @@ impl GroupBatch<'_> {
         &mut self,
         replicas: &Replicas,
         group: &Group,
-        mut bars: SendFences,
+        mut fences: SendFences,
         spent: &mut SearchBudget,
     ) -> (Vec<EntryPart>, bool) {
         let (mut moment, limits) = (replicas.moment(), replicas.limits());
@@ -137,7 +137,7 @@ impl GroupBatch<'_> {
                 tokio::task::yield_now().await;
                 moment = replicas.moment();
             }
-            let sends = bars.sends(place);
+            let sends = fences.sends(place);
             let quick = spent.quickly(|| {
                 let unread = is_new.then(|| decide_unread(request, moment)).flatten();
                 unread.map_or_else(|| decide_with(request, group.store().as_ref(), moment, sends), Ok)
@@ -163,7 +163,7 @@ impl GroupBatch<'_> {
                     Ok(()) => {
                         group.store().header_keys.seal(&mut op);
                         has_new_task |= written.is_new;
-                        add(&mut entries, &op, (place, written), bars.take(place));
+                        add(&mut entries, &op, (place, written), fences.take(place));
                         None
                     }
                     Err(refusal) => Some(Err(refusal)),
@@ -212,7 +212,7 @@ impl GroupBatch<'_> {
 }
 
 /// Adds an operation to the last entry, or to a new one if that is full.
-fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written), bar: Option<Bar>) {
+fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written), bar: Option<SendFence>) {
     let last = entries.last_mut().expect("there is at least one entry");
     if let Some(ops) = last.ops.push(op) {
         entries.push(EntryPart {
@@ -222,5 +222,5 @@ fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written), bar: 
     }
     let last = entries.last_mut().expect("there is at least one entry");
     last.writes.push(write);
-    last.bars.extend(bar);
+    last.fences.extend(bar);
 }

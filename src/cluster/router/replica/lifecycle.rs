@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::raft::{Bar, Group};
+use crate::raft::{Group, SendFence};
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Intent, Request, Sends};
 use xcron_core::release::Feature;
@@ -18,21 +18,21 @@ pub(super) struct SendFences {
     /// The leader generation that set the fences. `None` while only operations of release 0.1.0 may be proposed.
     generation: Option<u64>,
     /// The fence of each write, by the write's index in the call. Empty if no write needs one.
-    bars: Vec<Option<Bar>>,
+    fences: Vec<Option<SendFence>>,
 }
 
 impl SendFences {
     /// Returns what is known about unrecorded attempts for the write at index `place`. Returns `None` while the cluster
     /// must stay compatible with release 0.1.0.
     pub(super) fn sends(&self, place: usize) -> Option<Sends> {
-        let bar = self.bars.get(place).and_then(Option::as_ref);
-        bar.map(Bar::sends).or(self.generation.map(Sends::unknown))
+        let bar = self.fences.get(place).and_then(Option::as_ref);
+        bar.map(SendFence::sends).or(self.generation.map(Sends::unknown))
     }
 
     /// Takes the fence of the write at index `place`, so that the write's proposal can hold it. Fences that are not
     /// taken are lifted when `self` is dropped.
-    pub(super) fn take(&mut self, place: usize) -> Option<Bar> {
-        self.bars.get_mut(place)?.take()
+    pub(super) fn take(&mut self, place: usize) -> Option<SendFence> {
+        self.fences.get_mut(place)?.take()
     }
 }
 
@@ -68,13 +68,13 @@ impl Replicas {
             self.0.hints.may_record(group)
         };
         let generation = is_upgraded.then(generation);
-        let (mut bars, mut is_last) = (Vec::new(), false);
+        let (mut fences, mut is_last) = (Vec::new(), false);
         while let Some(generation) = generation.filter(|_| !open.is_empty()) {
-            bars.resize_with(writes.len(), || None);
+            fences.resize_with(writes.len(), || None);
             open.retain(|&place| {
                 // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
-                bars[place] = group.bar(generation, writes[place].0);
-                bars[place].as_ref().is_none_or(Bar::is_in_flight)
+                fences[place] = group.bar(generation, writes[place].0);
+                fences[place].as_ref().is_none_or(SendFence::is_in_flight)
             });
             if open.is_empty() || is_last || group.leads().is_none_or(|lead| lead.generation != generation) {
                 break;
@@ -89,6 +89,6 @@ impl Replicas {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        SendFences { generation, bars }
+        SendFences { generation, fences }
     }
 }

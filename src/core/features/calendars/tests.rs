@@ -7,14 +7,14 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::apply::testing::MemoryGroup;
-use crate::flow::FlowTurn;
+use crate::flow::RateLimitSlot;
 use crate::form::read::whole;
 use crate::op::Op;
 use crate::op::calendar::{CalendarOp, CalendarUpdate, SeenCalendar, Terms};
 use crate::stored::{decode_state, decode_task, encode_state, encode_task};
 use crate::target::Target;
 use crate::task::testing::{task, view};
-use crate::task::{FireKey, Outset};
+use crate::task::{FireKey, InitialState};
 
 const HOUR: u64 = 3_600_000;
 /// 2027-01-01, a Friday. The tasks are created at its midnight in UTC, and run at noon.
@@ -201,7 +201,7 @@ fn the_operations_are_frozen() {
         moved_from_ms: 5,
         expire_ms: 6,
     }];
-    let outset = Outset {
+    let outset = InitialState {
         pause: Some((Some(3), "n".to_owned())),
         created_ms: Some(4),
         runs: 5,
@@ -222,7 +222,7 @@ fn the_operations_are_frozen() {
             at_ms: 3,
         })),
         Op::With(Box::new(terms), Box::new(Op::Lead { node: 1 })),
-        Op::Turn(FlowTurn {
+        Op::Turn(RateLimitSlot {
             flow: Target([8; 16]),
             at_ms: 1,
             until_ms: 2,

@@ -389,7 +389,6 @@ impl PeriodLedger {
             by: StartedBy::Schedule,
         }
     }
-
 }
 
 impl Entry {

@@ -11,7 +11,7 @@ use crate::intent::{Intent, Rejection};
 use crate::op::Op;
 use crate::op::calendar::{CalendarOp, SeenCalendar, Terms};
 use crate::op::tracking::TrackingOp;
-use crate::task::{Definition, Outset, TaskState};
+use crate::task::{Definition, InitialState, TaskState};
 
 impl<V: View> Decider<'_, V> {
     /// If the write depends on a next due time that predates a calendar change, returns the operation that must update
@@ -73,7 +73,7 @@ impl<V: View> Decider<'_, V> {
         Ok(Cow::Owned(definition))
     }
 
-    pub(super) fn initial_state(&self) -> Option<&Outset> {
+    pub(super) fn initial_state(&self) -> Option<&InitialState> {
         match self.request.intent.bare() {
             Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
                 definition.outset.as_deref()

@@ -8,8 +8,8 @@ mod replay;
 mod updates;
 
 use super::*;
-use crate::compat::decide;
 use crate::apply::{Batch, GroupState};
+use crate::compat::decide;
 use crate::form::invalid::Fault;
 use crate::intent::When;
 use crate::op::Reply;

@@ -12,7 +12,7 @@ use crate::stored;
 use crate::target::{Target, target_in};
 use crate::task::lifecycle::CheckedDelete;
 use crate::task::{
-    Definition, FireKey, MisfirePolicy, Outcome, Outset, PauseState, Schedule, Task, TaskState, Trigger, Verdict,
+    Definition, FireKey, InitialState, MisfirePolicy, Outcome, PauseState, Schedule, Task, TaskState, Trigger, Verdict,
 };
 use xcron_schedule::Timetable;
 use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, FAILED_MS_MAX, MISFIRE_MS_MIN};
@@ -92,7 +92,7 @@ impl<V: View> Decider<'_, V> {
 fn assumed_tombstone(
     task: &Task,
     timetable: Option<&Timetable>,
-    exported: &Outset,
+    exported: &InitialState,
     checked: CheckedDelete,
     now_ms: u64,
 ) -> TaskState {
@@ -121,7 +121,7 @@ struct Planner<'t> {
 }
 
 impl Planner<'_> {
-    fn plan(mut self, definition: &Definition, exported: Outset) -> Continuation {
+    fn plan(mut self, definition: &Definition, exported: InitialState) -> Continuation {
         let mut cleared = cleared_state(&self.state);
         (self.state.pause, self.state.tracking) = (cleared.pause, cleared.tracking);
         let next = cleared

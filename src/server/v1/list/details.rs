@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 
 use crate::ApiState;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::ApiError;
 use crate::http::call::within;
 use crate::v1::tasks::view;
@@ -47,10 +47,10 @@ pub(super) fn task(
     stored: &TaskView,
     outcomes: Option<Vec<Outcome>>,
     details: ListDetails,
-    sight: Sight,
+    visibility: UrlVisibility,
 ) -> Result<TaskInfo<TrackedOutcome>, ApiError> {
     let (mut task, key) = (
-        view::described(api, stored, sight, details.describe)?,
+        view::described(api, stored, visibility, details.describe)?,
         stored.task.id.key(),
     );
     if let Some(outcomes) = outcomes {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::ApiState;
-use crate::auth::url_visibility::Sight;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::http::ApiError;
 use xcron_core::explain;
 use xcron_core::features::overdue::assess::{Assessment, Surroundings, may_owe};
@@ -16,8 +16,11 @@ use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskInfo, TaskStatus};
 
-pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<Task<TrackedOutcome>, ApiError> {
-    let definition = show::public(&task.definition, |url| sight.url(url)).map_err(|error| {
+pub(crate) fn task(
+    TaskView { task, state }: &TaskView,
+    visibility: UrlVisibility,
+) -> Result<Task<TrackedOutcome>, ApiError> {
+    let definition = show::public(&task.definition, |url| visibility.url(url)).map_err(|error| {
         ApiError::new(
             Code::Unavailable,
             format!("the stored callback body is corrupt: {error}"),
@@ -53,7 +56,7 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
         queued: state.live.iter().filter_map(queued).collect(),
         retrying: state.live.iter().filter_map(retrying).collect(),
         claimed: state.live.iter().rev().find_map(claimed),
-        running: crate::v1::tasks::running::jobs(state, key, sight),
+        running: crate::v1::tasks::running::jobs(state, key, visibility),
         outcomes: state
             .outcomes
             .iter()
@@ -67,10 +70,10 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
 pub(crate) fn described(
     api: &ApiState,
     stored: &TaskView,
-    sight: Sight,
+    visibility: UrlVisibility,
     language: Option<TextLanguage>,
 ) -> Result<TaskInfo<TrackedOutcome>, ApiError> {
-    let (own, mut task) = (&stored.task, task(stored, sight)?);
+    let (own, mut task) = (&stored.task, task(stored, visibility)?);
     if let Some(language) = language {
         let (definition, seed) = (&own.definition, Seed::of(own.id.key()));
         task.schedule_text = explain::schedule(

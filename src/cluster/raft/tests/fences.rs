@@ -1,4 +1,4 @@
-//! A proposal holds the bars of its deletes.
+//! A proposal holds the fences of its deletes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt;
 
 use crate::raft::testing::{Cluster, GROUP, eventually};
-use crate::raft::{AppliedHook, Bar};
+use crate::raft::{AppliedHook, SendFence};
 use xcron_core::apply::{Changes, GroupState};
 use xcron_core::op::{EncodedOps, Op};
 use xcron_types::id::{GroupId, TaskKey};
@@ -28,10 +28,10 @@ async fn a_bar_outlasts_a_caller_that_stops_waiting_and_ends_with_the_leadership
     let group = cluster.copy(cluster.leader().await);
     let (lifted, key) = (Arc::new(Lifted::default()), TaskKey([1; 16]));
     let hook: Arc<dyn AppliedHook> = lifted.clone();
-    let bars = Bar::set(&hook, GROUP, 1, key).into_iter().collect();
+    let fences = SendFence::set(&hook, GROUP, 1, key).into_iter().collect();
     cluster.net.only(|_, _, _| false);
     let ops = EncodedOps::one(&Op::Expire { key, at_ms: 0 });
-    drop(group.propose_barred(ops, bars).now_or_never());
+    drop(group.propose_barred(ops, fences).now_or_never());
     let is_lifted = || lifted.0.load(Ordering::SeqCst);
     assert!(!is_lifted() || !group.may_act());
     eventually("the bar is lifted", || is_lifted().then_some(())).await;

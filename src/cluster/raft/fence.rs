@@ -10,7 +10,7 @@ use xcron_types::id::{GroupId, TaskKey};
 /// A fence on one task: until this guard is dropped, the leader generation that set it starts no callback request for
 /// the task.
 #[derive(Debug)]
-pub struct Bar {
+pub struct SendFence {
     hook: Arc<dyn AppliedHook>,
     group: GroupId,
     generation: u64,
@@ -18,7 +18,7 @@ pub struct Bar {
     unrecorded: Unrecorded,
 }
 
-impl Bar {
+impl SendFence {
     pub(super) fn set(hook: &Arc<dyn AppliedHook>, group: GroupId, generation: u64, key: TaskKey) -> Option<Self> {
         hook.bar(group, generation, key).map(|unrecorded| Self {
             hook: hook.clone(),
@@ -47,7 +47,7 @@ impl Bar {
     }
 }
 
-impl Drop for Bar {
+impl Drop for SendFence {
     fn drop(&mut self) {
         self.hook.lift(self.group, self.generation, self.key);
     }
