@@ -4,7 +4,6 @@
 //! Knows the program by its command line, its HTTP and its data directory alone, never by its source; the HTTP server
 //! below the target alone is that of `xcron bench`. Used by the modules beside it.
 
-pub mod browser;
 pub mod client;
 pub mod cluster;
 pub mod command;
