@@ -24,4 +24,5 @@ check() {
 check '*.sh' shellcheck
 check .ci/run shellcheck
 check '*.py' ruff check --no-cache
+check 'tests/drill/*.py' mypy --strict --cache-dir=/dev/null
 check 'scripts/*.py' mypy --strict --cache-dir=/dev/null

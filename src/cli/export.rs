@@ -46,8 +46,7 @@ const NOT_WITH_BACKUP: [&str; 8] = [
 #[command(after_help = EXAMPLES, group = clap::ArgGroup::new("offline").args(["data", "backup"]))]
 #[command(
     mut_arg("until", deleted_since),
-    mut_arg("history", only_with_backup),
-    mut_arg("key_file", only_with_backup)
+    mut_args = |arg| if ["history", "key_file"].contains(&arg.get_id().as_str()) { only_with_backup(arg) } else { arg }
 )]
 pub(super) struct Args {
     #[command(flatten)]
@@ -248,12 +247,8 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
             }
             Ok(lines) => lines,
         };
-        write_limits(
-            &(limit_lines_of(directory, None) + &alerting),
-            directory.tokens.len(),
-            args.all,
-            out,
-        )?;
+        let lines = limit_lines_of(directory, None) + &alerting;
+        write_limits(&lines, directory.tokens.len(), args.all, out)?;
     }
     node.each_task(|mut task, state| -> anyhow::Result<()> {
         if is_exported(state.life, args.finished || state.ledger.is_some())

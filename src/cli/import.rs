@@ -226,11 +226,8 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
         );
     }
     for (namespace, line) in quotas {
-        count_limit(
-            &mut tally,
-            format!("the quota of {namespace}"),
-            limits::import_quota(client, &line).await?,
-        );
+        let outcome = limits::import_quota(client, &line).await?;
+        count_limit(&mut tally, format!("the quota of {namespace}"), outcome);
     }
     Ok(tally)
 }

@@ -177,7 +177,7 @@ impl Follower {
                 .problems
                 .set(Work::Key, format!("the previous key stays in use: {error:#}")),
             Ok(()) if self.keys.first().is_some_and(|key| key.is_public) => {
-                self.problems.set(Work::Key, PUBLIC_KEY_WARNING.to_owned())
+                self.problems.set(Work::Key, PUBLIC_KEY_WARNING.to_owned());
             }
             Ok(()) => self.problems.clear(Work::Key),
         }

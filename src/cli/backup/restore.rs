@@ -128,7 +128,7 @@ impl Restore {
                 Some(edited) => directory = edited,
                 None if self.rehearsal => bail!("too many flows have limits, so the rehearsal cannot be recorded"),
                 None => {
-                    complain("warning: too many flows have limits, so the new cluster may need a new backup location")
+                    complain("warning: too many flows have limits, so the new cluster may need a new backup location");
                 }
             }
         }

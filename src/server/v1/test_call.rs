@@ -122,6 +122,17 @@ static TEST: Operation = Operation {
     ..Operation::post("/v1/callbacks:test")
 };
 
+/// Fills in the callback's placeholders, within the namespace's budget for searches.
+async fn rendered(api: &ApiState, namespace: &Namespace, view: TaskView, fire: FireKey) -> Result<Callback, ApiError> {
+    if !view.task.definition.callback.is_template() {
+        return Ok(view.task.definition.callback);
+    }
+    run_search(api, namespace.as_str(), move || {
+        Ok(template::render(&view.task, &view.state, fire))
+    })
+    .await
+}
+
 async fn test(
     State(api): Shared,
     Context { limit, .. }: Context,
@@ -140,15 +151,7 @@ async fn test(
         trigger: Trigger::Manual,
         number: 1,
     };
-    let (task, state) = (view.task.clone(), view.state.clone());
-    let callback = if task.definition.callback.is_template() {
-        run_search(&api, namespace.as_str(), move || {
-            Ok(template::render(&task, &state, fire))
-        })
-        .await?
-    } else {
-        task.definition.callback
-    };
+    let callback = rendered(&api, &namespace, view.clone(), fire).await?;
     let time = limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
     let (attempt, extras) = compose(&api, &namespace, &view, &callback, fire);
     let (fire_id, reading, began) = (attempt.fire_id, extras.reading.clone(), api.clock.monotonic());
