@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds target/optimized/xcron with profile-guided optimization: an instrumented build, a minute of benchmarks on loopback, and the final
-# build (doc/decisions/039-profiles.md). Arguments go to `cargo build`. Runs from any directory.
+# build (doc/design/code.md#build-profiles). Arguments go to `cargo build`. Runs from any directory.
 #
 # Needs curl, ps, and the llvm-profdata of rustc's LLVM version: `rustup component add llvm-tools`, or its path in $LLVM_PROFDATA.
 # The nodes listen on $BASE_PORT (18400) and the 103 ports after it.

@@ -8,6 +8,6 @@ program=${CARGO_TARGET_DIR:-target}/debug/xcron
 cargo build --locked --workspace --bin xcron --test it
 "$program" plan --schema >doc/xcron.schema.json
 # The tests that compare these files write them instead.
-XCRON_RENEW=1 cargo test --locked --workspace --lib --test it --test tidy -- tests::openapi golden:: _is_current
+XCRON_RENEW=1 cargo test --locked --workspace --lib --test it -- tests::openapi golden:: _is_current
 scripts/sdk-python.sh --renew "$program"
 scripts/sdk-typescript.sh --renew "$program"

@@ -190,12 +190,6 @@ fn references_in_pages_exist() {
 }
 
 #[test]
-fn the_index_of_decisions_is_current() {
-    let pages = texts(&["doc/decisions"], "md");
-    xcron_testkit::generated::assert_current("doc/decisions/README.md", &pages::index_of_decisions(pages));
-}
-
-#[test]
 fn links_between_pages_have_targets() {
     let dead = pages::dead_links(&texts(&["doc", "README.md", "src"], "md"), Path::new(ROOT));
     assert!(dead.is_empty(), "{dead:#?}");

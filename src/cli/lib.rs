@@ -3,7 +3,7 @@
 //! `exit.rs` has the exit codes, `online.rs` the connection to a node, and `output.rs` the output formats.
 //!
 //! `cargo install` does not optimise this crate, nor the generic and `async` functions that it calls. So work on many tasks or bytes
-//! belongs in a plain function of another crate (doc/decisions/039-profiles.md).
+//! belongs in a plain function of another crate (doc/design/code.md#build-profiles).
 
 mod alert;
 mod apply;

@@ -121,7 +121,7 @@ fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> a
             .build()
             .context("cannot start threads")
     };
-    // However many requests wait, fires and heartbeats do not queue behind them: doc/decisions/036-overload.md.
+    // However many requests wait, fires and heartbeats do not queue behind them: doc/design/isolation.md#overload.
     let (runtime, api_runtime) = (start("xcron-node")?, start("xcron-api")?);
     let basics = Basics {
         clock,

@@ -1,4 +1,4 @@
-//! Migrates a data directory of format 1 when a node starts. See doc/decisions/038-migration.md.
+//! Migrates a data directory of format 1 when a node starts. See doc/design/storage.md#migrating-data-format-1.
 //!
 //! The new log and state are written to a subdirectory and verified. One atomic write of the identity file then commits
 //! the migration. After a crash before that write, the old files are intact and the migration starts again. After a

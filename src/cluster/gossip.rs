@@ -2,7 +2,7 @@
 //!
 //! [`Membership`] sends this node's [`Facts`] to the others, and publishes the received ones as a [`ClusterView`]. They
 //! are only used for discovery and as hints. Nothing here decides which node owns a group, so a wrong or lost message
-//! can cost time but not safety. doc/decisions/006-gossip.md describes the messages.
+//! can cost time but not safety. doc/design/membership.md#gossip describes the messages.
 mod contacts;
 mod driver;
 pub mod facts;

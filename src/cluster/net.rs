@@ -10,7 +10,7 @@
 //! - `offset.rs` estimates the offsets of the peers' clocks.
 //!
 //! The requests are opaque bytes: this module does not know Raft, tasks or the members of the cluster. Only this module
-//! has sockets of peers, and only it uses `snow`. See doc/decisions/005-peer-connections.md.
+//! has sockets of peers, and only it uses `snow`. See doc/design/membership.md#peer-connections.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 //! and alert events.
 //!
 //! Only operations write them (`core/apply/auxiliary.rs`). They count towards the group's digest, and are part of snapshots and
-//! backups. See doc/decisions/052-auxiliary-rows.md.
+//! backups. See doc/design/storage.md#auxiliary-rows.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

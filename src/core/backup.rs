@@ -1,7 +1,7 @@
 //! The parts of a backup, their bytes, and the check that they are a whole one.
 //!
 //! A backup has no indexes and no stored keys, so it fits any number of groups. `store/backup.rs` reads and writes the rows, and
-//! `cli/backup.rs` keeps the parts. See doc/decisions/035-backups.md.
+//! `cli/backup.rs` keeps the parts. See doc/design/backups.md#single-backups.
 
 pub mod file;
 pub mod log;

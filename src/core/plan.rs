@@ -18,7 +18,7 @@
 //! Each group first takes the nodes that follow its point on the ring (`ring.rs`), zone by zone. Then replicas move from nodes
 //! above their maximum to nodes with room, and nodes below their minimum get more (`settle.rs`). A simpler way is to choose nodes
 //! group by group and to skip full ones. It keeps the shares too, but the zones would depend on the order of the groups. Measured
-//! results: doc/decisions/007-placement.md.
+//! results: doc/design/membership.md#placement.
 
 mod candidates;
 mod ring;

@@ -1,7 +1,7 @@
 //! The facets of a task: the properties by which a list finds its tasks without reading all others. Also the order of the ids.
 //!
 //! They are derived from the state alone, as the timers of the due index are. `core/apply/changes.rs` reports what a batch changes,
-//! and `store/facets.rs` stores it. See doc/decisions/026-facets.md.
+//! and `store/facets.rs` stores it. See doc/design/storage.md#secondary-indexes.
 
 use std::iter;
 

@@ -2,7 +2,7 @@
 //!
 //! The due index stores the target of every entry, so a fire can be queued without reading its task. It stores a digest that is
 //! long enough to identify the target: no client can make a URL that gets the digest of another target
-//! (doc/decisions/018-targets.md).
+//! (doc/design/isolation.md#shares-of-callbacks).
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -2,7 +2,7 @@
 //! replica, and which are only reported.
 //!
 //! `store/verify.rs` checks the rows of one replica, and `raft/verify.rs` collects the results. See
-//! doc/decisions/043-verification.md.
+//! doc/design/storage.md#replica-verification.
 
 use std::collections::{BTreeMap, BTreeSet};
 

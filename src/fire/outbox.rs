@@ -1,7 +1,7 @@
 //! Buffers run outcomes, and decides whether to write them to the log at once or hold them until a burst eases.
 //!
 //! This module does no I/O; `dispatch/outcomes.rs` calls it under a lock. A crash repeats the runs whose outcomes are
-//! held, so their number and age are bounded (doc/decisions/056-bursts.md).
+//! held, so their number and age are bounded (doc/design/delivery.md#bursts).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

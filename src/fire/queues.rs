@@ -2,7 +2,7 @@
 //!
 //! Pure; `dispatch.rs` calls it under a lock. A request in flight holds a permit. Permits are shared first among namespaces (here),
 //! then among hosts, then among flows (`queues/share.rs`). On each level the one with the fewest permits is next, and nobody takes
-//! all that are free (doc/decisions/018-targets.md). Tasks without a flow have that of their target.
+//! all that are free (doc/design/isolation.md#shares-of-callbacks). Tasks without a flow have that of their target.
 //!
 //! A flow permit is separate: it lets a limited flow start one more request.
 

@@ -1,7 +1,7 @@
 //! Slows creates down while fires wait for a processor, so that a flood of clients takes only what the fires leave.
 //!
 //! `fire/group.rs` tells how late its timers wake. That does not depend on any target. The API asks how long a create must wait.
-//! Nothing is refused here, and no other call waits. See doc/decisions/036-overload.md.
+//! Nothing is refused here, and no other call waits. See doc/design/isolation.md#overload.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;

@@ -3,7 +3,7 @@
 //!
 //! A caller first tries its search inline with [`steps::quickly`], which is enough for nearly all schedules. So the
 //! threads that serve the API, send heartbeats or start runs never search for long, and a namespace waits for at most
-//! one search of each other namespace. See doc/decisions/044-searches.md.
+//! one search of each other namespace. See doc/design/schedules.md#search-budgets.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! their encoding is frozen.
 //!
 //! A change never alters what was due before it, so a schedule needs the versions that were in force around that time
-//! (doc/decisions/059-calendars.md).
+//! (doc/design/schedules.md#calendars).
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Limits the cost of due-time searches with a budget of steps. See doc/decisions/044-searches.md.
+//! Limits the cost of due-time searches with a budget of steps. See doc/design/schedules.md#search-budgets.
 //!
 //! A search's step count depends only on its input, so it is the same on every node. The counter is thread-local: a
 //! budget covers every search that its closure makes, however deeply nested, and no function can forget to pass it on.

@@ -4,7 +4,7 @@
 
 /// Number of shards of a cluster. It is part of every stored key, so it can never change.
 pub const SHARDS: u16 = 10_240;
-/// Default number of Raft groups of a new cluster. A divisor of [`SHARDS`]. See doc/decisions/003-groups.md.
+/// Default number of Raft groups of a new cluster. A divisor of [`SHARDS`]. See doc/design/replication.md#groups.
 pub const GROUPS_DEFAULT: u16 = 64;
 /// With more groups than this a node warns at its start. Each of them has a part in every heartbeat and in every list, whatever it holds.
 pub const GROUPS_MAX: u16 = 1_024;
@@ -163,7 +163,7 @@ pub const MISFIRES_FIRED_MAX: u64 = 1_000;
 pub const SCHEDULES_MAX: usize = 8;
 pub const EXCLUSIONS_MAX: usize = 32;
 /// Steps of searches in schedules that any thread may take for one request or fire. Longer ones wait for their turn: see
-/// doc/decisions/044-searches.md.
+/// doc/design/schedules.md#search-budgets.
 pub const QUICK_STEPS_MAX: u64 = 25_000;
 /// Steps in which the first due times of a new schedule must be found.
 pub const SCHEDULE_STEPS_MAX: u64 = 500_000;
@@ -288,7 +288,7 @@ pub const ANCESTORS_MAX: usize = 256;
 /// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.
 pub const FAILED_MS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// If a group has more tasks than this with one target, a list for this target reads all tasks of the group, and a create writes
-/// nothing for it: see doc/decisions/026-facets.md.
+/// nothing for it: see doc/design/storage.md#secondary-indexes.
 pub const TARGET_ROWS_MAX: u64 = 512;
 
 const _: () = assert!(HISTORY_PAGE_OUTCOMES < OUTCOMES_KEPT, "some outcomes stay in the state");

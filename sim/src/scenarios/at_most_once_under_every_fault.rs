@@ -95,7 +95,7 @@ async fn one(stage: &Stage, round: usize, trouble: Trouble) -> usize {
     stage.sleep_ms(18_000).await;
     let mut missed = 0;
     for id in &ids {
-        // An attempt without a connection has not begun, and is repeated (decision 019).
+        // An attempt without a connection has not begun, and is repeated (doc/design/delivery.md#the-pre-send-check).
         let mut attempts = stage.attempts(id);
         attempts.retain(|attempt| attempt.is_sent);
         stage.demand(attempts.len() <= 1, &format!("it is sent at most once: {attempts:?}"));

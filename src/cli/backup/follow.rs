@@ -8,7 +8,7 @@
 //! 3. Closed: a newer series has become restorable, or this one has a gap or is damaged. It is pruned eventually.
 //!
 //! For example, while Tuesday's base is being written, new entries go to both Monday's and Tuesday's series, so every
-//! point in time stays restorable. See doc/decisions/065-continuous-backup.md.
+//! point in time stays restorable. See doc/design/backups.md#continuous-backups.
 
 use std::num::NonZeroUsize;
 use std::rc::Rc;

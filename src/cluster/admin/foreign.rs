@@ -3,7 +3,7 @@
 //! Such a node may be a former member that has lost its disk, and the cluster secret with it. The node cannot decrypt
 //! the messages of its former cluster, but their headers show that the cluster exists. Before the bootstrap, such
 //! traffic prevents it (`node/wait.rs`). Afterwards it is reported in the cluster's status. See
-//! doc/decisions/015-founding.md.
+//! doc/design/membership.md#initialising-a-cluster.
 
 use std::io;
 use std::net::SocketAddr;

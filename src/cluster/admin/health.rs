@@ -1,5 +1,5 @@
 //! Derives this node's health from periodic samples of its store and disk. `cluster/gossip/health.rs` defines the
-//! states, and `placement.rs` moves the leaderships. See doc/decisions/041-health.md.
+//! states, and `placement.rs` moves the leaderships. See doc/design/membership.md#leadership-follows-health.
 //!
 //! ```text
 //! Healthy --half-full backlog--> Busy --40 good samples--> Healthy

@@ -1,5 +1,5 @@
 //! How fit a node is to lead groups, and the rules by which leaderships follow that. Pure. Each node gossips its own health;
-//! `cluster/admin/health.rs` measures it. See doc/decisions/041-health.md.
+//! `cluster/admin/health.rs` measures it. See doc/design/membership.md#leadership-follows-health.
 
 /// How fit a node is to lead groups. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! Finds the dead nodes that a new node with the same name has replaced. Pure. See doc/decisions/062-node-names.md.
+//! Finds the dead nodes that a new node with the same name has replaced. Pure. See doc/design/membership.md#names-and-readiness.
 
 use std::collections::BTreeMap;
 

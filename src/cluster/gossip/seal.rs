@@ -1,5 +1,5 @@
 //! Encrypts and authenticates every gossip datagram, so that only nodes with the secret can read or write one. Owns the
-//! bytes of a datagram (doc/decisions/006-gossip.md); chitchat owns the content.
+//! bytes of a datagram (doc/design/membership.md#gossip); chitchat owns the content.
 //!
 //! ```text
 //! magic 3 | version 1 | key id 4 | cluster 16 | wall clock in ms 8 | nonce 12 | ciphertext | tag 16     (big-endian)

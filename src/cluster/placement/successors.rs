@@ -1,4 +1,4 @@
-//! Which nodes a leadership may move to, by their health and their links. Pure. See doc/decisions/041-health.md.
+//! Which nodes a leadership may move to, by their health and their links. Pure. See doc/design/membership.md#leadership-follows-health.
 
 use crate::gossip::{ClusterView, Health};
 use xcron_types::id::NodeId;

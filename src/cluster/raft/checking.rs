@@ -1,7 +1,7 @@
 //! A replica's part in a verification: it checks its rows at a position of the log, and acts on the leader's verdict.
 //!
 //! The position is the next blank entry. A leader appends one when all replicas wait for it, so the log needs no new kind of
-//! entry. `verify.rs` is the leader's part. See doc/decisions/043-verification.md.
+//! entry. `verify.rs` is the leader's part. See doc/design/storage.md#replica-verification.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! A turn collects the work of every group that has some. That becomes one batch for the log, one frame for each peer, and one
 //! call of the applier, so the number of groups costs little. A turn never waits for more work, the disk or the network.
-//! Started by `groups.rs`. See doc/decisions/034-engine.md.
+//! Started by `groups.rs`. See doc/design/replication.md#the-raft-engine.
 
 use std::pin::pin;
 use std::sync::Arc;

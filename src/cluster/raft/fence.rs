@@ -1,5 +1,5 @@
 //! A fence that blocks a task's callbacks while its delete is decided and committed
-//! (doc/decisions/053-delete-verdict.md).
+//! (doc/design/tasks.md#the-delete-verdict).
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! The due index and most secondary indexes (facets) are shared by all namespaces; only the id index keeps a
 //! namespace's tasks together. So a namespace with few tasks in the group is read from the id index and sorted in
-//! memory. A larger one is read from the shared index, where its tasks are frequent. See doc/decisions/046-lists.md.
+//! memory. A larger one is read from the shared index, where its tasks are frequent. See doc/design/isolation.md#lists.
 
 use serde::{Deserialize, Serialize};
 

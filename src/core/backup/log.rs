@@ -2,7 +2,7 @@
 //! previous object.
 //!
 //! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch. See
-//! doc/decisions/065-continuous-backup.md.
+//! doc/design/backups.md#continuous-backups.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

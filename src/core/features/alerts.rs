@@ -10,7 +10,7 @@
 //!
 //! `rules.rs` is a group's copy of the rules, `conditions.rs` decides what they report, and `event.rs` builds the
 //! events. `rows.rs` defines outboxes and mailboxes, and `sending.rs` decides when to send. See
-//! doc/decisions/054-alerts.md.
+//! doc/design/alerts.md#alerts.
 
 pub(crate) mod apply;
 pub mod channel;

@@ -1,5 +1,5 @@
 //! A group's copies of calendars, and how a calendar change moves a task's next due time
-//! (doc/decisions/059-calendars.md).
+//! (doc/design/schedules.md#calendars).
 //!
 //! Replicas never read the directory while they apply operations, so calendars reach them through the log. The
 //! business-day calculations are in `schedule/`.

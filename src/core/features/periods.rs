@@ -1,5 +1,5 @@
 //! Periods: a task with `period` runs once for each day, week or month, whatever happens to its schedule
-//! (doc/decisions/063-periods.md).
+//! (doc/design/schedules.md#periods).
 //!
 //! The task's *ledger* records the state of each period. A due time sends no request itself: it *opens* every period up
 //! to its own, and each opened period then gets a run.

@@ -1,7 +1,7 @@
 //! The stored lists and counts of finished runs. These auxiliary rows are kept independently of their tasks.
 //!
 //! A group has one list for each namespace and verdict, so that frequent successes never push out a failure.
-//! `runs/apply.rs` writes the rows. These types are stored, so their encoding is frozen. See doc/decisions/055-runs.md.
+//! `runs/apply.rs` writes the rows. These types are stored, so their encoding is frozen. See doc/design/alerts.md#the-list-of-runs.
 
 pub(crate) mod apply;
 mod details;

@@ -1,7 +1,7 @@
 //! Recognises secret headers and URL parameters by name, and masks them in URLs.
 //!
 //! URLs are edited as text, so all other bytes stay as the client wrote them. URLs with a user name or password are
-//! rejected earlier. See doc/decisions/045-secrets-in-tasks.md.
+//! rejected earlier. See doc/design/isolation.md#secrets-in-tasks.
 
 use std::borrow::Cow;
 use std::ops::Range;

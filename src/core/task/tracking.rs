@@ -1,4 +1,4 @@
-//! The state that ensures that each run is done once, or that someone is notified (doc/decisions/060-run-tracking.md).
+//! The state that ensures that each run is done once, or that someone is notified (doc/design/tasks.md#run-tracking).
 //!
 //! An [`Execution`] is one worker's work on a long job, which can continue after xcron has ended the job. Its main
 //! transitions are:

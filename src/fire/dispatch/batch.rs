@@ -1,4 +1,4 @@
-//! Gathers due fires that can share one request (doc/decisions/057-batch-delivery.md). `batch/send.rs` sends the batch.
+//! Gathers due fires that can share one request (doc/design/delivery.md#batch-delivery). `batch/send.rs` sends the batch.
 //!
 //! The first fire holds the request's concurrency permit. The due index has no URLs, so each candidate's task must be
 //! read. A candidate that does not match returns to its queue, tagged with the kind of batch that it can join.

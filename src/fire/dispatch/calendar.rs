@@ -1,4 +1,4 @@
-//! Checks before each attempt that a task has the present version of its calendar (doc/decisions/059-calendars.md).
+//! Checks before each attempt that a task has the present version of its calendar (doc/design/schedules.md#calendars).
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;

@@ -1,4 +1,4 @@
-//! Prefetches tasks that are due soon, so that a burst does not wait for the disk (doc/decisions/056-bursts.md).
+//! Prefetches tasks that are due soon, so that a burst does not wait for the disk (doc/design/delivery.md#bursts).
 //!
 //! One blocking thread serves all groups. If a burst exceeds the memory budget, prefetching continues as sent runs free
 //! up space.

@@ -1,5 +1,5 @@
 //! Shares a namespace's concurrency permits among its flows. The next permit goes to the host that holds the fewest,
-//! and there to the flow that holds the fewest. See doc/decisions/018-targets.md.
+//! and there to the flow that holds the fewest. See doc/design/isolation.md#shares-of-callbacks.
 
 use std::collections::BTreeSet;
 use std::hash::Hash;

@@ -1,7 +1,7 @@
 //! The entries of a window in memory, with one lane for each target. Expired records have a lane too.
 //!
 //! A lane may hold only the first part of its entries. The rest is in the index, from the lane's mark on, and is read when the
-//! part in memory is empty. So a long backlog of one target leaves room for the others (doc/decisions/018-targets.md).
+//! part in memory is empty. So a long backlog of one target leaves room for the others (doc/design/isolation.md#shares-of-callbacks).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Lets a delete fence off a task's requests, and find out whether one may already have been sent
-//! (doc/decisions/053-delete-verdict.md).
+//! (doc/design/tasks.md#the-delete-verdict).
 //!
 //! An attempt's pre-send check and a delete's fence both take the window's lock. Either the attempt sees the fence and
 //! sends nothing, or the delete sees that the attempt is in flight.

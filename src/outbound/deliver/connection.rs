@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection (doc/decisions/058-callback-client.md). `request.rs` and `response.rs` implement the wire
+//! One HTTP/1.1 connection (doc/design/delivery.md#the-http-client). `request.rs` and `response.rs` implement the wire
 //! format.
 //!
 //! The attempt that holds the connection does its I/O, with no background task. A request is therefore written in the

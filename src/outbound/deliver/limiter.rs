@@ -1,4 +1,4 @@
-//! The adaptive limit on requests in flight to one target (doc/decisions/049-connections.md). Pure; all times are monotonic.
+//! The adaptive limit on requests in flight to one target (doc/design/delivery.md#connections-to-receivers). Pure; all times are monotonic.
 //!
 //! A request is admitted, then connected, then finished. Admission needs room under two bounds:
 //!

@@ -1,6 +1,6 @@
 //! Keeps a node that joined with an empty disk from passing `/readyz?scope=node` until dead voters have been replaced.
 //! This makes a rolling replacement of machines safe, because it stops the next machine as soon as this one is ready.
-//! See doc/decisions/062-node-names.md.
+//! See doc/design/membership.md#names-and-readiness.
 
 use std::time::Duration;
 

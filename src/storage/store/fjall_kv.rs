@@ -1,7 +1,7 @@
 //! The store of the state on fjall. With its parts in `fjall_kv/`, the only module that uses fjall.
 //!
 //! fjall keeps and merges the sorted files: one keyspace for each table. Its journal and its memtables are not used, because the Raft
-//! log has every commit already. A commit goes to a memtable of our own. See doc/decisions/037-store.md.
+//! log has every commit already. A commit goes to a memtable of our own. See doc/design/storage.md#the-store.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;

@@ -2,7 +2,7 @@
 //! disk.
 //!
 //! Every commit evicts the tasks that it writes before the commit is announced. So a read always returns what the
-//! tables have, and no operation needs to know about the cache (doc/decisions/056-bursts.md).
+//! tables have, and no operation needs to know about the cache (doc/design/delivery.md#bursts).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

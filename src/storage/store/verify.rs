@@ -5,7 +5,7 @@
 //! applied. The states also determine which rows the other tables must have. Expected and actual rows are compared as
 //! sums of hashes, so the check needs one pass and constant memory, and adds no cost to writes.
 //!
-//! `snapshot.rs` supplies the rows. See doc/decisions/043-verification.md.
+//! `snapshot.rs` supplies the rows. See doc/design/storage.md#replica-verification.
 
 use std::collections::{BTreeMap, BTreeSet};
 

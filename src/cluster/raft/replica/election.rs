@@ -1,5 +1,5 @@
 //! When a replica stands for election, and when it may vote. All times are those of the monotonic clock, which goes on while
-//! the process or the machine is suspended. See doc/decisions/008-failover.md.
+//! the process or the machine is suspended. See doc/design/replication.md#leases-and-failover.
 
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ use xcron_storage::wal::Done;
 use xcron_types::id::{GroupId, NodeId};
 
 /// Maximum number of uncommitted entries of one group. It is more than one so that an operation does not wait for the fsync of
-/// the previous entry. See doc/decisions/003-groups.md.
+/// the previous entry. See doc/design/replication.md#groups.
 const ENTRIES_IN_FLIGHT_MAX: u64 = 4;
 /// When this many messages wait for the disk, further requests are dropped. That bounds the memory behind a disk that hangs.
 const HELD_MAX: usize = 4 * APPENDS_IN_FLIGHT_MAX;

@@ -1,4 +1,4 @@
-//! Determines whether a task's callback was sent before its delete (doc/decisions/053-delete-verdict.md).
+//! Determines whether a task's callback was sent before its delete (doc/design/tasks.md#the-delete-verdict).
 //!
 //! Clients rely on the verdict `no`. The verdict is therefore `maybe` whenever the stored state and the leader's memory
 //! cannot rule out a send.

@@ -1,4 +1,4 @@
-//! Decides what a new schedule does to the runs of the old one, and says so in notes (doc/decisions/029-updates.md).
+//! Decides what a new schedule does to the runs of the old one, and says so in notes (doc/design/tasks.md#edits).
 
 use std::iter::successors;
 

@@ -1,5 +1,5 @@
 //! Decides a `PUT` or a `PATCH` of a task that exists: whether anything changes, and which due time comes next
-//! (doc/decisions/029-updates.md). Called by `with_task.rs`.
+//! (doc/design/tasks.md#edits). Called by `with_task.rs`.
 
 use crate::apply::View;
 use crate::form::read;
