@@ -17,10 +17,10 @@ use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
 const ROWS: usize = 10;
-/// The filters within which one-shot tasks are searched by name, which for a transactional timer is its key.
+/// The list filters under which the search page looks for a transactional timer's key, which is the task's name.
 ///
-/// The first three are indexed, so a stuck timer is found even among millions. The last scans the SDKs' other timers
-/// only as far as the time limit of one list allows.
+/// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last filter
+/// covers healthy timers too, and scans only until the list request reaches its time limit.
 const KEY_SCOPES: [(&str, &str); 4] = [
     ("health", "retrying"),
     ("failed", "true"),

@@ -198,8 +198,9 @@ pub(super) fn definition(line: &ReadLine<'_>) -> String {
     merge(task, &json!({"callback": {"body_text": text}}).to_string())
 }
 
-/// The position to set explicitly for a task with a calendar or a restarted countdown. With a calendar, the next due
-/// time depends on when the calendar was changed, which an export does not record.
+/// Returns the next due time that the import must set explicitly, or `None` if the new cluster can compute it. The
+/// cluster cannot if a client has restarted the task's `after` countdown, or if the task has a calendar: its due time
+/// then depends on when the calendar was changed, which an export does not record.
 fn position(outline: &Outline, state: &ReadState<'_>, now_ms: u64) -> Option<TaskPosition> {
     let next_ms = instant(state.next_due_at.as_ref()).filter(|next_ms| *next_ms > now_ms)?;
     let since = instant(state.restarts_since.as_ref()).map(Timestamp::from_millis);

@@ -262,8 +262,8 @@ fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
         .map(|(task, state)| TaskView { task, state }))
 }
 
-/// Decides what to do with the task's waiting periods. If `review` finds that the ledger needs an update, that
-/// operation takes precedence.
+/// Decides from the parents' answers which waiting periods may start. If the ledger must be updated first, for example
+/// to put periods in doubt after a restore, the result has that operation instead.
 fn judged(
     group: &Group,
     TaskView { task, state }: &TaskView,

@@ -34,8 +34,9 @@ pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     Ok(Mutex::new(waits.then(|| CHECKING.to_owned())))
 }
 
-/// Updates `awaited` until all dead voters are replaced, and then clears it permanently, so that a later node failure
-/// does not make every node unready. Returns only if the on-disk marker cannot be removed.
+/// Keeps a newly joined node unready until all dead voters are replaced, and writes the current reason to `awaited`.
+/// The wait happens only once, so that a later node failure does not make every node unready. Returns only if the
+/// file that records the wait across restarts cannot be removed.
 pub(super) async fn follow(node: &Node, awaited: &Awaited) -> IdentityError {
     if awaited.lock().is_none() {
         return std::future::pending().await;
