@@ -1,24 +1,10 @@
 //! Public functions of earlier releases that the product no longer calls.
 
-use bytes::Bytes;
-
-use crate::raft::recover::replay_entries_with;
 use crate::raft::{ChangeError, Group, Groups, Standing, compact_followed_logs};
-use xcron_storage::store::{GroupMeta, GroupStore, StoreError};
 
 /// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
 pub async fn compact_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {
     compact_followed_logs(groups, is_short, || None).await;
-}
-
-/// Applies the entries of a backup, the first of which has the index `first`. Blocks.
-pub fn replay_entries(
-    store: &GroupStore,
-    meta: &mut GroupMeta,
-    first: u64,
-    entries: &[Bytes],
-) -> Result<(), StoreError> {
-    replay_entries_with(store, meta, first, entries, None)
 }
 
 impl Group {

@@ -6,13 +6,14 @@
 //! `export/alerting.rs` those of channels, alert rules and calendars, and `export/plan.rs` decides what an import makes of a task's line.
 
 mod alerting;
+mod compat;
 mod groups;
 mod limits;
 mod plan;
 mod revivable;
 
-pub use crate::compat::limit_lines;
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
+pub use compat::limit_lines;
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};

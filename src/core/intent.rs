@@ -2,12 +2,13 @@
 //! turns it into an operation or a [`Rejection`] ([`decide_with`]).
 
 mod budget;
+mod compat;
 mod decide;
 mod rehearse;
 mod reject;
 
-pub use crate::compat::{decide, rehearse, rehearse_with};
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
+pub use compat::{decide, rehearse, rehearse_with};
 pub use decide::{Decision, Moment, Sends, Undecided, decide_unread, decide_with, is_past, passed};
 pub use rehearse::rehearse_over;
 pub use reject::Rejection;

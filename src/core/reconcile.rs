@@ -17,6 +17,7 @@
 //! - safety is never lowered (`walk/law.rs`). The number of voters falls only for nodes that drain, or when fewer replicas were
 //!   asked for. A dead voter stays a voter until another node has caught up in its place.
 
+mod compat;
 pub mod safety;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,7 @@ mod zone_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use crate::compat::next_step;
+pub use compat::next_step;
 use safety::Change;
 use xcron_types::id::NodeId;
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use crate::compat::replay_entries;
 use crate::raft::error::StartError;
 use crate::raft::hook::AppliedHook;
 use crate::raft::log::Log;
@@ -23,6 +22,10 @@ use xcron_core::task::TaskView;
 use xcron_storage::store::{GroupMeta, GroupStore, Kv, StoreError};
 use xcron_storage::wal::Wal;
 use xcron_types::id::{GroupCount, GroupId, NodeId};
+
+mod compat;
+
+pub use compat::replay_entries;
 
 /// A group that was found on the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -114,7 +114,7 @@ pub fn rehearse_over(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::rehearse;
+    use crate::intent::compat::rehearse;
     use crate::intent::{Condition, Intent};
     use crate::task::testing::{once, task, view};
     use xcron_types::id::TaskId;

@@ -9,9 +9,9 @@ mod updates;
 
 use super::*;
 use crate::apply::{Batch, GroupState};
-use crate::compat::decide;
 use crate::form::invalid::Fault;
 use crate::intent::When;
+use crate::intent::compat::decide;
 use crate::op::Reply;
 use crate::reason::Reason;
 use crate::task::testing::{cron, once, task, view};

@@ -1,0 +1,16 @@
+//! Public functions of earlier releases that the product no longer calls.
+
+use bytes::Bytes;
+
+use crate::raft::recover::replay_entries_with;
+use xcron_storage::store::{GroupMeta, GroupStore, StoreError};
+
+/// Applies the entries of a backup, the first of which has the index `first`. Blocks.
+pub fn replay_entries(
+    store: &GroupStore,
+    meta: &mut GroupMeta,
+    first: u64,
+    entries: &[Bytes],
+) -> Result<(), StoreError> {
+    replay_entries_with(store, meta, first, entries, None)
+}
