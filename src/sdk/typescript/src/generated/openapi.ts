@@ -411,7 +411,7 @@ export interface paths {
         put?: never;
         /**
          * Send a test message
-         * @description This node sends one message, without a retry. The status is 200 even if the service refuses it: check `sent`.
+         * @description This node sends one message, without a retry. The status is 200 even if the service refuses it: check `sent`. A namespace may make 4 tests at a time and per second, including its test calls.
          */
         post: operations["testChannel"];
         delete?: never;
@@ -671,6 +671,26 @@ export interface paths {
          * @description Overdue tasks then follow their `misfire` policy. Has no effect unless runs are on hold.
          */
         post: operations["resumeFiring"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/settings": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the settings of all nodes
+         * @description Returns the settings that do not depend on the machine, and fingerprints of the keys. `xcron join` copies them.
+         */
+        get: operations["clusterSettings"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -1591,6 +1611,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tasks/{id}/undelete": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Undo the delete of a task
+         * @description For `xcron import --revive`. The body is the exported definition, and the task continues from its state at the delete. Runs that may have been sent are in doubt, and are not sent again. An existing task is never changed, so the request is safe to repeat. Repeat it after `outdated`, which means that another write came in between.
+         */
+        post: operations["undeleteTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tasks:batch": {
         parameters: {
             query?: never;
@@ -1853,7 +1893,7 @@ export interface components {
     schemas: {
         /** @description A namespace with recent callbacks or flow limits. */
         ActiveNamespace: {
-            /** @description Whether the latest attempt of any of its flows failed. */
+            /** @description Whether the latest attempt failed in any of the namespace's flows. */
             failing: boolean;
             /** @description The namespace's name. */
             name: string;
@@ -1862,7 +1902,7 @@ export interface components {
         Activity: {
             /**
              * Format: date-time
-             * @description When it was collected.
+             * @description When these figures were collected.
              */
             at: string;
             /** @description Recent elections and replica moves, newest first. A node records them only while its activity is being polled. */
@@ -1887,7 +1927,7 @@ export interface components {
             reasons: {
                 [key: string]: number;
             };
-            /** @description Each of the last 120 whole seconds, oldest first. */
+            /** @description Totals for each of the last 120 whole seconds, oldest first. */
             seconds: components["schemas"]["Period"][];
             /** @description The number of runs that are due and waiting to start. Counts only those in memory. */
             waiting: number;
@@ -1895,18 +1935,18 @@ export interface components {
         /** @description How far the test clock moves. Set exactly one of `by` and `to`. */
         AdvanceRequest: {
             /**
-             * @description Move it by this long.
+             * @description Advance the clock by this duration.
              * @example 90s
              * @example 1h30m
              */
             by?: string | null;
             /**
              * Format: date-time
-             * @description Move it to this time. What is due exactly then runs too.
+             * @description Advance the clock to this time. Runs that are due exactly then are included.
              */
             to?: string | null;
             /**
-             * @description How long each long job may hold the clock until it reports its result, in real time. Default: `10s`.
+             * @description How long, in real time, the clock waits for each long job to report its result. Default: `10s`.
              * @example 90s
              * @example 1h30m
              */
@@ -1918,24 +1958,24 @@ export interface components {
             channels: string[];
             /**
              * Format: date-time
-             * @description When it was created.
+             * @description When the rule was created.
              */
             created_at: string;
             /**
-             * @description The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
+             * @description The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into one digest. Default: `1m`.
              * @example 90s
              * @example 1h30m
              */
             digest?: string | null;
-            /** @description The tasks that it watches. Default: all tasks of the namespace. */
+            /** @description The tasks that the rule watches. Default: all tasks of the namespace. */
             match?: components["schemas"]["AlertMatch"];
-            /** @description Unique in its namespace. */
+            /** @description The rule's name, unique in its namespace. */
             name: string;
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
-            /** @description Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none. */
+            /** @description The groups that have not confirmed the rule change yet. They keep using the old rules until they have a leader. Omitted if there are none. */
             unconfirmed_groups?: number[];
-            /** @description The events that it reports. Default: `{"failed":{},"lost":true}`. */
+            /** @description The events that the rule reports. Default: `{"failed":{},"lost":true}`. */
             when?: components["schemas"]["AlertWhen"] | null;
         };
         /** @description Which events of which tasks are sent to which channels. */
@@ -1943,14 +1983,14 @@ export interface components {
             /** @description The names of 1 to 8 channels of the namespace. */
             channels: string[];
             /**
-             * @description The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
+             * @description The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into one digest. Default: `1m`.
              * @example 90s
              * @example 1h30m
              */
             digest?: string | null;
-            /** @description The tasks that it watches. Default: all tasks of the namespace. */
+            /** @description The tasks that the rule watches. Default: all tasks of the namespace. */
             match?: components["schemas"]["AlertMatch"];
-            /** @description The events that it reports. Default: `{"failed":{},"lost":true}`. */
+            /** @description The events that the rule reports. Default: `{"failed":{},"lost":true}`. */
             when?: components["schemas"]["AlertWhen"] | null;
         };
         /** @description The alert rules of a namespace. */
@@ -1969,10 +2009,10 @@ export interface components {
         };
         /** @description The latest messages of an alert rule. */
         AlertMessageList: {
-            /** @description Those that a channel has not accepted yet, and the latest 20 that were sent. Newest first. */
+            /** @description The messages that a channel has not accepted yet, and the latest 20 that were sent. Newest first. */
             messages: components["schemas"]["ListedMessage"][];
         };
-        /** @description One message of an alert rule: a few events in full, and counts of all. */
+        /** @description One message of an alert rule. Counts all of its events, and describes a few in full. */
         AlertNotification: {
             /** @description The name of the rule. Null in a test message, which has no events. */
             alert: string | null;
@@ -1985,44 +2025,44 @@ export interface components {
             created_at: string;
             /** @description Up to 10 of the events. */
             events: components["schemas"]["NotifiedEvent"][];
-            /** @description The same as the `webhook-id` header. */
+            /** @description The message's id, which is also sent as the `webhook-id` header. */
             id: string;
             /** @description The namespace of the rule and its tasks. */
             namespace: string;
-            /** @description The message as plain text, with mentions and markup disarmed. */
+            /** @description The message as plain text, altered so that chat services do not act on mentions or markup in it. */
             text: string;
             /** @description The exact number of events of each kind. */
             totals: {
                 [key: string]: number;
             };
         };
-        /** @description The events that an alert rule reports: at least one. It also reports the recovery of each task that it has alerted for. */
+        /** @description The events that an alert rule reports. Set at least one. The rule also reports when a task that it alerted on recovers. */
         AlertWhen: {
-            /** @description A run has failed. */
+            /** @description Alert when a run fails. */
             failed?: components["schemas"]["WhenFailed"] | null;
             /**
-             * @description A run starts more than this after its due time, from `1s` to `365d`.
+             * @description Alert when a run starts more than this long after its due time, from `1s` to `365d`.
              * @example 90s
              * @example 1h30m
              */
             late?: string | null;
-            /** @description A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled it. */
+            /** @description Alert when an edit cancels a run, or when a run is skipped although neither a client nor the task's own policy asked for that. */
             lost?: boolean;
             /**
-             * @description A recurring task has had no delivered run for this long, from `1s` to `365d`.
+             * @description Alert when a recurring task has had no successful run for this long, from `1s` to `365d`.
              * @example 90s
              * @example 1h30m
              */
             no_success_for?: string | null;
-            /** @description A run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`. */
+            /** @description Alert when a run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`. */
             overdue?: boolean | null;
             /**
-             * @description A job or a request has been running for this long, from `1s` to `365d`.
+             * @description Alert when a job or a request has been running for this long, from `1s` to `365d`.
              * @example 90s
              * @example 1h30m
              */
             running_longer_than?: string | null;
-            /** @description A run was skipped. */
+            /** @description Alert when a run is skipped. */
             skipped?: boolean;
         };
         /** @description One attempt to deliver a callback. */
@@ -2033,38 +2073,38 @@ export interface components {
             cause?: string | null;
             /** @description Why there was no response, if `callback.capture` kept it. */
             error?: components["schemas"]["AttemptError"] | null;
-            /** @description The value of its `xcron-generation` header. */
+            /** @description The value of the attempt's `xcron-generation` header. */
             generation: number;
             /** @description A final report that arrived after the run had its outcome. It did not change the verdict. */
             late_report?: components["schemas"]["AttemptReport"] | null;
-            /** @description The position of its result in the log of the task's group. */
+            /** @description The index of the attempt's result in the Raft log of the task's group. */
             log_index: number;
-            /** @description The id of the node that made it. */
+            /** @description The id of the node that made the attempt. */
             node: string;
-            /** @description How it ended, such as `http_200` or `timeout`. `unknown`: only the reports of its long job are known. Then `started_at` is the time of a report, and the node and the numbers are zero. */
+            /** @description How the attempt ended, such as `http_200` or `timeout`. `unknown` means that the attempt is known only from its long job's reports: `started_at` is then the time of a report, and the node and the numbers are zero. */
             reason: string;
             /** @description The report that ended the long job, or else its latest heartbeat. */
             report?: components["schemas"]["AttemptReport"] | null;
-            /** @description The target's response, if `callback.capture` kept it. A task keeps those of its newest 20 attempts. */
+            /** @description The target's response, if `callback.capture` kept it. A task keeps the responses of its newest 20 attempts. */
             response?: components["schemas"]["AttemptResponse"] | null;
             /** @description Whether any part of the request may have left the node. */
             sent: boolean;
             /**
              * Format: date-time
-             * @description When it started.
+             * @description When the attempt started.
              */
             started_at: string;
-            /** @description How long it took, in milliseconds. */
+            /** @description How long the attempt took, in milliseconds. */
             took_ms: number;
         };
         /** @description Why an attempt got no response. */
         AttemptError: {
-            /** @description The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name had none. */
+            /** @description The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name did not resolve. */
             address?: string | null;
-            /** @description The cause, in words. It requires the scope `write`. */
+            /** @description The error message. Shown only with the scope `write`. */
             message?: string | null;
         };
-        /** @description What a long job has reported. The message and the output require the scope `write`. */
+        /** @description A heartbeat or final report of a long job. The message and the output require the scope `write`. */
         AttemptReport: {
             /**
              * Format: date-time
@@ -2087,7 +2127,7 @@ export interface components {
         AttemptResponse: {
             /** @description The first 1 KiB of the body, if it is UTF-8. */
             body?: string | null;
-            /** @description The first 1 KiB of any other body, in base64. */
+            /** @description The first 1 KiB of the body in base64, if the body is not UTF-8. */
             body_base64?: string | null;
             /** @description The `content-type` header, if there was one. */
             content_type?: string | null;
@@ -2102,7 +2142,7 @@ export interface components {
             action: string;
             /**
              * Format: date-time
-             * @description When it was recorded.
+             * @description When the entry was recorded.
              */
             at: string;
             /** @description The filter of a bulk request, as the query string of a list. Empty means all tasks. */
@@ -2121,7 +2161,7 @@ export interface components {
             request: string;
             /** @description `done`, `dry_run`, `nothing_done`, or a problem code such as `unknown`. `begun` means that more entries follow. An operation ends as `done`, `cancelled` or `failed`. */
             result: string;
-            /** @description The share of the log that the entry counts against. When the log is full, the largest share loses its oldest entries. */
+            /** @description The partition of the audit log that the entry counts against. When the log is full, the largest partition loses its oldest entries. */
             share: string;
             /** @description The HTTP status of the response, or of the batch item. 499 means that the request ended without a response. */
             status: number;
@@ -2131,19 +2171,19 @@ export interface components {
             tasks_done?: number | null;
             /** @description At the end of an operation, the number of tasks that it could not change. */
             tasks_refused?: number | null;
-            /** @description What was created or set, if the path does not say. */
+            /** @description A description of what the request created or set, if the path does not show that. */
             what?: string | null;
             /** @description The token's name: `anybody` without a token, and null for an invalid one. */
             who: string | null;
         };
         /** @description The most recent entries of a node's audit log. */
         AuditLog: {
-            /** @description Newest first. */
+            /** @description The entries, newest first. */
             entries: components["schemas"]["AuditEntry"][];
             /** @description The number of entries since the node started that are no longer listed. */
             omitted: number;
         };
-        /** @description Repeats the scheduled runs of a time range in the past, or runs the open periods that begin in it. */
+        /** @description Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods that begin in the range. */
         BackfillRequest: {
             /** @description The start of the range, inclusive. A date stands for its beginning in the task's time zone. */
             from: string;
@@ -2168,28 +2208,30 @@ export interface components {
             /** @description The task's revision. */
             revision: number;
         };
-        /** @description A finished backup was recorded. */
+        /** @description The response to recording a finished backup. */
         BackupCompleted: {
             /**
              * Format: date-time
-             * @description The recorded time.
+             * @description The time recorded as the end of the backup.
              */
             completed_at: string;
         };
         /** @description The request of `POST /v1/backup/log`. */
         BackupLogRequest: {
-            /** @description The id of the cluster that the other fields are about. Any other cluster ignores them. */
+            /** @description The id of the cluster being backed up. A cluster with a different id ignores the other fields. */
             cluster?: string;
-            /** @description The last entry that the follower has of each group, and then of the directory. If empty, it gets only the current positions. */
+            /** @description The index of the last log entry that the backup process has, for each group and then for the directory. If empty, the response has only the current positions. */
             positions?: number[];
-            /** @description A restore can reach `saved_at`. */
+            /** @description The backup process's current problem, for the health report. An empty string clears the problem. */
+            problem?: string | null;
+            /** @description Whether the backup can be restored up to `saved_at`. */
             restorable?: boolean;
             /**
              * Format: date-time
-             * @description The follower has saved everything up to this time. Replicas keep their logs from then on.
+             * @description The time up to which the backup process has saved everything. Replicas keep their log entries from then on.
              */
             saved_at?: string | null;
-            /** @description Nobody follows this cluster any more. */
+            /** @description Tells the cluster that its continuous backup has ended. */
             stop?: boolean;
         };
         /** @description An item of a batch: a task to create, or one to delete. */
@@ -2208,13 +2250,13 @@ export interface components {
         BatchResult: {
             /** @description `true` after a successful delete. */
             deleted?: boolean | null;
-            /** @description After a successful delete: whether it came before the callback. */
+            /** @description After a successful delete: whether the callback was sent before the delete. */
             fired?: components["schemas"]["Fired"] | null;
             /** @description The task's id. Absent if the item was invalid. */
             id?: string | null;
             /** @description The item's position, starting at 0. */
             index: number;
-            /** @description When the burst that the task has joined will end, if that takes a second or more. Only some items of a burst have it. */
+            /** @description If the task is due in a burst that takes a second or more to send, a note says when the burst will end. Only some items of a burst have the note. */
             notes?: string[];
             /** @description Why the item failed. */
             problem?: components["schemas"]["Problem"] | null;
@@ -2252,7 +2294,7 @@ export interface components {
             max?: number | null;
         };
         /**
-         * @description What a bulk operation does with each task.
+         * @description The action that a bulk operation applies to each task.
          * @enum {string}
          */
         BulkAction: "pause" | "resume" | "delete" | "run";
@@ -2271,7 +2313,7 @@ export interface components {
         };
         /** @description Applies an action to every task that matches a filter. Send it with `dry_run` first, then with that response's `confirm`. */
         BulkRequest: {
-            /** @description What to do with each task. */
+            /** @description The action to apply to each task. */
             action: components["schemas"]["BulkAction"];
             /** @description The `confirm` of a dry run with the same filter and action. Required unless `dry_run` is `true`. */
             confirm?: string | null;
@@ -2291,7 +2333,7 @@ export interface components {
         Burst: {
             /**
              * Format: date-time
-             * @description The second in which its first runs are due.
+             * @description The second in which the burst's first runs are due.
              */
             at: string;
             /**
@@ -2299,21 +2341,21 @@ export interface components {
              * @description When the last run is expected to start, if none fails. Absent if the flow is paused, or has no rate and its target's speed has not been measured.
              */
             ends_at?: string | null;
-            /** @description Whether that number is an estimate. */
+            /** @description Whether `fires` is an estimate. */
             estimated: boolean;
             /** @description The number of runs. */
             fires: number;
-            /** @description What decides how long it takes. Absent if that is unknown. */
+            /** @description The bottleneck that determines how long the burst takes. Absent if unknown. */
             limited_by?: components["schemas"]["BurstLimit"] | null;
-            /** @description The namespace of its tasks. */
+            /** @description The namespace of the burst's tasks. */
             namespace: string;
-            /** @description Their scheme, host and port, or their `flow`. */
+            /** @description The callback's scheme, host and port, or the `flow` of tasks that have one. */
             target: string;
-            /** @description All of this in a sentence. */
+            /** @description A one-sentence summary of the burst. */
             text: string;
         };
         /**
-         * @description What decides how long a burst takes. `rate`, `concurrency` and `pause` are those of its flow, `quota` is that of its namespace, and `target` is the measured speed of the receiver.
+         * @description The bottleneck of a burst. `rate`, `concurrency` and `pause` are settings of the flow, `quota` is the namespace's quota, and `target` is the measured speed of the receiver.
          * @enum {string}
          */
         BurstLimit: "rate" | "concurrency" | "pause" | "quota" | "target";
@@ -2339,7 +2381,7 @@ export interface components {
             notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
-            /** @description After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a leader. */
+            /** @description After a write: the groups that have not confirmed the change yet. Their tasks follow the old calendar until the group has a leader. */
             unconfirmed_groups?: number[];
             /**
              * Format: date-time
@@ -2348,10 +2390,10 @@ export interface components {
             updated_at?: string | null;
             /**
              * Format: date
-             * @description The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before.
+             * @description The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days. xcron warns 30 days in advance.
              */
             valid_until?: string | null;
-            /** @description Present from 30 days before `valid_until`, or, without that field, before a year for which the holidays have run out. */
+            /** @description A warning that the calendar is running out of dates. Appears 30 days before `valid_until`, or, without that field, before the first year that has no holidays left. */
             warning?: string | null;
             /** @description The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`. */
             weekend?: string[] | null;
@@ -2364,7 +2406,7 @@ export interface components {
             holidays?: string[];
             /**
              * Format: date
-             * @description The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before.
+             * @description The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days. xcron warns 30 days in advance.
              */
             valid_until?: string | null;
             /** @description The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`. */
@@ -2372,13 +2414,13 @@ export interface components {
             /** @description Dates that are business days, although they are on the weekend. */
             workdays?: string[];
         };
-        /** @description What a change of a calendar does to the runs of its tasks. */
+        /** @description How a calendar change would affect the runs of the tasks that use the calendar. */
         CalendarEffect: {
             /** @description One entry for each task and date, the earliest first. */
             changes: components["schemas"]["RunChange"][];
             /** @description How many of the calendar's pending tasks were examined. */
             tasks: number;
-            /** @description There are more tasks or changes than a dry run covers. */
+            /** @description Whether the result is incomplete, because there are more tasks or changes than a dry run covers. */
             truncated: boolean;
         };
         /** @description The calendars of a namespace. */
@@ -2395,7 +2437,7 @@ export interface components {
             business_day?: number | null;
             /** @description A calendar of the task's namespace. */
             name: string | null;
-            /** @description What happens to a run on a holiday or weekend: `skip` (default), or it moves to the `next` or `previous` business day. */
+            /** @description How to handle a run on a holiday or weekend: `skip` (default), or move it to the `next` or `previous` business day. */
             on_holiday?: components["schemas"]["OnHoliday"] | null;
         };
         /** @description The HTTP request that each run sends. */
@@ -2497,8 +2539,8 @@ export interface components {
         /**
          * @description Whether a failed request may have had an effect.
          *
-         *     - `not_done`: It had no effect.
-         *     - `unknown`: It may have had an effect.
+         *     - `not_done`: The request had no effect.
+         *     - `unknown`: The request may have had an effect.
          * @enum {string}
          */
         Certainty: "not_done" | "unknown";
@@ -2506,18 +2548,18 @@ export interface components {
         Channel: {
             /** @description In a dry run: whether the write would change anything, including a secret. */
             changed?: boolean | null;
-            /** @description Null unless the latest attempt to send an alert to it failed. */
+            /** @description The channel's current failure. Null unless the latest attempt to send an alert failed. */
             failing: components["schemas"]["ChannelFailure"] | null;
             /** @description Required for `email`: the sender's address. */
             from?: string | null;
-            /** @description The service. */
+            /** @description The service that receives the alerts. */
             kind: components["schemas"]["ChannelKind"];
             /**
              * Format: date-time
-             * @description When it last received an alert of one of these rules.
+             * @description When the channel last accepted an alert from one of the rules in `used_by`.
              */
             last_sent_at: string | null;
-            /** @description Unique in its namespace. */
+            /** @description The channel's name, unique in its namespace. */
             name: string;
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
@@ -2535,18 +2577,18 @@ export interface components {
             to?: string[];
             /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. */
             url: string;
-            /** @description The alert rules that send to it. */
+            /** @description The names of the alert rules that send to this channel. */
             used_by: string[];
             /** @description For `email`: the user to log in as. Default: no login. */
             username?: string | null;
-            /** @description The number of events that it has not received yet. Null if that cannot be read right now; `failing` is then unknown too. */
+            /** @description The number of events waiting to be sent to this channel. Null if that cannot be read right now; `failing` is then unknown too. */
             waiting: number | null;
         };
         /** @description Where alerts are sent. Responses show `url`, `secret` and `password` as `***`; send `***` back to keep a stored value. */
         ChannelDefinition: {
             /** @description Required for `email`: the sender's address. */
             from?: string | null;
-            /** @description The service. */
+            /** @description The service that receives the alerts. */
             kind: components["schemas"]["ChannelKind"];
             /** @description For `email`: the password of `username`. */
             password?: string | null;
@@ -2563,9 +2605,9 @@ export interface components {
             /** @description For `email`: the user to log in as. Default: no login. */
             username?: string | null;
         };
-        /** @description Why a channel takes no messages. */
+        /** @description Why sending alerts to a channel is failing, and since when. */
         ChannelFailure: {
-            /** @description The cause of the latest one. */
+            /** @description The error of the latest failed attempt. */
             error: string;
             /**
              * Format: date-time
@@ -2585,7 +2627,7 @@ export interface components {
         };
         /** @description The result of sending a test message. */
         ChannelTest: {
-            /** @description Otherwise the cause, with the service's reply if there was one. */
+            /** @description Why the message was not accepted, with the service's reply if there was one. Null on success. */
             error: string | null;
             /** @description The start of the service's reply, if it accepted the message. */
             reply: string | null;
@@ -2604,7 +2646,7 @@ export interface components {
             /** @description The run's number, as in its `xcron-run` header. */
             run: number;
         };
-        /** @description A node trusts its wall clock again. */
+        /** @description The response to accepting a clock jump. The node trusts its wall clock again. */
         ClockAccepted: {
             /**
              * Format: int64
@@ -2614,11 +2656,11 @@ export interface components {
         };
         /** @description A node's wall clock. */
         ClockReading: {
-            /** @description It is the test clock, which moves only when it is advanced. */
+            /** @description Whether the node uses the test clock, which moves only when a client advances it. */
             frozen: boolean;
             /**
              * Format: date-time
-             * @description Its time.
+             * @description The node's current time.
              */
             now: string;
         };
@@ -2629,7 +2671,7 @@ export interface components {
              * @description When the change was noticed.
              */
             at: string;
-            /** @description The node is `alive`, is `lost`, or has `left`. It now `leads` the groups, or led them and they have `no_leader`. It was `added` to them, or `removed`. */
+            /** @description The kind of change. `alive`, `lost` and `left` describe the node itself. `leads`: the node now leads `groups`. `no_leader`: it led them, and they now have no leader. `added`, `removed`: it gained or lost their replicas. */
             change: string;
             /** @description The affected groups. */
             groups: number[];
@@ -2640,10 +2682,17 @@ export interface components {
         ClusterFounded: {
             /** @description The cluster's id, in hexadecimal. */
             cluster: string;
-            /** @description The id of its first node. */
+            /** @description The id of the cluster's first node. */
             node: string;
             /** @description The `join` addresses that did not respond. Another cluster may exist there. */
             silent: string[];
+        };
+        /** @description The settings with which the nodes run. */
+        ClusterSettings: {
+            /** @description The settings by node id. A node is missing if it has not responded, or if its release is older than 0.4.0. */
+            nodes: {
+                [key: string]: components["schemas"]["NodeSettings"];
+            };
         };
         /** @description The status of a cluster, as one node sees it. */
         ClusterStatus: {
@@ -2659,9 +2708,9 @@ export interface components {
             names?: {
                 [key: string]: string;
             };
-            /** @description The nodes that gossip knows. */
+            /** @description The nodes discovered through gossip. */
             nodes: components["schemas"]["NodeStatus"][];
-            /** @description What is wrong, most severe first. Empty if the cluster is healthy. */
+            /** @description The cluster's problems, most severe first. Empty if the cluster is healthy. */
             problems: string[];
         };
         /** @description The limits of a long job. */
@@ -2763,17 +2812,17 @@ export interface components {
         CreatedToken: {
             /**
              * Format: date-time
-             * @description When it was created.
+             * @description When the token was created.
              */
             created_at: string;
             /**
              * Format: date-time
-             * @description When it expires. Null means never.
+             * @description When the token expires. Null means never.
              */
             expires_at: string | null;
             /** @description The token's name. */
             name: string;
-            /** @description The namespace that it is restricted to. Null means all. */
+            /** @description The namespace that the token is restricted to. Null means all. */
             namespace: string | null;
             /** @description `read`, `write`, `operate` or `admin`. */
             scope: string;
@@ -2800,7 +2849,7 @@ export interface components {
             labels?: {
                 [key: string]: string;
             };
-            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            /** @description How to handle runs that were missed, for example while the cluster was down. */
             misfire?: components["schemas"]["Misfire"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
@@ -2809,7 +2858,7 @@ export interface components {
              * @description If given, it must be the request's namespace.
              */
             namespace?: string | null;
-            /** @description The tasks whose periods come first. Requires `period`. */
+            /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
             /**
              * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
@@ -2817,9 +2866,9 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
-            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
             /** @description Runs the task once for each day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
@@ -2848,13 +2897,13 @@ export interface components {
             labels?: {
                 [key: string]: string | null;
             } | null;
-            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            /** @description How to handle runs that were missed, for example while the cluster was down. */
             misfire?: components["schemas"]["MisfirePatch"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
             /** @description If given, it must match the `namespace` query parameter. */
             namespace?: string | null;
-            /** @description The tasks whose periods come first. Requires `period`. */
+            /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["NeedsPatch"] | null;
             /**
              * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
@@ -2862,9 +2911,9 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
-            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
             /** @description Runs the task once for each day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicyPatch"] | null;
@@ -2885,12 +2934,12 @@ export interface components {
             delete: string;
         };
         /**
-         * @description How often one run may reach its target.
+         * @description The delivery guarantee: whether a callback may be sent more than once.
          * @enum {string}
          */
         Delivery: "at_least_once" | "at_most_once";
         /**
-         * @description Whose rules a cron expression follows.
+         * @description The scheduler whose syntax a cron expression follows.
          * @enum {string}
          */
         Dialect: "linux" | "quartz" | "spring" | "aws";
@@ -2900,7 +2949,7 @@ export interface components {
             more: boolean;
             /** @description The number of tasks. */
             tasks: number;
-            /** @description The time, in seconds from now. */
+            /** @description The length of the time window, in seconds from now. */
             within_secs: number;
         };
         /** @description The optional body of an action that has no fields. */
@@ -2927,14 +2976,14 @@ export interface components {
             cron?: string | null;
             /**
              * Format: date-time
-             * @description The start of an excluded period, inclusive.
+             * @description The start of an excluded time range, inclusive.
              */
             from?: string | null;
             /** @description The IANA time zone of this entry. Default: that of the schedule or of its first cron expression, or `UTC`. */
             timezone?: string | null;
             /**
              * Format: date-time
-             * @description The end of that period, exclusive.
+             * @description The end of the excluded time range, exclusive.
              */
             to?: string | null;
         };
@@ -2951,29 +3000,31 @@ export interface components {
             id: string | null;
             /** @description The next runs. */
             next: components["schemas"]["ScheduledRun"][];
-            /** @description Clock changes that affect the schedule, and what people often mean otherwise. */
+            /** @description Warnings about clock changes that affect the schedule, and about settings that are often misunderstood. */
             notes?: string[];
             /** @description In a dry run of a task with placeholders: the request of its next run. */
             request?: components["schemas"]["RenderedRequest"] | null;
             /** @description The explanation, sentence by sentence. The wording may change. */
             text: string[];
         };
-        /** @description The ledger that an imported task continues. `xcron import` sets it. */
+        /** @description The state of an exported task's periods, from which the imported task continues. Set by `xcron import`. */
         ExportedLedger: {
             /**
              * Format: date-time
-             * @description When the period before that has ended.
+             * @description The end of the period before `next`.
              */
             end?: string | null;
-            /** @description The label of the first period that is owed. */
+            /** @description The label of the first period that the task must process. */
             first: string;
-            /** @description The label of the first that no due time has reached. */
+            /** @description Past dates that need no run, because they were removed from the calendar's holidays only after they had passed. Only `POST /v1/tasks/{id}/import-ledger` reads this field. */
+            former_holidays?: string[];
+            /** @description The label of the first period that the schedule has not reached yet. */
             next: string;
-            /** @description The first and the last due time of each series of runs that the task has made without `period`. */
+            /** @description The time ranges in which the task ran without `period`, each as its first and last due time. */
             ran_without_period?: string[][];
-            /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished in a later round, `-` not opened. */
+            /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished after being run with `again`, `-` not opened. */
             states: string;
-            /** @description If its next run was rescheduled: the new time, and the due time that it replaces. */
+            /** @description If the task's next run was rescheduled: the new time, and the due time that it replaces. */
             touched?: string[] | null;
         };
         /** @description A failed run. */
@@ -2985,7 +3036,7 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
-            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
              * Format: date-time
@@ -2994,35 +3045,35 @@ export interface components {
             due_at: string;
             /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
             dues: number;
-            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            /** @description The `webhook-id` of the run's callbacks, or `null` if there was no attempt. */
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
-            /** @description Its job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            /** @description Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false. */
             in_doubt?: boolean;
             /** @description The task's namespace. */
             namespace: string;
-            /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
+            /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
-            /** @description The label of its period, if its task has `period`. */
+            /** @description The label of the run's period, if the task has `period`. */
             period?: string | null;
-            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
-            /** @description Its redrive has no outcome yet. Absent if false. */
+            /** @description Whether the run is being redriven (sent again), with no new outcome yet. Absent if false. */
             redriving?: boolean;
-            /** @description Why it is no longer open. A task keeps its latest 32 resolutions. */
+            /** @description How the failure was closed. A task keeps its latest 32 resolutions. */
             resolution?: components["schemas"]["FailureResolution"] | null;
             /** @description The revision of the task that ran. */
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
-            /** @description Its job must stop, and has not reported that it has. Absent if false. */
+            /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
             /** @description The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0. */
             target?: string | null;
             /** @description The task's id. */
             task: string;
-            /** @description What started the run. `result` is an `on_result` notification. */
+            /** @description How the run was started. `result` is an `on_result` notification. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
@@ -3041,21 +3092,21 @@ export interface components {
          * @enum {string}
          */
         FailedVerdict: "failed";
-        /** @description What has closed a failure. */
+        /** @description How and when an open failure was closed. */
         FailureResolution: {
             /**
              * Format: date-time
-             * @description When it was closed.
+             * @description When the failure was closed.
              */
             at: string;
-            /** @description What did its work, or `person`. */
+            /** @description The kind of run that did the missing work, or `person` if someone resolved the failure by hand. */
             by: components["schemas"]["ResolvedBy"];
-            /** @description The person's note. */
+            /** @description The note of the person who resolved the failure. */
             note?: string | null;
         };
         /** @description One value that a write would change. */
         FieldChange: {
-            /** @description Its path, such as `schedule.cron`. */
+            /** @description The field's path, such as `schedule.cron`. */
             field: string;
             /** @description The stored value; absent if there is none. A secret is `***`. */
             from?: unknown;
@@ -3064,7 +3115,7 @@ export interface components {
         };
         /** @description An invalid field of a request. */
         FieldError: {
-            /** @description What is wrong with it. */
+            /** @description Why the field is invalid. */
             detail: string;
             /** @description The pointer of the field that was probably meant. */
             hint?: string | null;
@@ -3160,7 +3211,7 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
-            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
              * Format: date-time
@@ -3169,31 +3220,31 @@ export interface components {
             due_at: string;
             /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
             dues: number;
-            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            /** @description The `webhook-id` of the run's callbacks, or `null` if there was no attempt. */
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
-            /** @description Its job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            /** @description Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false. */
             in_doubt?: boolean;
             /** @description The latest attempts, oldest first. */
             log: components["schemas"]["Attempt"][];
-            /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
+            /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
-            /** @description The label of its period, if its task has `period`. */
+            /** @description The label of the run's period, if the task has `period`. */
             period?: string | null;
-            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
-            /** @description Its redrive has no outcome yet. Absent if false. */
+            /** @description Whether the run is being redriven (sent again), with no new outcome yet. Absent if false. */
             redriving?: boolean;
-            /** @description Why it is no longer open. A task keeps its latest 32 resolutions. */
+            /** @description How the failure was closed. A task keeps its latest 32 resolutions. */
             resolution?: components["schemas"]["FailureResolution"] | null;
             /** @description The revision of the task that ran. */
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
-            /** @description Its job must stop, and has not reported that it has. Absent if false. */
+            /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
-            /** @description What started the run. `result` is an `on_result` notification. */
+            /** @description How the run was started. `result` is an `on_result` notification. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
@@ -3207,7 +3258,7 @@ export interface components {
              * @description When the run was due.
              */
             due_at: string;
-            /** @description The `webhook-id` of its callbacks. */
+            /** @description The `webhook-id` of the run's callbacks. */
             fire_id: string;
             /** @description The latest attempts, oldest first. */
             log: components["schemas"]["Attempt"][];
@@ -3218,7 +3269,7 @@ export interface components {
             retry_at?: string | null;
             /** @description `running` or `retrying`. */
             status: components["schemas"]["RunStatus"];
-            /** @description What started the run. */
+            /** @description How the run was started. */
             trigger: components["schemas"]["Trigger"];
         };
         /** @description A page of a task's history. */
@@ -3238,7 +3289,7 @@ export interface components {
             task: string;
         };
         /**
-         * @description Whether the callback of a deleted task was sent: that of its latest run that was due, or of its next run if none was. `no`: no request has left, and none ever will. `yes`: a response was recorded, whatever its status. `maybe`: a request may have left, and may still arrive.
+         * @description Whether a deleted task's callback was sent. Refers to the latest run that was due, or to the next run if none was. `no`: no request was sent, and none ever will be. `yes`: a response was recorded, whatever its status. `maybe`: a request may have been sent, and may still arrive.
          * @enum {string}
          */
         Fired: "no" | "yes" | "maybe";
@@ -3249,24 +3300,24 @@ export interface components {
         };
         /** @description A set of callbacks that share limits. */
         Flow: {
-            /** @description Only in a list with `activity=true`. */
+            /** @description The flow's current load. Present only in a list with `activity=true`. */
             activity?: components["schemas"]["FlowActivity"] | null;
-            /** @description Its limit on concurrent callbacks. */
+            /** @description The flow's limit on concurrent callbacks. */
             concurrency: number | null;
-            /** @description Only in a list with `activity=true`, for a target that has responded recently. */
+            /** @description The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target that has responded recently. */
             learned?: components["schemas"]["LearnedLimits"] | null;
-            /** @description The `flow` of its tasks, or the target of tasks that have none. */
+            /** @description The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that field. */
             name: string;
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
-            /** @description Null unless the flow is paused. */
+            /** @description When and why the flow was paused. Null if it is not paused. */
             paused: components["schemas"]["FlowPause"] | null;
-            /** @description Its rate limit, such as `100/s`. */
+            /** @description The flow's rate limit, such as `100/s`. */
             rate: string | null;
         };
         /** @description The current activity of a flow, across the cluster. */
         FlowActivity: {
-            /** @description `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does not respond, and gets only probes. */
+            /** @description The state of the circuit breaker. `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does not respond, and gets only probes. */
             breaker: string;
             /** @description Whether the latest attempt on any node failed. */
             failing: boolean;
@@ -3296,7 +3347,7 @@ export interface components {
         FlowPause: {
             /**
              * Format: date-time
-             * @description When it was paused.
+             * @description When the flow was paused.
              */
             at: string;
             /** @description The reason. Empty if none was given. */
@@ -3304,7 +3355,7 @@ export interface components {
         };
         /** @description The number of runs in each minute of the next 24 hours. */
         Forecast: {
-            /** @description The largest bursts of these targets, earliest first, and when they will end. */
+            /** @description The largest bursts for the entries of `targets`, earliest first, with their expected ends. */
             bursts?: components["schemas"]["Burst"][];
             /** @description The minutes with the most runs, busiest first. */
             busiest: components["schemas"]["BusyMinute"][];
@@ -3326,16 +3377,16 @@ export interface components {
         };
         /** @description The result of a freeze or an unfreeze. */
         FreezeStatus: {
-            /** @description The groups whose last callbacks have no outcome yet. Repeat the request until there are none. */
+            /** @description The number of groups that still have callbacks without an outcome. Repeat the request until this is 0. */
             draining: number;
-            /** @description Every group refuses writes, and starts no callback. */
+            /** @description Whether every group refuses writes and starts no callbacks. */
             frozen: boolean;
         };
         /** @description The status of one Raft group. */
         GroupStatus: {
             /** @description The number of caught-up replicas on live nodes. Null if no leader has responded; the members are then unknown too. */
             copies: number | null;
-            /** @description Increases with every new leadership. */
+            /** @description A counter that increases each time the group gets a new leader. */
             generation: number;
             /** @description Set instead of `leader` if a live node claims the leadership in gossip but has not responded. */
             gossiped_leader?: string | null;
@@ -3359,23 +3410,23 @@ export interface components {
         Health: "scheduled" | "running" | "retrying" | "failing" | "paused" | "succeeded" | "failed" | "skipped";
         /** @description One entry of the health report. */
         HealthFinding: {
-            /** @description What holds up the oldest of these runs, such as `retrying`, `paused` or `parent`. */
+            /** @description Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. */
             cause?: string | null;
             /** @description The command that fixes the problem, or that shows what to decide. */
             command?: string | null;
-            /** @description The number of runs or periods. */
+            /** @description The number of affected runs or periods. */
             count?: number;
-            /** @description The `webhook-id` of the oldest of these runs. */
+            /** @description The `webhook-id` of the oldest affected run. */
             fire_id?: string | null;
-            /** @description What the finding is about. */
+            /** @description The kind of problem. */
             kind: components["schemas"]["FindingKind"];
             /** @description The finding in English. The wording may change. */
             message: string;
             /** @description The name of the channel, calendar, flow or node, or the key of a transactional timer. */
             name?: string | null;
-            /** @description Omitted for a finding about the whole cluster. */
+            /** @description The affected namespace. Omitted for a finding about the whole cluster. */
             namespace?: string | null;
-            /** @description The labels of the 8 oldest of these periods. */
+            /** @description The labels of the 8 oldest affected periods. */
             periods?: string[];
             /** @description How the last attempt ended, such as `http_503`. For a channel, its latest error. */
             reason?: string | null;
@@ -3385,15 +3436,15 @@ export interface components {
             severity: components["schemas"]["FindingSeverity"];
             /**
              * Format: date-time
-             * @description When the oldest of these runs was due. For a calendar, the last date that it covers, at midnight UTC.
+             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC.
              */
             since?: string | null;
-            /** @description The task's id. The work of tasks that are not listed one by one is counted in a finding without `task`. */
+            /** @description The affected task's id. Tasks that are not listed individually are summed up in a finding without `task`. */
             task?: string | null;
         };
         /** @description Unfinished work and other problems, as far as the token may see them. */
         HealthReport: {
-            /** @description The most severe first. Recurring tasks come before one-shots. */
+            /** @description The findings, most severe first. Recurring tasks come before one-shots. */
             findings: components["schemas"]["HealthFinding"][];
             /** @description The only namespace that the report covers. Omitted if it covers the whole cluster. */
             namespace?: string | null;
@@ -3401,34 +3452,34 @@ export interface components {
             open_failures: number;
             /** @description The number of overdue runs and periods. */
             overdue: number;
-            /** @description The verdict on all findings. */
+            /** @description The overall status, which follows from the most severe finding. */
             status: components["schemas"]["HealthStatus"];
         };
         /**
-         * @description `ok` only if everything could be read and nothing but notes was found.
+         * @description The overall status of a health report. `ok` only if everything could be read and nothing but notes was found.
          * @enum {string}
          */
         HealthStatus: "ok" | "warning" | "critical" | "unknown";
         /** @description How much run history a task keeps. */
         History: {
             /**
-             * @description How far back it reaches, up to `365d`. Default: `7d`.
+             * @description How long outcomes are kept, up to `365d`. Default: `7d`.
              * @example 90s
              * @example 1h30m
              */
             for?: string | null;
-            /** @description Roughly how many outcomes it keeps, up to 10,000. Default: 1,000. */
+            /** @description Roughly how many outcomes are kept, up to 10,000. Default: 1,000. */
             max_fires?: number | null;
         };
         /** @description A merge patch of `history`. */
         HistoryPatch: {
             /**
-             * @description How far back it reaches, up to `365d`. Default: `7d`.
+             * @description How long outcomes are kept, up to `365d`. Default: `7d`.
              * @example 90s
              * @example 1h30m
              */
             for?: string | null;
-            /** @description Roughly how many outcomes it keeps, up to 10,000. Default: 1,000. */
+            /** @description Roughly how many outcomes are kept, up to 10,000. Default: 1,000. */
             max_fires?: number | null;
         };
         /** @description The caller of a request, and the cluster that it has reached. */
@@ -3442,33 +3493,40 @@ export interface components {
             /** @description `read`, `write`, `operate` or `admin`. */
             scope: string;
         };
+        /** @description Identifies a key without revealing it. */
+        KeyFingerprint: {
+            /** @description The key's fingerprint. Equal keys have equal ids. */
+            id: string;
+            /** @description Whether the key is insecure because it is publicly known text, such as the `BEGIN` line of a PEM file. */
+            public: boolean;
+        };
         /**
          * @description The kind of schedule that a listed task must have.
          * @enum {string}
          */
         KindFilter: "periodic" | "one_shot";
-        /** @description What the nodes have learned of a flow's target. Each value is the lowest of any node. */
+        /** @description The limits that the nodes have inferred from the responses of a flow's target. Each value is the lowest of any node. */
         LearnedLimits: {
             /** @description The maximum size of a batch. Null unless the target has refused one with 413. */
             batch_bytes: number | null;
-            /** @description How many new connections of one node may wait for the target to accept them. */
+            /** @description The adaptive limit on one node's requests in flight, each of which needs a connection. A flow's `concurrency` overrides it. */
             connect_limit: number;
         };
-        /** @description A ledger as it moves to another cluster. */
+        /** @description A ledger (the record of a task's periods) in the form used to export and import it. */
         LedgerContent: {
             /** @description The state of each period. */
             ledger: components["schemas"]["ExportedLedger"];
-            /** @description The length of its periods. */
+            /** @description The length of each period. */
             unit: components["schemas"]["PeriodUnit"];
         };
-        /** @description What a write means for the periods of a task. Each list has labels, oldest first, and is omitted if it is empty. */
+        /** @description How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty. */
         LedgerEffect: {
             /**
              * Format: date-time
              * @description An `end_at` with which the period after `last` would run too.
              */
             end_at_for_next?: string | null;
-            /** @description The periods whose work may be done already. They run only if you name them. */
+            /** @description The periods whose work may be done already. They run only if you request them by label. */
             in_doubt?: string[];
             /** @description The last period that runs before `end_at`. */
             last?: string | null;
@@ -3476,18 +3534,18 @@ export interface components {
             left_behind?: string[];
             /** @description The past periods that will become `missed`, because they exceed `catch_up`. */
             missed?: string[];
-            /** @description The first period that the task has not opened yet. */
+            /** @description The label of the first period that the task's schedule has not reached yet. */
             next: string;
-            /** @description The periods that a later `first` closes without a run. */
+            /** @description The periods that are closed without a run, because the new `period.first` is after them. */
             skipped?: string[];
-            /** @description The past periods that will run, at the next due time or as soon as nothing holds them. */
+            /** @description The past periods that will run, at the next due time or as soon as nothing blocks them. */
             would_run?: string[];
         };
         /** @description A page of retired ledgers. */
         LedgerPage: {
             /** @description The ledgers, in no particular order. */
             ledgers: components["schemas"]["RetiredLedger"][];
-            /** @description Null on the last page. */
+            /** @description The `page_token` of the next page; null on the last one. */
             next_page_token: string | null;
         };
         /**
@@ -3499,13 +3557,13 @@ export interface components {
         ListedMessage: {
             /** @description The channel's name. */
             channel: string;
-            /** @description Why the latest attempt to send it failed; null if none did. */
+            /** @description Why the latest attempt to send the message failed; null if no attempt failed. */
             error: string | null;
-            /** @description Its content, with exact `totals` and up to 3 of its `events` and `counts`. Excerpts require the scope `write`. */
+            /** @description The message's content, with exact `totals` and up to 3 of its `events` and `counts`. Excerpts require the scope `write`. */
             message: components["schemas"]["AlertNotification"];
             /**
              * Format: date-time
-             * @description When the channel accepted it; null if it has not yet.
+             * @description When the channel accepted the message; null if it has not yet.
              */
             sent_at: string | null;
         };
@@ -3514,7 +3572,7 @@ export interface components {
          * @enum {string}
          */
         Method: "POST" | "PUT" | "PATCH" | "DELETE" | "GET" | "HEAD";
-        /** @description What happens to runs that could not start on time. */
+        /** @description How to handle runs that could not start on time. */
         Misfire: {
             /**
              * @description Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
@@ -3545,35 +3603,35 @@ export interface components {
         MissingGroup: {
             /** @description The group's number. */
             group: number;
-            /** @description Why it could not be read. */
+            /** @description Why the group could not be read. */
             reason: string;
         };
         /** @description The namespaces that have a quota or a problem. */
         NamespaceList: {
-            /** @description Sorted by name. */
+            /** @description The namespaces, sorted by name. */
             namespaces: components["schemas"]["NamespaceStatus"][];
         };
         /** @description A namespace's quota and usage. */
         NamespaceStatus: {
-            /** @description The limits in effect: its own, and the default quota for the rest. Release 0.1.0 omits it. */
+            /** @description The limits in effect: `quota`, with unset limits taken from the default quota. Release 0.1.0 omits this field. */
             effective?: components["schemas"]["Quota"] | null;
             /** @description The namespace's name. */
             name: string;
-            /** @description The size of its kept responses and job output. Omitted in lists, and while a group has no leader. */
+            /** @description The size of the namespace's stored responses and job output. Omitted in lists, and while a group has no leader. */
             output_bytes?: number | null;
-            /** @description Beyond this size, the oldest are dropped: the setting `fire.output_bytes_max`. Omitted in lists. */
+            /** @description The limit on `output_bytes`, from the setting `fire.output_bytes_max`. Beyond it, the oldest output is dropped. Omitted in lists. */
             output_bytes_max?: number | null;
             /** @description The number of pending tasks, about a second ago. Null unless a quota limits them. */
             pending: number | null;
-            /** @description Its alert channels that are failing, in words. The wording may change. */
+            /** @description Descriptions of the namespace's failing alert channels. The wording may change. */
             problems?: string[];
-            /** @description Its own limits. */
+            /** @description The limits that were set for this namespace itself. */
             quota: components["schemas"]["Quota"];
         };
-        /** @description Starts a period only when these tasks have closed each of their periods that shares a date with it. */
+        /** @description Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or been resolved. For example, a month waits for all its days. */
         Needs: {
             /**
-             * @description How long after both periods were due the wait alerts like a failure. Default: `1h`.
+             * @description Report the wait as a failure once both the waiting period and the period it needs have been due for this long. Default: `1h`.
              * @example 90s
              * @example 1h30m
              */
@@ -3581,10 +3639,10 @@ export interface components {
             /** @description The ids of 1 to 8 tasks of this namespace that have `period`. */
             tasks: string[];
         };
-        /** @description Starts a period only when these tasks have closed each of their periods that shares a date with it. */
+        /** @description Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or been resolved. For example, a month waits for all its days. */
         NeedsPatch: {
             /**
-             * @description How long after both periods were due the wait alerts like a failure. Default: `1h`.
+             * @description Report the wait as a failure once both the waiting period and the period it needs have been due for this long. Default: `1h`.
              * @example 90s
              * @example 1h30m
              */
@@ -3608,15 +3666,15 @@ export interface components {
             labels?: {
                 [key: string]: string;
             };
-            /** @description The periods that an imported task has done. `xcron import` sets it. */
+            /** @description The state of an imported task's periods. Set by `xcron import`. */
             ledger?: components["schemas"]["ExportedLedger"] | null;
-            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            /** @description How to handle runs that were missed, for example while the cluster was down. */
             misfire?: components["schemas"]["Misfire"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
             /** @description If given, it must match the `namespace` query parameter. */
             namespace?: string | null;
-            /** @description The tasks whose periods come first. Requires `period`. */
+            /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
             /**
              * @description How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing is cancelled. Default: `15m`, not counting work that is making progress, such as a running job.
@@ -3624,15 +3682,15 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
-            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
             /** @description Create the task paused. `true` is short for `{}`. */
             paused?: components["schemas"]["PauseRequest"] | null;
             /** @description Runs the task once for each day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
-            /** @description How far the task had come in another cluster. `xcron import` sets it. */
+            /** @description The progress that an imported task had made in its previous cluster. Set by `xcron import`. */
             progress?: components["schemas"]["Progress"] | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
@@ -3660,7 +3718,7 @@ export interface components {
              * @example default
              */
             namespace?: string | null;
-            /** @description What the token may do. */
+            /** @description The token's permission level. */
             scope: components["schemas"]["Scope"];
         };
         /** @description The disk of one node. */
@@ -3690,60 +3748,73 @@ export interface components {
         NodeRemoved: {
             /** @description Always true. */
             removed: boolean;
-            /** @description The fault tolerance that remains, if too few nodes are left. */
+            /** @description A warning about the remaining fault tolerance, if too few nodes are left. */
             warning?: string | null;
+        };
+        /** @description The settings of one node that a new node would need too. */
+        NodeSettings: {
+            /** @description The name or IP address at which other nodes reach the node. */
+            host: string;
+            /** @description Fingerprints of the keys in `secret_file`, `header_key_file` and the `backup.key` of `xcron setup`, in the order of each file. */
+            keys: {
+                [key: string]: components["schemas"]["KeyFingerprint"][];
+            };
+            /** @description Each setting's value in TOML. Passwords and the watchdog's URL are replaced by `***`. */
+            settings: {
+                [key: string]: string;
+            };
         };
         /** @description The status of one node. */
         NodeStatus: {
-            /** @description Whether its gossip arrives. */
+            /** @description Whether gossip messages from the node are arriving. */
             alive: boolean;
-            /** @description Its address for clients. */
+            /** @description The address at which clients reach the node. */
             api: string;
             /**
              * Format: int64
-             * @description The offset of its wall clock from its peers' median, in milliseconds, as it reports it.
+             * @description The offset of the node's wall clock from its peers' median, in milliseconds, as the node itself reports.
              */
             clock_offset_ms: number;
-            /** @description The commit that it was built from, if known. */
+            /** @description The commit that the node's binary was built from, if known. */
             commit: string | null;
-            /** @description Whether its disk is too full to accept new tasks. */
+            /** @description Whether the node's disk is too full to accept new tasks. */
             disk_reserve: boolean;
-            /** @description Whether it is moving its replicas to other nodes. */
+            /** @description Whether the node is moving its replicas to other nodes. */
             draining: boolean;
-            /** @description How fit it is to lead groups: `healthy`, `busy`, `returning`, `recovering`, `store_behind`, `losing_leases`, `egress_blocked`, `disk_reserve` or `stalled`. */
+            /** @description How fit the node is to lead groups: `healthy`, `busy`, `returning`, `recovering`, `store_behind`, `losing_leases`, `egress_blocked`, `disk_reserve` or `stalled`. */
             health: string;
             /** @description The node's id, in hexadecimal. */
             id: string;
-            /** @description The number of groups that it leads. */
+            /** @description The number of groups that the node leads. */
             led: number;
-            /** @description Whether it has left the cluster cleanly. It is then not alive, which is no problem. */
+            /** @description Whether the node has left the cluster cleanly. Such a node is not `alive`, but does not count as a problem. */
             left: boolean;
-            /** @description Its address for other nodes. */
+            /** @description The address at which other nodes reach the node. */
             peer: string;
-            /** @description The number of groups with a replica on it, as their leaders report. Null while any group has no leader. */
+            /** @description The number of groups with a replica on the node, as their leaders report. Null while any group has no leader. */
             replicas: number | null;
-            /** @description Whether it has responded over TCP to the node that reports this status. */
+            /** @description Whether this node responded over TCP to the node that reports the status. */
             responds: boolean;
-            /** @description How long the responding node has seen it alive or dead, in seconds. */
+            /** @description The seconds since `alive` last changed, as seen by the responding node. */
             since_secs: number;
-            /** @description A live node that now has its address. This node cannot come back there. */
+            /** @description A live node that has taken over this node's address, so that this node cannot return there. */
             successor: string | null;
-            /** @description The release of its time zone database, such as `2026a`. */
+            /** @description The release of the node's time zone database, such as `2026a`. */
             tzdata: string | null;
-            /** @description The live nodes that it cannot reach over TCP. */
+            /** @description The live nodes that this node cannot reach over TCP. */
             unreachable: string[];
-            /** @description Its xcron version. */
+            /** @description The xcron version that the node runs. */
             version: string;
-            /** @description Its failure domain, such as a rack. Empty if not set. */
+            /** @description The node's failure domain, such as a rack. Empty if not set. */
             zone: string;
         };
         /** @description The number of events that have the same kind, target and reason. */
         NotifiedCount: {
             /** @description The number of events. */
             count: number;
-            /** @description As in an event. */
+            /** @description The kind of the events, such as `failed` or `late`. */
             kind: string;
-            /** @description As in an event. */
+            /** @description The reason for the runs' outcome, such as `http_500`. Null if they have none. */
             reason: string | null;
             /** @description The scheme, host and port of the callback. */
             target: string;
@@ -3752,10 +3823,10 @@ export interface components {
         NotifiedEvent: {
             /**
              * Format: date-time
-             * @description When it happened.
+             * @description When the event happened.
              */
             at: string;
-            /** @description The number of its attempts. */
+            /** @description The number of attempts that the run has made. */
             attempts: number | null;
             /** @description The task's consecutive failed runs. */
             consecutive_failures: number;
@@ -3768,23 +3839,23 @@ export interface components {
             elapsed_ms: number | null;
             /** @description The start of the response, the error, or a job's message and output. It comes from the receiver: escape it before you show it. */
             excerpt: string;
-            /** @description The `webhook-id` of the run. Null for `no_success_for`, as are the next four fields. */
+            /** @description The `webhook-id` of the run. For `no_success_for`, this field, `due_at`, `trigger`, `attempts` and `reason` are null. */
             fire_id: string | null;
             /** @description `failed`, `overdue`, `still_overdue`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`. */
             kind: string;
-            /** @description The run in the dashboard. Null if the nodes have no `public_url`. */
+            /** @description The URL of the run's page in the dashboard. Null if the nodes have no `public_url`. */
             link: string | null;
-            /** @description The reason for its outcome, such as `http_500`. Null while it has none. */
+            /** @description The reason for the run's outcome, such as `http_500`. Null while the run has no outcome. */
             reason: string | null;
             /** @description How many runs the event covers. More than 1 only for skipped and lost runs. */
             runs: number;
-            /** @description The scheme, host and port of its callback. */
+            /** @description The scheme, host and port of the task's callback. */
             target: string;
             /** @description The id of the task. */
             task: string;
-            /** @description The time zone of its schedule, if it has one. */
+            /** @description The time zone of the task's schedule, if it has one. */
             timezone: string | null;
-            /** @description What started the run. */
+            /** @description How the run was started. */
             trigger: components["schemas"]["Trigger"] | null;
         };
         /**
@@ -3793,7 +3864,7 @@ export interface components {
          */
         NotifyOn: "delivered" | "failed" | "skipped";
         /**
-         * @description What happens to a run whose date is not a business day.
+         * @description How to handle a run whose date is not a business day.
          * @enum {string}
          */
         OnHoliday: "skip" | "next" | "previous";
@@ -3812,19 +3883,19 @@ export interface components {
             when?: components["schemas"]["NotifyOn"][] | null;
         };
         /**
-         * @description What an edit of a recurring task does to all of its open runs.
+         * @description Whether an edit of a recurring task keeps or cancels all of the task's unfinished runs.
          * @enum {string}
          */
         OpenRuns: "keep" | "cancel";
         /** @description A bulk operation. It exists only on the node that accepted it, until that node stops. */
         Operation: {
-            /** @description What it does with each task. */
+            /** @description The action that is applied to each task. */
             action: components["schemas"]["BulkAction"];
             /** @description The number of tasks for which the action succeeded. */
             done: number;
             /**
              * Format: date-time
-             * @description When it ended; null while it is running.
+             * @description When the operation ended; null while it is running.
              */
             ended_at: string | null;
             /** @description The first 10 failures. */
@@ -3835,14 +3906,14 @@ export interface components {
             id: string;
             /** @description Why the operation gave up, if its status is `failed`. */
             reason?: string | null;
-            /** @description The number of tasks for which it failed. */
+            /** @description The number of tasks for which the action failed. */
             refused: number;
             /**
              * Format: date-time
-             * @description When it started.
+             * @description When the operation started.
              */
             started_at: string;
-            /** @description Whether it is still running, or how it ended. */
+            /** @description Whether the operation is still running, or how it ended. */
             status: components["schemas"]["OperationStatus"];
         };
         /** @description Why the action failed for one task. */
@@ -3852,7 +3923,7 @@ export interface components {
              * @example task_not_found
              */
             code: string;
-            /** @description What went wrong. */
+            /** @description The error message. */
             detail: string;
             /** @description The task's id. */
             id: string;
@@ -3903,7 +3974,7 @@ export interface components {
         OriginalTaskId: {
             task_id: string;
         };
-        /** @description How a run ended, and what has become of it since. */
+        /** @description How a run ended, and whether its failure has since been retried or resolved. */
         Outcome: {
             /**
              * Format: date-time
@@ -3912,7 +3983,7 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
-            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
              * Format: date-time
@@ -3921,61 +3992,61 @@ export interface components {
             due_at: string;
             /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
             dues: number;
-            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            /** @description The `webhook-id` of the run's callbacks, or `null` if there was no attempt. */
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
-            /** @description Its job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            /** @description Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false. */
             in_doubt?: boolean;
-            /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
+            /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
-            /** @description The label of its period, if its task has `period`. */
+            /** @description The label of the run's period, if the task has `period`. */
             period?: string | null;
-            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
-            /** @description Its redrive has no outcome yet. Absent if false. */
+            /** @description Whether the run is being redriven (sent again), with no new outcome yet. Absent if false. */
             redriving?: boolean;
-            /** @description Why it is no longer open. A task keeps its latest 32 resolutions. */
+            /** @description How the failure was closed. A task keeps its latest 32 resolutions. */
             resolution?: components["schemas"]["FailureResolution"] | null;
             /** @description The revision of the task that ran. */
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
-            /** @description Its job must stop, and has not reported that it has. Absent if false. */
+            /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
-            /** @description What started the run. `result` is an `on_result` notification. */
+            /** @description How the run was started. `result` is an `on_result` notification. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
         };
-        /** @description Some overdue runs, in no particular order. A page can be empty before the end. */
+        /** @description A page of overdue runs, in no particular order. A page can be empty even if more pages follow. */
         OverduePage: {
-            /** @description Leads to the next page; `null` after the last. */
+            /** @description The `page_token` of the next page; null on the last one. */
             next_page_token: string | null;
             /** @description The runs. */
             runs: components["schemas"]["OverdueRun"][];
         };
         /**
-         * @description What becomes of the runs that are overdue when a hold ends: they `fire`, or `fail` without a callback.
+         * @description How to treat overdue runs when a cluster on hold resumes: `fire` sends them, and `fail` marks them as failed without a callback.
          * @enum {string}
          */
         OverduePolicy: "fire" | "fail";
-        /** @description A run, or a retry, whose time has come. */
+        /** @description A run or retry that should already have started. */
         OverdueRun: {
             /**
              * Format: date-time
-             * @description When it should have started. A recurring task is listed once for all its missed due times.
+             * @description When the run should have started. A recurring task is listed once for all its missed due times.
              */
             due_at: string;
-            /** @description The namespace of its task. */
+            /** @description The task's namespace. */
             namespace: string;
-            /** @description The id of its task. */
+            /** @description The task's id. */
             task: string;
-            /** @description It will not be sent without a person: it is an at-most-once run or a period, and may have been done before the restore. */
+            /** @description Whether the run needs a person's decision before it is sent. True for an at-most-once run or a period that may have been done before the restore. */
             withheld: boolean;
         };
         /**
-         * @description What happens to a run while the previous one has no outcome.
+         * @description How to handle a run that is due while the previous one is unfinished.
          * @enum {string}
          */
         Overlap: "allow" | "skip" | "queue_one";
@@ -3990,7 +4061,7 @@ export interface components {
             note: string;
             /**
              * Format: date-time
-             * @description When it resumes automatically; null if it does not.
+             * @description When the task resumes automatically; null if it does not.
              */
             until: string | null;
         };
@@ -4009,11 +4080,11 @@ export interface components {
              */
             until?: string | null;
         };
-        /** @description The first attempts that ended in a period, and how late they started. */
+        /** @description Statistics for one time interval: how many first attempts ended in it, and how late they had started. */
         Period: {
             /** @description The number of runs. */
             fires: number;
-            /** @description The start of the period, in seconds since the Unix epoch. */
+            /** @description The start of the interval, in seconds since the Unix epoch. */
             from_secs: number;
             /** @description The highest lateness. Null without runs. */
             max_ms: number | null;
@@ -4024,87 +4095,87 @@ export interface components {
         };
         /** @description A page of a task's periods. */
         PeriodList: {
-            /** @description The label of the first period that is owed. */
+            /** @description The label of the first period that the task must process. */
             first: string;
-            /** @description Null on the last page. */
+            /** @description The `page_token` of the next page; null on the last one. */
             next_page_token: string | null;
-            /** @description How many of all its periods are failed or missed. */
+            /** @description The number of the task's failed or missed periods, across all pages. */
             open: number;
-            /** @description Newest first. */
+            /** @description The periods, newest first. */
             periods: components["schemas"]["PeriodStatus"][];
         };
-        /** @description Runs the task once for each day, business day, week or month. The schedule only says when. */
+        /** @description Runs the task once for each day, business day, week or month. The schedule decides only when each period's run starts. */
         PeriodPolicy: {
-            /** @description How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31. */
+            /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period that is owed, at most ten years back. It can be corrected until a period has been opened. Default: that of the first due time. */
+            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period. Default: the period of the first due time. */
             first?: string | null;
-            /** @description Whether a period waits until all earlier ones are closed. Default: `false`. */
+            /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
             /**
              * Format: int32
-             * @description The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that has begun. Down to -31.
+             * @description Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With 0, a run processes the latest period that has begun.
              */
             offset?: number | null;
             /** @description `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
             unit: components["schemas"]["PeriodUnit"];
         };
-        /** @description Runs the task once for each day, business day, week or month. The schedule only says when. */
+        /** @description Runs the task once for each day, business day, week or month. The schedule decides only when each period's run starts. */
         PeriodPolicyPatch: {
-            /** @description How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31. */
+            /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period that is owed, at most ten years back. It can be corrected until a period has been opened. Default: that of the first due time. */
+            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period. Default: the period of the first due time. */
             first?: string | null;
-            /** @description Whether a period waits until all earlier ones are closed. Default: `false`. */
+            /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
             /**
              * Format: int32
-             * @description The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that has begun. Down to -31.
+             * @description Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With 0, a run processes the latest period that has begun.
              */
             offset?: number | null;
             /** @description `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
             unit?: components["schemas"]["PeriodUnit"];
         };
         /**
-         * @description `waiting`, `running`; `failed` and `missed`, which are open; `succeeded` and `resolved`, which are closed.
+         * @description The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need attention. `succeeded` and `resolved` are closed.
          * @enum {string}
          */
         PeriodState: "waiting" | "running" | "failed" | "missed" | "succeeded" | "resolved";
-        /** @description One period of a task. A closed one has its details while it is among the newest 400. */
+        /** @description One period of a task. Only the newest 400 closed periods keep their times and notes. */
         PeriodStatus: {
             /**
              * Format: date-time
-             * @description When it ends, exclusively.
+             * @description The end of the time span that the period covers, exclusive.
              */
             end?: string | null;
             /**
              * Format: date-time
-             * @description When it has failed or was closed.
+             * @description When the period failed or was closed.
              */
             ended_at?: string | null;
-            /** @description The `webhook-id` of its latest round. */
+            /** @description The `webhook-id` of the period's latest run. Only running the period with `again` changes this id. */
             fire_id?: string | null;
-            /** @description Its work may have been done, in part or in full. */
+            /** @description Whether the period's work may already have been done, in part or in full. */
             in_doubt?: boolean;
-            /** @description What the person wrote who has resolved it or run it, or why xcron has not run it. */
+            /** @description The note of the person who resolved or ran the period, or xcron's reason for not running it. */
             note?: string;
-            /** @description Its label, such as `2027-03-02`. */
+            /** @description The period's label, such as `2027-03-02`. */
             period: string;
-            /** @description Why it has failed. */
+            /** @description Why the period failed. */
             reason?: string | null;
             /**
              * Format: date-time
-             * @description The time of its next attempt, if the last one has failed.
+             * @description When the next attempt starts, if the last attempt failed.
              */
             retry_at?: string | null;
             /**
              * Format: date-time
-             * @description When it begins.
+             * @description The start of the time span that the period covers.
              */
             start?: string | null;
-            /** @description Its state. */
+            /** @description The period's state. */
             state: components["schemas"]["PeriodState"];
-            /** @description What it waits for. */
+            /** @description Why the period cannot run yet. */
             waits_for?: components["schemas"]["PeriodWait"] | null;
         };
         /**
@@ -4112,20 +4183,20 @@ export interface components {
          * @enum {string}
          */
         PeriodUnit: "day" | "business_day" | "week" | "month";
-        /** @description What a period waits for. */
+        /** @description Why a period cannot run yet. */
         PeriodWait: {
-            /** @description `parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn`, or `definition` (the task is deleted or has no `period`). */
+            /** @description The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or has no `period`). */
             cause: string;
-            /** @description The period that is in the way. Omitted for a parent that is deleted, is unreachable or has no `period`. */
+            /** @description The label of the blocking period. Omitted for a parent task that is deleted, is unreachable or has no `period`. */
             period?: string | null;
-            /** @description The parent's id, once it has been asked. */
+            /** @description The id of the task in `needs` that blocks the period. Omitted until xcron has checked that task. */
             task?: string | null;
         };
         /** @description A schedule in plain language, with its next runs. */
         Preview: {
             /** @description The next runs. */
             next: components["schemas"]["ScheduledRun"][];
-            /** @description Clock changes that affect the schedule, and what people often mean otherwise. */
+            /** @description Warnings about clock changes that affect the schedule, and about settings that are often misunderstood. */
             notes?: string[];
             /** @description The description. The wording may change. */
             text: string;
@@ -4148,7 +4219,7 @@ export interface components {
              * @example task_not_found
              */
             code: string;
-            /** @description What was wrong, and what to do. The wording may change. */
+            /** @description A description of the problem and how to fix it. The wording may change. */
             detail: string;
             /** @description The invalid fields of the request. Only the first one is reported. */
             errors?: components["schemas"]["FieldError"][];
@@ -4161,11 +4232,11 @@ export interface components {
             /** @description The path of a page that explains this problem. */
             type: string;
         };
-        /** @description What an imported task continues from. */
+        /** @description The progress that an imported task had made in its previous cluster. */
         Progress: {
             /**
              * Format: date-time
-             * @description When the original was created. An interval without `anchor` counts from then.
+             * @description When the original task was created. An interval without `anchor` counts from then.
              */
             created_at?: string | null;
             /**
@@ -4173,12 +4244,12 @@ export interface components {
              * @description The value of the placeholder `last_success`.
              */
             last_success?: string | null;
-            /** @description How many of its `max_runs` it has had. */
+            /** @description The number of runs that already count towards `max_runs`. */
             runs?: number | null;
         };
         /** @description A request to discard a retired ledger. */
         PurgeLedger: {
-            /** @description Why it is no longer needed, for the audit log, in up to 256 characters. */
+            /** @description Why the ledger is no longer needed, in up to 256 characters. The audit log keeps the note. */
             note: string;
         };
         /** @description A run that is waiting for its first attempt. */
@@ -4188,7 +4259,7 @@ export interface components {
              * @description When the run was due.
              */
             due_at: string;
-            /** @description What started the run. */
+            /** @description How the run was started. */
             trigger: components["schemas"]["Trigger"];
         };
         /** @description The limits of a namespace, across the cluster. Null means that a limit is not set. */
@@ -4252,7 +4323,7 @@ export interface components {
              * @example task_not_found
              */
             code: string;
-            /** @description What went wrong. */
+            /** @description Why the request was refused for this run. */
             detail: string;
             /** @description The run's id, which its callbacks carry as `webhook-id`. */
             fire_id: string;
@@ -4263,9 +4334,9 @@ export interface components {
         Removed: {
             /** @description Always `true`. */
             deleted: boolean;
-            /** @description Its name. */
+            /** @description The name of the deleted resource. */
             name: string;
-            /** @description Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none. */
+            /** @description The groups that have not confirmed the rule change yet. They keep using the old rules until they have a leader. Omitted if there are none. */
             unconfirmed_groups?: number[];
         };
         /** @description A callback with its placeholders replaced. Secret values are hidden. */
@@ -4281,17 +4352,17 @@ export interface components {
         };
         /** @description A replica that is not known to be intact. */
         ReplicaFinding: {
-            /** @description The details. */
+            /** @description An explanation of the result. */
             cause: string;
             /** @description The group's number. */
             group: number;
             /** @description The id of the node that holds the replica. */
             node: string;
-            /** @description What the verification found. */
+            /** @description The verification's result for this replica. */
             result: components["schemas"]["ReplicaResult"];
         };
         /**
-         * @description What a verification found. A `damaged` replica is out of service until the leader has repaired it. If it is `disputed`, no replica is known to be correct, and nothing is changed. `unknown` means that it could not be checked or compared.
+         * @description The result of verifying a replica. A `damaged` replica is out of service until the leader has repaired it. If it is `disputed`, no replica is known to be correct, and nothing is changed. `unknown` means that it could not be checked or compared.
          * @enum {string}
          */
         ReplicaResult: "damaged" | "disputed" | "unknown";
@@ -4299,16 +4370,16 @@ export interface components {
         Replicas: {
             /** @description Null means the highest `replicas` setting of any node. */
             replicas: number | null;
-            /** @description The fault tolerance that remains, if the number was lowered. */
+            /** @description A warning about the remaining fault tolerance, if the number of replicas was lowered. */
             warning?: string | null;
         };
         /** @description A heartbeat of a long job, or its outcome. */
         ReportRequest: {
-            /** @description A random text that is the same in all reports of one execution. The first claimant may run the job; all others are told to cancel. */
+            /** @description A random id that is the same in all reports of one execution. The first claimant may run the job; all others are told to cancel. */
             claimant?: string | null;
             /** @description With `failed`: some or all of the work may be done, so the job is not rerun automatically. */
             in_doubt?: boolean | null;
-            /** @description A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays. */
+            /** @description A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays. */
             message?: string | null;
             /** @description The job's output, at most 16 KiB. Not allowed in a heartbeat. */
             output?: string | null;
@@ -4358,12 +4429,12 @@ export interface components {
         };
         /** @description A request to close the failures whose tasks have expired. */
         ResolveExpired: {
-            /** @description Why their work needs no run, in up to 256 characters. The audit log keeps the note. */
+            /** @description Why the failed work need not be run again, in up to 256 characters. The audit log keeps the note. */
             note: string;
         };
         /** @description A request to close a period without a run. */
         ResolvePeriod: {
-            /** @description Why it needs no run, in up to 256 characters. */
+            /** @description Why the period needs no run, in up to 256 characters. */
             note: string;
         };
         /** @description Closes open failures without sending anything: either those in `fires`, or those that match `since` and the other filters. */
@@ -4379,7 +4450,7 @@ export interface components {
             label?: string | null;
             /** @description The maximum number of runs for this request. Defaults to 100. */
             limit?: number | null;
-            /** @description Why they need no redrive, such as who has done their work by hand. */
+            /** @description Why the runs need no redrive, such as who did their work by hand. */
             note: string;
             /** @description The `next_page_token` of the previous response. */
             page_token?: string | null;
@@ -4405,11 +4476,11 @@ export interface components {
             resolved: number;
         };
         /**
-         * @description What can close a failure.
+         * @description The way in which an open failure was closed.
          * @enum {string}
          */
         ResolvedBy: "redrive" | "backfill" | "later_run" | "late_success" | "person";
-        /** @description How far a restore has come. */
+        /** @description The response to one step of a restore. */
         RestoreProgress: {
             /** @description The new cluster, once it exists. Until then, repeat the last step. */
             founded: components["schemas"]["ClusterFounded"] | null;
@@ -4418,9 +4489,11 @@ export interface components {
         RestoreRequest: {
             /** @description The number of the step, from 0. A repeated step changes nothing. */
             number: number;
+            /** @description Marks the restore as a rehearsal. Nodes before 0.4.0 cannot enforce a rehearsal, and reject this field. */
+            rehearsal?: boolean | null;
             /** @description A random number that all steps of one restore share. */
             restore: number;
-            /** @description Its content, in base64. */
+            /** @description The step's data, in base64. */
             step: string;
         };
         /** @description The body of the request to `callback.on_result.url`. */
@@ -4432,7 +4505,7 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
-            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
              * Format: date-time
@@ -4441,7 +4514,7 @@ export interface components {
             due_at: string;
             /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
             dues: number;
-            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            /** @description The `webhook-id` of the run's callbacks, or `null` if there was no attempt. */
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
@@ -4449,7 +4522,7 @@ export interface components {
             namespace: string;
             /** @description The label of the run's period, if its task has `period`. */
             period?: string | null;
-            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
             /** @description The revision of the task that ran. */
             revision: number;
@@ -4457,7 +4530,7 @@ export interface components {
             sent: boolean;
             /** @description The id of the task. */
             task: string;
-            /** @description What started the run. `result` is an `on_result` notification. */
+            /** @description How the run was started. `result` is an `on_result` notification. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
@@ -4470,9 +4543,9 @@ export interface components {
             ledger: components["schemas"]["ExportedLedger"];
             /** @description The namespace of the task. */
             namespace: string;
-            /** @description How many periods are not closed. The ledger does not expire while there are any. */
+            /** @description The number of periods that have neither succeeded nor been resolved. The ledger does not expire while there are any. */
             unfinished: number;
-            /** @description The length of its periods. */
+            /** @description The length of each period. */
             unit: components["schemas"]["PeriodUnit"];
         };
         /** @description A retry policy with exponential backoff. */
@@ -4589,12 +4662,12 @@ export interface components {
             duration_ms: number | null;
             /**
              * Format: date-time
-             * @description When it got its verdict; null while it is in progress.
+             * @description When the run got its verdict; null while it is in progress.
              */
             ended_at: string | null;
             /** @description The start of the job's message and output, or else of the last response or error, if it was captured. Requires scope `write`. */
             excerpt?: string | null;
-            /** @description The `webhook-id` of its callbacks; null if there was no attempt. */
+            /** @description The `webhook-id` of the run's callbacks; null if there was no attempt. */
             fire_id: string | null;
             /** @description The task's namespace. */
             namespace: string;
@@ -4603,7 +4676,7 @@ export interface components {
              * @description The progress that a running job has last reported, from 0 to 1.
              */
             progress?: number | null;
-            /** @description Why it has this verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a running job. */
+            /** @description The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a running job. */
             reason: string | null;
             /**
              * Format: date-time
@@ -4612,7 +4685,7 @@ export interface components {
             retry_at?: string | null;
             /**
              * Format: date-time
-             * @description When its first attempt started; null if none was recorded.
+             * @description When the run's first attempt started; null if none was recorded.
              */
             started_at: string | null;
             /** @description Whether the run is in progress. */
@@ -4621,35 +4694,35 @@ export interface components {
             target: string | null;
             /** @description The task's id. The task may no longer exist. */
             task: string;
-            /** @description What started the run. */
+            /** @description How the run was started. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result; null while the run is in progress. */
             verdict: components["schemas"]["Verdict"] | null;
         };
-        /** @description What happens to the runs of one task that belong to one date. */
+        /** @description How a calendar change would affect one task's runs on one date. */
         RunChange: {
-            /** @description What happens to them. */
+            /** @description Whether the runs would be moved, added, removed or kept. */
             change: components["schemas"]["RunChangeKind"];
             /**
              * Format: date
-             * @description The date before any move, which identifies the runs. With `business_day`, the first of the month.
+             * @description The runs' original date, before any move to a business day. With `business_day`, the first of the month.
              */
             date: string;
             /**
              * Format: date-time
-             * @description When the first of them is due now; null if they are `added`.
+             * @description When the date's first run is due under the current calendar; null if the runs are `added`.
              */
             from: string | null;
             /** @description The task's id. */
             task: string;
             /**
              * Format: date-time
-             * @description When it would be due; null if they are `removed`.
+             * @description When the date's first run would be due under the new calendar; null if the runs are `removed`.
              */
             to: string | null;
         };
         /**
-         * @description `moved`, `added`, `removed`, or `kept`: the run would move into the past, so it keeps its time.
+         * @description How a calendar change affects a run: `moved`, `added`, `removed` or `kept`. A `kept` run would have moved into the past, so it keeps its time.
          * @enum {string}
          */
         RunChangeKind: "moved" | "added" | "removed" | "kept";
@@ -4687,24 +4760,24 @@ export interface components {
         RunTaskRequest: {
             /** @description Run a closed period once more, under a new `webhook-id`. Requires `note`. */
             again?: boolean | null;
-            /** @description Run a period that no due time has reached, or that has not ended. */
+            /** @description Allow running a period that is not due yet, or has not ended. */
             early?: boolean | null;
-            /** @description Identify the new run in the response, at the cost of one more read. Defaults to `false`. */
+            /** @description Return the new run's id and due time, at the cost of one more read. Defaults to `false`. */
             identify?: boolean;
             /** @description Do not wait for the tasks in `needs`. Requires `note`. */
             ignore_needs?: boolean | null;
-            /** @description Why, for the ledger and the audit log. */
+            /** @description The reason for this run, which is stored with the period and in the audit log. */
             note?: string | null;
-            /** @description The period's label. Default: the oldest open period. */
+            /** @description The label of the period to run. Default: the oldest open period. */
             period?: string | null;
         };
         /** @description The response to running a task. */
         RunTaskResponse: {
             /** @description The task's id. */
             id: string;
-            /** @description The version of its definition, starting at 1. */
+            /** @description The version of the task's definition, starting at 1. */
             revision: number;
-            /** @description With `identify`: the new run. Absent if later runs or writes have already displaced it from the task's latest ones. */
+            /** @description The new run, if the request set `identify`. Absent if later runs or writes have already pushed it out of the task's recent runs. */
             run?: components["schemas"]["StartedRun"] | null;
         };
         /** @description A run whose job a receiver has accepted, and that has no outcome yet. */
@@ -4742,7 +4815,7 @@ export interface components {
             progress: number | null;
             /** @description The run's number, as in its `xcron-run` header. */
             run: number;
-            /** @description What started the run. */
+            /** @description How the run was started. */
             trigger: components["schemas"]["Trigger"];
         };
         /** @description When a task runs. Set exactly one of `cron`, `at`, `after`, `every`, `any` and `manual`. */
@@ -4832,7 +4905,7 @@ export interface components {
              * @description The scheduled time.
              */
             at: string;
-            /** @description The same time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`. */
+            /** @description The scheduled time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`. */
             local?: string | null;
             /**
              * Format: date-time
@@ -4867,7 +4940,7 @@ export interface components {
         SigningSecrets: {
             /** @description The name that tasks use in `callback.sign_with`. */
             name: string;
-            /** @description The namespace of those tasks. */
+            /** @description The namespace of the tasks that these secrets sign. */
             namespace: string;
             /** @description One secret, or two while the cluster secret is being rotated. Receivers should accept both. */
             secrets: string[];
@@ -4876,10 +4949,10 @@ export interface components {
         StartedRun: {
             /**
              * Format: date-time
-             * @description When it was due, which is when the request was applied.
+             * @description The run's due time, which is when the request was applied.
              */
             due_at: string;
-            /** @description The `webhook-id` of its callbacks. */
+            /** @description The `webhook-id` of the run's callbacks. */
             fire_id: string;
         };
         /** @description How many runs have ended with each verdict. */
@@ -4890,7 +4963,7 @@ export interface components {
             incomplete?: components["schemas"]["MissingGroup"][];
             /**
              * Format: date-time
-             * @description The start of the period that was counted.
+             * @description The start of the time range that was counted.
              */
             since: string;
             /**
@@ -4899,15 +4972,15 @@ export interface components {
              * @example 1h30m
              */
             step: string;
-            /** @description The counts of the whole period. */
+            /** @description The counts for the whole time range. */
             total: components["schemas"]["VerdictCounts"];
             /**
              * Format: date-time
-             * @description Its end.
+             * @description The end of the time range that was counted.
              */
             until: string;
         };
-        /** @description The runs that ended in one step. */
+        /** @description The counts of the runs that ended in one time bucket. */
         StatsBucket: {
             /**
              * Format: date-time
@@ -4948,9 +5021,9 @@ export interface components {
             fires: number;
             /** @description The number of runs in each minute. */
             minutes: number[];
-            /** @description The namespace of its tasks. */
+            /** @description The namespace of the tasks that call this target. */
             namespace: string;
-            /** @description Its scheme, host and port, or the `flow` of tasks that have one. */
+            /** @description The callback's scheme, host and port, or the `flow` of tasks that have one. */
             target: string;
         };
         /** @description A task with its definition, its state and its latest outcomes. */
@@ -4982,13 +5055,13 @@ export interface components {
             labels?: {
                 [key: string]: string;
             };
-            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            /** @description How to handle runs that were missed, for example while the cluster was down. */
             misfire?: components["schemas"]["Misfire"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
             /** @description The task's namespace. */
             namespace: string;
-            /** @description The tasks whose periods come first. Requires `period`. */
+            /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
             /**
              * Format: date-time
@@ -5012,9 +5085,9 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
-            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
             /** @description The current pause; null if the task is not paused. */
             paused: components["schemas"]["Pause"] | null;
@@ -5045,7 +5118,7 @@ export interface components {
         };
         /** @description How many tasks match a filter. */
         TaskCounts: {
-            /** @description The same for each `health` that any of them has. */
+            /** @description The number of matching tasks for each `health` value that occurs. */
             health: {
                 [key: string]: number;
             };
@@ -5058,30 +5131,30 @@ export interface components {
         };
         /** @description The response to a delete. */
         TaskDeleted: {
-            /** @description `true`, except in a dry run. */
+            /** @description Whether the task was deleted: always `true`, except in a dry run. */
             deleted: boolean;
-            /** @description Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
+            /** @description Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
             fired?: components["schemas"]["Fired"] | null;
             /** @description In a dry run: the consequences of the write, in sentences. */
             notes?: string[];
             /** @description In a dry run for a task with a ledger: what the write means for its periods. */
             periods?: components["schemas"]["LedgerEffect"] | null;
         };
-        /** @description What is known of a deleted task until its id is free again. */
+        /** @description The record of a deleted task, which is kept until the task's id can be reused. */
         TaskDeletion: {
             /**
              * Format: date-time
-             * @description When it was deleted.
+             * @description When the task was deleted.
              */
             deleted_at: string;
-            /** @description Whether its callback came before the delete. Absent if release 0.1.0 has deleted it. */
+            /** @description Whether the callback was sent before the delete. Absent if release 0.1.0 deleted the task. */
             fired?: components["schemas"]["Fired"] | null;
         };
         /** @description How a write would change a task. */
         TaskDiff: {
-            /** @description Empty if the write would change nothing. Secrets are compared too. */
+            /** @description The fields that would change, including secrets. Empty if the write would change nothing. */
             changes: components["schemas"]["FieldChange"][];
-            /** @description The revision that it was compared with, for `If-Match`. */
+            /** @description The task's current revision. Send it as `If-Match` to apply exactly the previewed change. */
             revision: number;
         };
         TaskId: {
@@ -5101,12 +5174,12 @@ export interface components {
         TaskPosition: {
             /**
              * Format: date-time
-             * @description Its next run. The schedule goes on after it.
+             * @description The due time of the task's next run. The schedule continues from there.
              */
             next_due_at: string;
             /**
              * Format: date-time
-             * @description The first restart of a debounce timer, from which `max_wait` counts.
+             * @description When a debounce timer was first restarted. `max_wait` counts from this time.
              */
             restarts_since?: string | null;
         };
@@ -5116,7 +5189,7 @@ export interface components {
             id: string;
             /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
             notes?: string[];
-            /** @description The version of its definition, starting at 1. */
+            /** @description The version of the task's definition, starting at 1. */
             revision: number;
         };
         /**
@@ -5151,7 +5224,7 @@ export interface components {
             response?: components["schemas"]["AttemptResponse"] | null;
             /** @description Whether any part of the request may have left the node. */
             sent: boolean;
-            /** @description How long it took, in milliseconds. */
+            /** @description How long the attempt took, in milliseconds. */
             took_ms: number;
         };
         /**
@@ -5163,24 +5236,24 @@ export interface components {
         Token: {
             /**
              * Format: date-time
-             * @description When it was created.
+             * @description When the token was created.
              */
             created_at: string;
             /**
              * Format: date-time
-             * @description When it expires. Null means never.
+             * @description When the token expires. Null means never.
              */
             expires_at: string | null;
             /** @description The token's name. */
             name: string;
-            /** @description The namespace that it is restricted to. Null means all. */
+            /** @description The namespace that the token is restricted to. Null means all. */
             namespace: string | null;
             /** @description `read`, `write`, `operate` or `admin`. */
             scope: string;
         };
         /** @description The tokens of the cluster, or of one namespace. */
         TokenList: {
-            /** @description Sorted by name. */
+            /** @description The tokens, sorted by name. */
             tokens: components["schemas"]["Token"][];
         };
         /** @description A token was revoked. */
@@ -5203,10 +5276,36 @@ export interface components {
             at?: string | null;
         };
         /**
-         * @description What started a run.
+         * @description How a run was started.
          * @enum {string}
          */
         Trigger: "schedule" | "manual" | "backfill" | "redrive" | "result";
+        /**
+         * @description `revived`, or the reason for leaving the id alone. `exists`: the task is not deleted. `not_selected`: the parameters exclude its delete. `finished`: the task had no work left. `deleted_again`: a second request has deleted it too. `changed`: the deleted definition is not the exported one. `forgotten`: the cluster has no record of the task.
+         * @enum {string}
+         */
+        UndeleteResult: "revived" | "exists" | "not_selected" | "finished" | "deleted_again" | "changed" | "forgotten";
+        /** @description The response to a request to undo a delete. */
+        Undeleted: {
+            /** @description Whether a bulk operation deleted the task. */
+            bulk: boolean;
+            /**
+             * Format: date-time
+             * @description When the task was deleted, if the cluster knows of a delete.
+             */
+            deleted_at?: string | null;
+            /** @description The number of runs that may have been sent already. They are open failures, and are not sent again. */
+            in_doubt: number;
+            /**
+             * Format: date-time
+             * @description The next run of the revived task. A time in the past means that it runs now, within `misfire.grace`.
+             */
+            next_due_at?: string | null;
+            /** @description Whether the revived task is paused. */
+            paused: boolean;
+            /** @description Whether the task is back, and if not, why. */
+            result: components["schemas"]["UndeleteResult"];
+        };
         /**
          * @description The final result of a run.
          * @enum {string}
@@ -5240,7 +5339,7 @@ export interface components {
         };
         /** @description Which failed runs are reported. */
         WhenFailed: {
-            /** @description The number of consecutive failed runs of a task from which each one is reported. Default: 1. */
+            /** @description Start alerting once this many runs of a task have failed in a row. Each further failure is reported too. Default: 1. */
             after?: number | null;
         };
         /**
@@ -5255,9 +5354,9 @@ export interface components {
             id: string | null;
             /** @description Dry run only: the next runs. */
             next?: components["schemas"]["ScheduledRun"][] | null;
-            /** @description When the burst that the task has joined will end, if that takes a second or more. In a dry run, also how upcoming clock changes affect the schedule. */
+            /** @description Remarks on the write. If the task is due in a burst that takes a second or more to send, a note says when the burst will end. A dry run also notes how upcoming clock changes affect the schedule. */
             notes?: string[];
-            /** @description In a dry run for a task with a ledger: what the write means for its periods. */
+            /** @description How the write would affect the task's periods. Present only in a dry run for a task with a ledger. */
             periods?: components["schemas"]["LedgerEffect"] | null;
             /** @description In a dry run of a task with placeholders: the request of its next run. */
             request?: components["schemas"]["RenderedRequest"] | null;
@@ -5911,7 +6010,7 @@ export interface operations {
                  */
                 dry_run?: boolean;
                 /**
-                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
                  * @example shop
                  */
                 owner?: string;
@@ -6170,7 +6269,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description The group's number. Defaults to the directory.
+                 * @description The number of the group to back up. Defaults to the directory, which holds tokens, flows and quotas.
                  * @example 0
                  */
                 group?: number;
@@ -6199,6 +6298,15 @@ export interface operations {
             403: components["responses"]["Problem403"];
             404: components["responses"]["Problem404"];
             405: components["responses"]["Problem405"];
+            /** @description `delivery_paused`: Delivery is paused */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
             429: components["responses"]["Problem429"];
             /** @description The request headers are too large */
             431: {
@@ -6293,6 +6401,15 @@ export interface operations {
             405: components["responses"]["Problem405"];
             /** @description `request_timeout`: Request timeout */
             408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `delivery_paused`: Delivery is paused */
+            409: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -6440,7 +6557,7 @@ export interface operations {
                  */
                 dry_run?: boolean;
                 /**
-                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
                  * @example shop
                  */
                 owner?: string;
@@ -6796,7 +6913,7 @@ export interface operations {
                  */
                 dry_run?: boolean;
                 /**
-                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
                  * @example shop
                  */
                 owner?: string;
@@ -7042,7 +7159,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -7735,6 +7852,15 @@ export interface operations {
             403: components["responses"]["Problem403"];
             404: components["responses"]["Problem404"];
             405: components["responses"]["Problem405"];
+            /** @description `delivery_paused`: Delivery is paused */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
             429: components["responses"]["Problem429"];
             /** @description The request headers are too large */
             431: {
@@ -7754,6 +7880,41 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
+        };
+    };
+    clusterSettings: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterSettings"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
         };
     };
     unfreeze: {
@@ -8005,7 +8166,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -8065,7 +8226,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -8126,17 +8287,17 @@ export interface operations {
                  */
                 target?: string;
                 /**
-                 * @description List all open failures: also runs that were cancelled or are being redriven, and the count of those that a task no longer keeps, which has `attempts` 0 and their number in `dues`. Defaults to `false`.
+                 * @description List all open failures, including runs that were cancelled or are being redriven. Failures whose details a task no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`.
                  * @example true
                  */
                 open?: boolean;
                 /**
-                 * @description Only runs of this task, on one page.
+                 * @description Only runs of this task. All of them are returned on one page.
                  * @example clearing
                  */
                 task?: string;
                 /**
-                 * @description Runs of every namespace, unless the request or its token names one. Defaults to `false`.
+                 * @description List the runs of every namespace, unless the request or its token specifies a namespace. Defaults to `false`.
                  * @example true
                  */
                 all_namespaces?: boolean;
@@ -8536,7 +8697,7 @@ export interface operations {
                  */
                 dry_run?: boolean;
                 /**
-                 * @description Sets the owner, by which `xcron apply` knows its own; an empty one removes it. By default it stays as it is.
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
                  * @example shop
                  */
                 owner?: string;
@@ -8802,7 +8963,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -8857,7 +9018,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -8898,7 +9059,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -8992,7 +9153,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -9033,7 +9194,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -9746,7 +9907,7 @@ export interface operations {
                 /** @description The `next_page_token` of the previous page. */
                 page_token?: string;
                 /**
-                 * @description Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks.
+                 * @description Include up to this many `outcomes` from each task's history. A page then has at most 100 tasks.
                  * @example 10
                  */
                 outcomes?: number;
@@ -10027,10 +10188,10 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
-                /** @description By default a new schedule cancels the open runs whose due times it lacks, but no job. It has no effect on a one-shot. */
+                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
                 open_runs?: components["schemas"]["OpenRuns"];
                 /**
-                 * @description Create the task even if its id is reserved by a deleted one. The revision goes on counting. Defaults to `false`.
+                 * @description Create the task even if its id is reserved by a deleted task. The revision continues from that task's. Defaults to `false`.
                  * @example true
                  */
                 revive?: boolean;
@@ -10211,7 +10372,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Delete the task only if `fired` would be `no`. Otherwise it goes on with any retries. Defaults to `false`.
+                 * @description Delete the task only if its callback was not sent (`fired` would be `no`). Otherwise the task continues, including any retries. Defaults to `false`.
                  * @example true
                  */
                 if_unsent?: boolean;
@@ -10345,7 +10506,7 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
-                /** @description By default a new schedule cancels the open runs whose due times it lacks, but no job. It has no effect on a one-shot. */
+                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
                 open_runs?: components["schemas"]["OpenRuns"];
                 /**
                  * @description The namespace. Defaults to the token's namespace, or `default`.
@@ -10805,7 +10966,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Start with what happened to the run scheduled for this time.
+                 * @description Begin the explanation with what happened to the run that was scheduled for this time.
                  * @example 2026-03-01T01:00:00Z
                  */
                 due?: string;
@@ -11214,7 +11375,7 @@ export interface operations {
                  */
                 state?: components["schemas"]["PeriodState"][];
                 /**
-                 * @description The most periods on a page, up to 1,000. Default: 50.
+                 * @description The maximum number of periods on a page, up to 1,000. Default: 50.
                  * @example 31
                  */
                 page_size?: number;
@@ -12272,6 +12433,175 @@ export interface operations {
             };
         };
     };
+    undeleteTask: {
+        parameters: {
+            query: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description The revision of the exported definition. A task that was deleted at another revision is not revived.
+                 * @example 1
+                 */
+                revision: number;
+                /**
+                 * @description The task's next run in the export.
+                 * @example 2100-01-01T08:00:00Z
+                 */
+                next_due_at?: string;
+                /**
+                 * @description Revive the task only if it was deleted at or after this time.
+                 * @example 2026-02-01T08:00:00Z
+                 */
+                deleted_since?: string;
+                /**
+                 * @description Revive the task only if it was deleted at or before this time.
+                 * @example 2026-02-01T08:05:00Z
+                 */
+                deleted_until?: string;
+                /**
+                 * @description Revive the task only if a bulk operation deleted it. Defaults to `false`.
+                 * @example true
+                 */
+                only_bulk?: boolean;
+                /**
+                 * @description Revive the task even if a second request has deleted it too. Defaults to `false`.
+                 * @example true
+                 */
+                include_deleted_again?: boolean;
+                /**
+                 * @description Revive the task even if the cluster has no record of it, regardless of the other parameters. Defaults to `false`.
+                 * @example true
+                 */
+                include_forgotten?: boolean;
+                /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits for new tasks. Ignored for a token that is restricted to one namespace. */
+                "Xcron-Import"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewTask"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Undeleted"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `period_conflict`: Conflict with the ledger */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `outdated`: Revision mismatch */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     batch: {
         parameters: {
             query?: {
@@ -12550,7 +12880,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -12591,7 +12921,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;
@@ -12681,7 +13011,7 @@ export interface operations {
         parameters: {
             query?: {
                 /**
-                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @description Restricts the request to this namespace. Default: the token's namespace, or all.
                  * @example billing
                  */
                 namespace?: string;

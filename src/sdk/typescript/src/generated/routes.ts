@@ -27,6 +27,7 @@ export const UNSCOPED: readonly string[] = [
   "PUT /v1/cluster/replicas",
   "POST /v1/cluster/restore",
   "POST /v1/cluster/resume-firing",
+  "GET /v1/cluster/settings",
   "POST /v1/cluster/unfreeze",
   "POST /v1/cluster/verify",
   "GET /v1/default-quota",

@@ -44,12 +44,12 @@ class ReportRequest(TypedDict):
     """A heartbeat of a long job, or its outcome."""
 
     claimant: NotRequired[str | None]
-    """A random text that is the same in all reports of one execution. The first claimant may run the job; all others
+    """A random id that is the same in all reports of one execution. The first claimant may run the job; all others
     are told to cancel."""
     in_doubt: NotRequired[bool | None]
     """With `failed`: some or all of the work may be done, so the job is not rerun automatically."""
     message: NotRequired[str | None]
-    """A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays."""
+    """A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays."""
     output: NotRequired[str | None]
     """The job's output, at most 16 KiB. Not allowed in a heartbeat."""
     progress: NotRequired[float | None]
@@ -66,13 +66,13 @@ class ResultNotification(TypedDict):
     attempts: int
     """The number of attempts."""
     cause: NotRequired[str | None]
-    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
     """When the run was due."""
     dues: int
     """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
     fire_id: str | None
-    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    """The `webhook-id` of the run's callbacks, or `null` if there was no attempt."""
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     namespace: str
@@ -80,7 +80,7 @@ class ResultNotification(TypedDict):
     period: NotRequired[str | None]
     """The label of the run's period, if its task has `period`."""
     reason: str
-    """Why, such as `http_200`, `timeout` or `misfire`."""
+    """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     revision: int
     """The revision of the task that ran."""
     sent: bool
@@ -88,6 +88,6 @@ class ResultNotification(TypedDict):
     task: str
     """The id of the task."""
     trigger: Trigger
-    """What started the run. `result` is an `on_result` notification."""
+    """How the run was started. `result` is an `on_result` notification."""
     verdict: Verdict
     """The final result."""

@@ -70,22 +70,24 @@ SuccessIfPatch = TypedDict(
 )
 """A merge patch of `callback.success_if`."""
 Delivery: TypeAlias = Literal["at_least_once", "at_most_once"]
-"""How often one run may reach its target."""
+"""The delivery guarantee: whether a callback may be sent more than once."""
 History = TypedDict("History", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]})
 """How much run history a task keeps."""
 
 
 class Needs(TypedDict):
-    """Starts a period only when these tasks have closed each of their periods that shares a date with it."""
+    """Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or
+    been resolved. For example, a month waits for all its days."""
 
     alert_after: NotRequired[str | timedelta | None]
-    """How long after both periods were due the wait alerts like a failure. Default: `1h`."""
+    """Report the wait as a failure once both the waiting period and the period it needs have been due for this long.
+    Default: `1h`."""
     tasks: Sequence[str]
     """The ids of 1 to 8 tasks of this namespace that have `period`."""
 
 
 Overlap: TypeAlias = Literal["allow", "skip", "queue_one"]
-"""What happens to a run while the previous one has no outcome."""
+"""How to handle a run that is due while the previous one is unfinished."""
 
 
 class Retry(TypedDict):
@@ -114,10 +116,12 @@ HistoryPatch = TypedDict(
 
 
 class NeedsPatch(TypedDict):
-    """Starts a period only when these tasks have closed each of their periods that shares a date with it."""
+    """Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or
+    been resolved. For example, a month waits for all its days."""
 
     alert_after: NotRequired[str | timedelta | None]
-    """How long after both periods were due the wait alerts like a failure. Default: `1h`."""
+    """Report the wait as a failure once both the waiting period and the period it needs have been due for this long.
+    Default: `1h`."""
     tasks: NotRequired[Sequence[str]]
     """The ids of 1 to 8 tasks of this namespace that have `period`."""
 
@@ -140,21 +144,24 @@ class RetryPatch(TypedDict):
 
 
 class ExportedLedger(TypedDict):
-    """The ledger that an imported task continues. `xcron import` sets it."""
+    """The state of an exported task's periods, from which the imported task continues. Set by `xcron import`."""
 
     end: NotRequired[str | datetime | None]
-    """When the period before that has ended."""
+    """The end of the period before `next`."""
     first: str
-    """The label of the first period that is owed."""
+    """The label of the first period that the task must process."""
+    former_holidays: NotRequired[Sequence[str]]
+    """Past dates that need no run, because they were removed from the calendar's holidays only after they had
+    passed. Only `POST /v1/tasks/{id}/import-ledger` reads this field."""
     next: str
-    """The label of the first that no due time has reached."""
+    """The label of the first period that the schedule has not reached yet."""
     ran_without_period: NotRequired[Sequence[Sequence[str | datetime]]]
-    """The first and the last due time of each series of runs that the task has made without `period`."""
+    """The time ranges in which the task ran without `period`, each as its first and last due time."""
     states: str
     """A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a`
-    unfinished in a later round, `-` not opened."""
+    unfinished after being run with `again`, `-` not opened."""
     touched: NotRequired[Sequence[str | datetime] | None]
-    """If its next run was rescheduled: the new time, and the due time that it replaces."""
+    """If the task's next run was rescheduled: the new time, and the due time that it replaces."""
 
 
 MisfirePolicy: TypeAlias = Literal["latest", "skip", "all"]
@@ -171,14 +178,14 @@ class PauseRequest(TypedDict):
 
 
 class Progress(TypedDict):
-    """What an imported task continues from."""
+    """The progress that an imported task had made in its previous cluster."""
 
     created_at: NotRequired[str | datetime | None]
-    """When the original was created. An interval without `anchor` counts from then."""
+    """When the original task was created. An interval without `anchor` counts from then."""
     last_success: NotRequired[str | datetime | None]
     """The value of the placeholder `last_success`."""
     runs: NotRequired[int | None]
-    """How many of its `max_runs` it has had."""
+    """The number of runs that already count towards `max_runs`."""
 
 
 NotifyOn: TypeAlias = Literal["delivered", "failed", "skipped"]
@@ -188,7 +195,7 @@ PeriodUnit: TypeAlias = Literal["day", "business_day", "week", "month"]
 
 
 class Misfire(TypedDict):
-    """What happens to runs that could not start on time."""
+    """How to handle runs that could not start on time."""
 
     grace: NotRequired[str | timedelta | None]
     """Skip a run that would start more than this after its due time, up to `365d`. Default: no limit."""
@@ -224,35 +231,39 @@ class OnResultPatch(TypedDict):
 
 
 class PeriodPolicy(TypedDict):
-    """Runs the task once for each day, business day, week or month. The schedule only says when."""
+    """Runs the task once for each day, business day, week or month. The schedule decides only when each period's run
+    starts."""
 
     catch_up: NotRequired[int | None]
-    """How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31."""
+    """The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
+    periods become `missed`. Default: 31."""
     first: NotRequired[str | None]
-    """The label of the first period that is owed, at most ten years back. It can be corrected until a period has
-    been opened. Default: that of the first due time."""
+    """The label of the first period to process, at most ten years back. Can be corrected until the task has opened
+    its first period. Default: the period of the first due time."""
     in_order: NotRequired[bool]
-    """Whether a period waits until all earlier ones are closed. Default: `false`."""
+    """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
-    """The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that
-    has begun. Down to -31."""
+    """Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With
+    0, a run processes the latest period that has begun."""
     unit: PeriodUnit
     """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
 
 
 class PeriodPolicyPatch(TypedDict):
-    """Runs the task once for each day, business day, week or month. The schedule only says when."""
+    """Runs the task once for each day, business day, week or month. The schedule decides only when each period's run
+    starts."""
 
     catch_up: NotRequired[int | None]
-    """How many periods one due time may start, from 1 to 1,000. Older ones become `missed`. Default: 31."""
+    """The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
+    periods become `missed`. Default: 31."""
     first: NotRequired[str | None]
-    """The label of the first period that is owed, at most ten years back. It can be corrected until a period has
-    been opened. Default: that of the first due time."""
+    """The label of the first period to process, at most ten years back. Can be corrected until the task has opened
+    its first period. Default: the period of the first due time."""
     in_order: NotRequired[bool]
-    """Whether a period waits until all earlier ones are closed. Default: `false`."""
+    """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
-    """The period of a due time: -1 (default) is the last before the one that contains its date, and 0 the last that
-    has begun. Down to -31."""
+    """Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With
+    0, a run processes the latest period that has begun."""
     unit: NotRequired[PeriodUnit]
     """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
 
@@ -371,21 +382,22 @@ class Definition(TypedDict):
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
     misfire: NotRequired[Misfire | None]
-    """What happens to runs that were missed, for example while the cluster was down."""
+    """How to handle runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
     namespace: NotRequired[str | None]
     """If given, it must be the request's namespace."""
     needs: NotRequired[Needs | None]
-    """The tasks whose periods come first. Requires `period`."""
+    """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
     is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
-    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
-    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
     owner: NotRequired[str | None]
-    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
+    """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
+    its own owner."""
     period: NotRequired[PeriodPolicy | None]
     """Runs the task once for each day, business day, week or month."""
     retention: NotRequired[str | timedelta | None]
@@ -417,29 +429,30 @@ class NewTask(TypedDict):
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
     ledger: NotRequired[ExportedLedger | None]
-    """The periods that an imported task has done. `xcron import` sets it."""
+    """The state of an imported task's periods. Set by `xcron import`."""
     misfire: NotRequired[Misfire | None]
-    """What happens to runs that were missed, for example while the cluster was down."""
+    """How to handle runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
     namespace: NotRequired[str | None]
     """If given, it must match the `namespace` query parameter."""
     needs: NotRequired[Needs | None]
-    """The tasks whose periods come first. Requires `period`."""
+    """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
     is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
-    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
-    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
     owner: NotRequired[str | None]
-    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
+    """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
+    its own owner."""
     paused: NotRequired[PauseRequest | None]
     """Create the task paused. `true` is short for `{}`."""
     period: NotRequired[PeriodPolicy | None]
     """Runs the task once for each day, business day, week or month."""
     progress: NotRequired[Progress | None]
-    """How far the task had come in another cluster. `xcron import` sets it."""
+    """The progress that an imported task had made in its previous cluster. Set by `xcron import`."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
@@ -467,21 +480,22 @@ class DefinitionPatch(TypedDict):
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
     misfire: NotRequired[MisfirePatch | None]
-    """What happens to runs that were missed, for example while the cluster was down."""
+    """How to handle runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
     namespace: NotRequired[str | None]
     """If given, it must match the `namespace` query parameter."""
     needs: NotRequired[NeedsPatch | None]
-    """The tasks whose periods come first. Requires `period`."""
+    """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
     is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
-    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
-    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
     owner: NotRequired[str | None]
-    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
+    """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
+    its own owner."""
     period: NotRequired[PeriodPolicyPatch | None]
     """Runs the task once for each day, business day, week or month."""
     retention: NotRequired[str | timedelta | None]

@@ -3,19 +3,22 @@ from collections.abc import Sequence
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 PeriodState: TypeAlias = Literal["waiting", "running", "failed", "missed", "succeeded", "resolved"]
-"""`waiting`, `running`; `failed` and `missed`, which are open; `succeeded` and `resolved`, which are closed."""
+"""The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need
+attention. `succeeded` and `resolved` are closed."""
 
 
 class PeriodWait(TypedDict):
-    """What a period waits for."""
+    """Why a period cannot run yet."""
 
     cause: str
-    """`parent`, `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn`,
-    or `definition` (the task is deleted or has no `period`)."""
+    """The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the
+    next one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or
+    has no `period`)."""
     period: NotRequired[str | None]
-    """The period that is in the way. Omitted for a parent that is deleted, is unreachable or has no `period`."""
+    """The label of the blocking period. Omitted for a parent task that is deleted, is unreachable or has no
+    `period`."""
     task: NotRequired[str | None]
-    """The parent's id, once it has been asked."""
+    """The id of the task in `needs` that blocks the period. Omitted until xcron has checked that task."""
 
 
 class RunTaskRequest(TypedDict):
@@ -24,15 +27,15 @@ class RunTaskRequest(TypedDict):
     again: NotRequired[bool | None]
     """Run a closed period once more, under a new `webhook-id`. Requires `note`."""
     early: NotRequired[bool | None]
-    """Run a period that no due time has reached, or that has not ended."""
+    """Allow running a period that is not due yet, or has not ended."""
     identify: NotRequired[bool]
-    """Identify the new run in the response, at the cost of one more read. Defaults to `false`."""
+    """Return the new run's id and due time, at the cost of one more read. Defaults to `false`."""
     ignore_needs: NotRequired[bool | None]
     """Do not wait for the tasks in `needs`. Requires `note`."""
     note: NotRequired[str | None]
-    """Why, for the ledger and the audit log."""
+    """The reason for this run, which is stored with the period and in the audit log."""
     period: NotRequired[str | None]
-    """The period's label. Default: the oldest open period."""
+    """The label of the period to run. Default: the oldest open period."""
 
 
 class PeriodQuery(TypedDict):
@@ -41,44 +44,44 @@ class PeriodQuery(TypedDict):
     state: NotRequired[Sequence[PeriodState]]
     """Only periods in this state; repeat it for several."""
     page_size: NotRequired[int]
-    """The most periods on a page, up to 1,000. Default: 50."""
+    """The maximum number of periods on a page, up to 1,000. Default: 50."""
 
 
 class PeriodStatus(TypedDict):
-    """One period of a task. A closed one has its details while it is among the newest 400."""
+    """One period of a task. Only the newest 400 closed periods keep their times and notes."""
 
     end: NotRequired[str | None]
-    """When it ends, exclusively."""
+    """The end of the time span that the period covers, exclusive."""
     ended_at: NotRequired[str | None]
-    """When it has failed or was closed."""
+    """When the period failed or was closed."""
     fire_id: NotRequired[str | None]
-    """The `webhook-id` of its latest round."""
+    """The `webhook-id` of the period's latest run. Only running the period with `again` changes this id."""
     in_doubt: NotRequired[bool]
-    """Its work may have been done, in part or in full."""
+    """Whether the period's work may already have been done, in part or in full."""
     note: NotRequired[str]
-    """What the person wrote who has resolved it or run it, or why xcron has not run it."""
+    """The note of the person who resolved or ran the period, or xcron's reason for not running it."""
     period: str
-    """Its label, such as `2027-03-02`."""
+    """The period's label, such as `2027-03-02`."""
     reason: NotRequired[str | None]
-    """Why it has failed."""
+    """Why the period failed."""
     retry_at: NotRequired[str | None]
-    """The time of its next attempt, if the last one has failed."""
+    """When the next attempt starts, if the last attempt failed."""
     start: NotRequired[str | None]
-    """When it begins."""
+    """The start of the time span that the period covers."""
     state: PeriodState
-    """Its state."""
+    """The period's state."""
     waits_for: NotRequired[PeriodWait | None]
-    """What it waits for."""
+    """Why the period cannot run yet."""
 
 
 class PeriodList(TypedDict):
     """A page of a task's periods."""
 
     first: str
-    """The label of the first period that is owed."""
+    """The label of the first period that the task must process."""
     next_page_token: str | None
-    """Null on the last page."""
+    """The `page_token` of the next page; null on the last one."""
     open: int
-    """How many of all its periods are failed or missed."""
+    """The number of the task's failed or missed periods, across all pages."""
     periods: list[PeriodStatus]
-    """Newest first."""
+    """The periods, newest first."""

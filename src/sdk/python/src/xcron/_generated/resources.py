@@ -17,7 +17,8 @@ class WhenFailed(TypedDict):
     """Which failed runs are reported."""
 
     after: NotRequired[int | None]
-    """The number of consecutive failed runs of a task from which each one is reported. Default: 1."""
+    """Start alerting once this many runs of a task have failed in a row. Each further failure is reported too.
+    Default: 1."""
 
 
 class CalendarDefinition(TypedDict):
@@ -26,7 +27,8 @@ class CalendarDefinition(TypedDict):
     holidays: NotRequired[Sequence[str | date]]
     """Dates that are not business days."""
     valid_until: NotRequired[str | date | None]
-    """The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before."""
+    """The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days.
+    xcron warns 30 days in advance."""
     weekend: NotRequired[Sequence[str] | None]
     """The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`."""
     workdays: NotRequired[Sequence[str | date]]
@@ -34,10 +36,10 @@ class CalendarDefinition(TypedDict):
 
 
 class ChannelFailure(TypedDict):
-    """Why a channel takes no messages."""
+    """Why sending alerts to a channel is failing, and since when."""
 
     error: str
-    """The cause of the latest one."""
+    """The error of the latest failed attempt."""
     since: str
     """When the first of the consecutive failures happened."""
 
@@ -50,7 +52,7 @@ class ChannelTest(TypedDict):
     """The result of sending a test message."""
 
     error: str | None
-    """Otherwise the cause, with the service's reply if there was one."""
+    """Why the message was not accepted, with the service's reply if there was one. Null on success."""
     reply: str | None
     """The start of the service's reply, if it accepted the message."""
     sent: bool
@@ -61,8 +63,8 @@ class FlowActivity(TypedDict):
     """The current activity of a flow, across the cluster."""
 
     breaker: str
-    """`closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does
-    not respond, and gets only probes."""
+    """The state of the circuit breaker. `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no
+    response. `open`: the target does not respond, and gets only probes."""
     failing: bool
     """Whether the latest attempt on any node failed."""
     in_flight: int
@@ -77,18 +79,20 @@ class FlowPause(TypedDict):
     """When and why a flow was paused."""
 
     at: str
-    """When it was paused."""
+    """When the flow was paused."""
     note: str
     """The reason. Empty if none was given."""
 
 
 class LearnedLimits(TypedDict):
-    """What the nodes have learned of a flow's target. Each value is the lowest of any node."""
+    """The limits that the nodes have inferred from the responses of a flow's target. Each value is the lowest of any
+    node."""
 
     batch_bytes: int | None
     """The maximum size of a batch. Null unless the target has refused one with 413."""
     connect_limit: int
-    """How many new connections of one node may wait for the target to accept them."""
+    """The adaptive limit on one node's requests in flight, each of which needs a connection. A flow's `concurrency`
+    overrides it."""
 
 
 class FlowLimits(TypedDict):
@@ -114,35 +118,37 @@ class Removed(TypedDict):
     deleted: bool
     """Always `true`."""
     name: str
-    """Its name."""
+    """The name of the deleted resource."""
     unconfirmed_groups: NotRequired[list[int]]
-    """Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted
-    if there are none."""
+    """The groups that have not confirmed the rule change yet. They keep using the old rules until they have a
+    leader. Omitted if there are none."""
 
 
 RunChangeKind: TypeAlias = Literal["moved", "added", "removed", "kept"]
-"""`moved`, `added`, `removed`, or `kept`: the run would move into the past, so it keeps its time."""
+"""How a calendar change affects a run: `moved`, `added`, `removed` or `kept`. A `kept` run would have moved into
+the past, so it keeps its time."""
 
 
 class AlertWhen(TypedDict):
-    """The events that an alert rule reports: at least one. It also reports the recovery of each task that it has
-    alerted for."""
+    """The events that an alert rule reports. Set at least one. The rule also reports when a task that it alerted on
+    recovers."""
 
     failed: NotRequired[WhenFailed | None]
-    """A run has failed."""
+    """Alert when a run fails."""
     late: NotRequired[str | timedelta | None]
-    """A run starts more than this after its due time, from `1s` to `365d`."""
+    """Alert when a run starts more than this long after its due time, from `1s` to `365d`."""
     lost: NotRequired[bool]
-    """A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled
-    it."""
+    """Alert when an edit cancels a run, or when a run is skipped although neither a client nor the task's own policy
+    asked for that."""
     no_success_for: NotRequired[str | timedelta | None]
-    """A recurring task has had no delivered run for this long, from `1s` to `365d`."""
+    """Alert when a recurring task has had no successful run for this long, from `1s` to `365d`."""
     overdue: NotRequired[bool | None]
-    """A run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has `failed`."""
+    """Alert when a run or period is unfinished after its task's `overdue_after`. Default: `true` if the rule has
+    `failed`."""
     running_longer_than: NotRequired[str | timedelta | None]
-    """A job or a request has been running for this long, from `1s` to `365d`."""
+    """Alert when a job or a request has been running for this long, from `1s` to `365d`."""
     skipped: NotRequired[bool]
-    """A run was skipped."""
+    """Alert when a run is skipped."""
 
 
 Channel = TypedDict(
@@ -190,25 +196,27 @@ class Flow(TypedDict):
     """A set of callbacks that share limits."""
 
     activity: NotRequired[FlowActivity | None]
-    """Only in a list with `activity=true`."""
+    """The flow's current load. Present only in a list with `activity=true`."""
     concurrency: int | None
-    """Its limit on concurrent callbacks."""
+    """The flow's limit on concurrent callbacks."""
     learned: NotRequired[LearnedLimits | None]
-    """Only in a list with `activity=true`, for a target that has responded recently."""
+    """The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target
+    that has responded recently."""
     name: str
-    """The `flow` of its tasks, or the target of tasks that have none."""
+    """The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that
+    field."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     paused: FlowPause | None
-    """Null unless the flow is paused."""
+    """When and why the flow was paused. Null if it is not paused."""
     rate: str | None
-    """Its rate limit, such as `100/s`."""
+    """The flow's rate limit, such as `100/s`."""
 
 
 RunChange = TypedDict(
     "RunChange", {"change": RunChangeKind, "date": str, "from": str | None, "task": str, "to": str | None}
 )
-"""What happens to the runs of one task that belong to one date."""
+"""How a calendar change would affect one task's runs on one date."""
 
 
 class Alert(TypedDict):
@@ -217,21 +225,21 @@ class Alert(TypedDict):
     channels: list[str]
     """The names of 1 to 8 channels of the namespace."""
     created_at: str
-    """When it was created."""
+    """When the rule was created."""
     digest: NotRequired[str | None]
-    """The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest.
-    Default: `1m`."""
+    """The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into
+    one digest. Default: `1m`."""
     match: NotRequired[AlertMatch]
-    """The tasks that it watches. Default: all tasks of the namespace."""
+    """The tasks that the rule watches. Default: all tasks of the namespace."""
     name: str
-    """Unique in its namespace."""
+    """The rule's name, unique in its namespace."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]
-    """Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted
-    if there are none."""
+    """The groups that have not confirmed the rule change yet. They keep using the old rules until they have a
+    leader. Omitted if there are none."""
     when: NotRequired[AlertWhen | None]
-    """The events that it reports. Default: `{"failed":{},"lost":true}`."""
+    """The events that the rule reports. Default: `{"failed":{},"lost":true}`."""
 
 
 class AlertDefinition(TypedDict):
@@ -240,12 +248,12 @@ class AlertDefinition(TypedDict):
     channels: Sequence[str]
     """The names of 1 to 8 channels of the namespace."""
     digest: NotRequired[str | timedelta | None]
-    """The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest.
-    Default: `1m`."""
+    """The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into
+    one digest. Default: `1m`."""
     match: NotRequired[AlertMatch]
-    """The tasks that it watches. Default: all tasks of the namespace."""
+    """The tasks that the rule watches. Default: all tasks of the namespace."""
     when: NotRequired[AlertWhen | None]
-    """The events that it reports. Default: `{"failed":{},"lost":true}`."""
+    """The events that the rule reports. Default: `{"failed":{},"lost":true}`."""
 
 
 class ChannelList(TypedDict):
@@ -263,14 +271,14 @@ class FlowList(TypedDict):
 
 
 class CalendarEffect(TypedDict):
-    """What a change of a calendar does to the runs of its tasks."""
+    """How a calendar change would affect the runs of the tasks that use the calendar."""
 
     changes: list[RunChange]
     """One entry for each task and date, the earliest first."""
     tasks: int
     """How many of the calendar's pending tasks were examined."""
     truncated: bool
-    """There are more tasks or changes than a dry run covers."""
+    """Whether the result is incomplete, because there are more tasks or changes than a dry run covers."""
 
 
 class AlertList(TypedDict):
@@ -294,15 +302,16 @@ class Calendar(TypedDict):
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]
-    """After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a
-    leader."""
+    """After a write: the groups that have not confirmed the change yet. Their tasks follow the old calendar until
+    the group has a leader."""
     updated_at: NotRequired[str | None]
     """When the calendar was last changed. Absent in a dry run."""
     valid_until: NotRequired[str | None]
-    """The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before."""
+    """The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days.
+    xcron warns 30 days in advance."""
     warning: NotRequired[str | None]
-    """Present from 30 days before `valid_until`, or, without that field, before a year for which the holidays have
-    run out."""
+    """A warning that the calendar is running out of dates. Appears 30 days before `valid_until`, or, without that
+    field, before the first year that has no holidays left."""
     weekend: NotRequired[list[str] | None]
     """The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`."""
     workdays: list[str]

@@ -15,6 +15,7 @@ UNSCOPED = [
     "GET /v1/backup",
     "GET /v1/cluster",
     "GET /v1/cluster/overdue",
+    "GET /v1/cluster/settings",
     "GET /v1/default-quota",
     "GET /v1/limits",
     "GET /v1/whoami",

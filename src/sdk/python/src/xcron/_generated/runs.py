@@ -16,9 +16,9 @@ class AttemptError(TypedDict):
 
     address: NotRequired[str | None]
     """The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name
-    had none."""
+    did not resolve."""
     message: NotRequired[str | None]
-    """The cause, in words. It requires the scope `write`."""
+    """The error message. Shown only with the scope `write`."""
 
 
 class AttemptResponse(TypedDict):
@@ -27,7 +27,7 @@ class AttemptResponse(TypedDict):
     body: NotRequired[str | None]
     """The first 1 KiB of the body, if it is UTF-8."""
     body_base64: NotRequired[str | None]
-    """The first 1 KiB of any other body, in base64."""
+    """The first 1 KiB of the body in base64, if the body is not UTF-8."""
     content_type: NotRequired[str | None]
     """The `content-type` header, if there was one."""
     status: int
@@ -60,7 +60,7 @@ class RefusedFire(TypedDict):
     code: str
     """The problem code."""
     detail: str
-    """What went wrong."""
+    """Why the request was refused for this run."""
     fire_id: str
     """The run's id, which its callbacks carry as `webhook-id`."""
     task: str
@@ -68,7 +68,7 @@ class RefusedFire(TypedDict):
 
 
 class AttemptReport(TypedDict):
-    """What a long job has reported. The message and the output require the scope `write`."""
+    """A heartbeat or final report of a long job. The message and the output require the scope `write`."""
 
     at: str
     """When the report arrived."""
@@ -94,12 +94,12 @@ class FailedQuery(TypedDict):
     target: NotRequired[str]
     """Only runs of tasks whose callback URL has this scheme, host and port."""
     open: NotRequired[bool]
-    """List all open failures: also runs that were cancelled or are being redriven, and the count of those that a
-    task no longer keeps, which has `attempts` 0 and their number in `dues`. Defaults to `false`."""
+    """List all open failures, including runs that were cancelled or are being redriven. Failures whose details a
+    task no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`."""
     task: NotRequired[str]
-    """Only runs of this task, on one page."""
+    """Only runs of this task. All of them are returned on one page."""
     all_namespaces: NotRequired[bool]
-    """Runs of every namespace, unless the request or its token names one. Defaults to `false`."""
+    """List the runs of every namespace, unless the request or its token specifies a namespace. Defaults to `false`."""
     page_size: NotRequired[int]
     """The maximum number of entries on the page. Defaults to 50."""
 
@@ -118,23 +118,23 @@ class Run(TypedDict):
     duration_ms: int | None
     """The time from `started_at` to `ended_at`, or until now, in milliseconds."""
     ended_at: str | None
-    """When it got its verdict; null while it is in progress."""
+    """When the run got its verdict; null while it is in progress."""
     excerpt: NotRequired[str | None]
     """The start of the job's message and output, or else of the last response or error, if it was captured. Requires
     scope `write`."""
     fire_id: str | None
-    """The `webhook-id` of its callbacks; null if there was no attempt."""
+    """The `webhook-id` of the run's callbacks; null if there was no attempt."""
     namespace: str
     """The task's namespace."""
     progress: NotRequired[float | None]
     """The progress that a running job has last reported, from 0 to 1."""
     reason: str | None
-    """Why it has this verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a
-    running job."""
+    """The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`.
+    Null for a running job."""
     retry_at: NotRequired[str | None]
     """When the next attempt of a retrying run starts."""
     started_at: str | None
-    """When its first attempt started; null if none was recorded."""
+    """When the run's first attempt started; null if none was recorded."""
     status: RunStatus
     """Whether the run is in progress."""
     target: str | None
@@ -142,7 +142,7 @@ class Run(TypedDict):
     task: str
     """The task's id. The task may no longer exist."""
     trigger: Trigger
-    """What started the run."""
+    """How the run was started."""
     verdict: Verdict | None
     """The final result; null while the run is in progress."""
 
@@ -200,7 +200,7 @@ class ResolveRequest(TypedDict):
     limit: NotRequired[int | None]
     """The maximum number of runs for this request. Defaults to 100."""
     note: str
-    """Why they need no redrive, such as who has done their work by hand."""
+    """Why the runs need no redrive, such as who did their work by hand."""
     page_token: NotRequired[str | None]
     """The `next_page_token` of the previous response."""
     since: NotRequired[str | datetime | None]
@@ -250,26 +250,26 @@ class Attempt(TypedDict):
     error: NotRequired[AttemptError | None]
     """Why there was no response, if `callback.capture` kept it."""
     generation: int
-    """The value of its `xcron-generation` header."""
+    """The value of the attempt's `xcron-generation` header."""
     late_report: NotRequired[AttemptReport | None]
     """A final report that arrived after the run had its outcome. It did not change the verdict."""
     log_index: int
-    """The position of its result in the log of the task's group."""
+    """The index of the attempt's result in the Raft log of the task's group."""
     node: str
-    """The id of the node that made it."""
+    """The id of the node that made the attempt."""
     reason: str
-    """How it ended, such as `http_200` or `timeout`. `unknown`: only the reports of its long job are known. Then
-    `started_at` is the time of a report, and the node and the numbers are zero."""
+    """How the attempt ended, such as `http_200` or `timeout`. `unknown` means that the attempt is known only from
+    its long job's reports: `started_at` is then the time of a report, and the node and the numbers are zero."""
     report: NotRequired[AttemptReport | None]
     """The report that ended the long job, or else its latest heartbeat."""
     response: NotRequired[AttemptResponse | None]
-    """The target's response, if `callback.capture` kept it. A task keeps those of its newest 20 attempts."""
+    """The target's response, if `callback.capture` kept it. A task keeps the responses of its newest 20 attempts."""
     sent: bool
     """Whether any part of the request may have left the node."""
     started_at: str
-    """When it started."""
+    """When the attempt started."""
     took_ms: int
-    """How long it took, in milliseconds."""
+    """How long the attempt took, in milliseconds."""
 
 
 class FailedFire(TypedDict):
@@ -280,41 +280,41 @@ class FailedFire(TypedDict):
     attempts: int
     """The number of attempts."""
     cause: NotRequired[str | None]
-    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
     """When the run was due."""
     dues: int
     """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
     fire_id: str | None
-    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    """The `webhook-id` of the run's callbacks, or `null` if there was no attempt."""
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
-    """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    """Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false."""
     namespace: str
     """The task's namespace."""
     open: NotRequired[bool]
-    """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]
-    """The label of its period, if its task has `period`."""
+    """The label of the run's period, if the task has `period`."""
     reason: str
-    """Why, such as `http_200`, `timeout` or `misfire`."""
+    """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
-    """Its redrive has no outcome yet. Absent if false."""
+    """Whether the run is being redriven (sent again), with no new outcome yet. Absent if false."""
     resolution: NotRequired[FailureResolution | None]
-    """Why it is no longer open. A task keeps its latest 32 resolutions."""
+    """How the failure was closed. A task keeps its latest 32 resolutions."""
     revision: int
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
     stopping: NotRequired[bool]
-    """Its job must stop, and has not reported that it has. Absent if false."""
+    """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     target: NotRequired[str | None]
     """The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0."""
     task: str
     """The task's id."""
     trigger: Trigger
-    """What started the run. `result` is an `on_result` notification."""
+    """How the run was started. `result` is an `on_result` notification."""
     verdict: Verdict
     """The final result."""
 
@@ -341,37 +341,37 @@ class Fire(TypedDict):
     attempts: int
     """The number of attempts."""
     cause: NotRequired[str | None]
-    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
     """When the run was due."""
     dues: int
     """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
     fire_id: str | None
-    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    """The `webhook-id` of the run's callbacks, or `null` if there was no attempt."""
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
-    """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    """Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false."""
     log: list[Attempt]
     """The latest attempts, oldest first."""
     open: NotRequired[bool]
-    """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]
-    """The label of its period, if its task has `period`."""
+    """The label of the run's period, if the task has `period`."""
     reason: str
-    """Why, such as `http_200`, `timeout` or `misfire`."""
+    """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
-    """Its redrive has no outcome yet. Absent if false."""
+    """Whether the run is being redriven (sent again), with no new outcome yet. Absent if false."""
     resolution: NotRequired[FailureResolution | None]
-    """Why it is no longer open. A task keeps its latest 32 resolutions."""
+    """How the failure was closed. A task keeps its latest 32 resolutions."""
     revision: int
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
     stopping: NotRequired[bool]
-    """Its job must stop, and has not reported that it has. Absent if false."""
+    """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     trigger: Trigger
-    """What started the run. `result` is an `on_result` notification."""
+    """How the run was started. `result` is an `on_result` notification."""
     verdict: Verdict
     """The final result."""
 
@@ -384,7 +384,7 @@ class FireInProgress(TypedDict):
     due_at: str
     """When the run was due."""
     fire_id: str
-    """The `webhook-id` of its callbacks."""
+    """The `webhook-id` of the run's callbacks."""
     log: list[Attempt]
     """The latest attempts, oldest first."""
     retry_at: NotRequired[str | None]
@@ -392,7 +392,7 @@ class FireInProgress(TypedDict):
     status: RunStatus
     """`running` or `retrying`."""
     trigger: Trigger
-    """What started the run."""
+    """How the run was started."""
 
 
 class FailedPage(TypedDict):

@@ -4,9 +4,9 @@ from datetime import datetime, timedelta
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 OnHoliday: TypeAlias = Literal["skip", "next", "previous"]
-"""What happens to a run whose date is not a business day."""
+"""How to handle a run whose date is not a business day."""
 Dialect: TypeAlias = Literal["linux", "quartz", "spring", "aws"]
-"""Whose rules a cron expression follows."""
+"""The scheduler whose syntax a cron expression follows."""
 Exclusion = TypedDict(
     "Exclusion",
     {
@@ -25,7 +25,7 @@ class ScheduledRun(TypedDict):
     at: str
     """The scheduled time."""
     local: NotRequired[str | None]
-    """The same time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`."""
+    """The scheduled time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`."""
     starts_at: NotRequired[str | None]
     """When the run starts, if jitter delays it."""
 
@@ -54,8 +54,8 @@ class CalendarRule(TypedDict):
     name: str | None
     """A calendar of the task's namespace."""
     on_holiday: NotRequired[OnHoliday | None]
-    """What happens to a run on a holiday or weekend: `skip` (default), or it moves to the `next` or `previous`
-    business day."""
+    """How to handle a run on a holiday or weekend: `skip` (default), or move it to the `next` or `previous` business
+    day."""
 
 
 class Preview(TypedDict):
@@ -64,7 +64,7 @@ class Preview(TypedDict):
     next: list[ScheduledRun]
     """The next runs."""
     notes: NotRequired[list[str]]
-    """Clock changes that affect the schedule, and what people often mean otherwise."""
+    """Warnings about clock changes that affect the schedule, and about settings that are often misunderstood."""
     text: str
     """The description. The wording may change."""
 

@@ -17,7 +17,8 @@ from .definitions import (
 from .schedules import Schedule, ScheduledRun
 
 BackfillRequest = TypedDict("BackfillRequest", {"from": str | datetime | str | date, "to": str | datetime | str | date})
-"""Repeats the scheduled runs of a time range in the past, or runs the open periods that begin in it."""
+"""Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods
+that begin in the range."""
 
 
 class BackfillResponse(TypedDict):
@@ -38,9 +39,9 @@ class BackfillResponse(TypedDict):
 
 
 Fired: TypeAlias = Literal["no", "yes", "maybe"]
-"""Whether the callback of a deleted task was sent: that of its latest run that was due, or of its next run if
-none was. `no`: no request has left, and none ever will. `yes`: a response was recorded, whatever its status.
-`maybe`: a request may have left, and may still arrive."""
+"""Whether a deleted task's callback was sent. Refers to the latest run that was due, or to the next run if none
+was. `no`: no request was sent, and none ever will be. `yes`: a response was recorded, whatever its status.
+`maybe`: a request may have been sent, and may still arrive."""
 
 
 class CancelRunRequest(TypedDict):
@@ -51,8 +52,8 @@ class CancelRunRequest(TypedDict):
 
 
 Certainty: TypeAlias = Literal["not_done", "unknown"]
-"""Whether a failed request may have had an effect.  - `not_done`: It had no effect. - `unknown`: It may have had
-an effect."""
+"""Whether a failed request may have had an effect.  - `not_done`: The request had no effect. - `unknown`: The
+request may have had an effect."""
 
 
 class ClaimedRun(TypedDict):
@@ -82,7 +83,7 @@ class RenderedRequest(TypedDict):
 
 
 ResolvedBy: TypeAlias = Literal["redrive", "backfill", "later_run", "late_success", "person"]
-"""What can close a failure."""
+"""The way in which an open failure was closed."""
 FieldChange = TypedDict("FieldChange", {"field": str, "from": NotRequired[Any], "to": NotRequired[Any]})
 """One value that a write would change."""
 
@@ -91,7 +92,7 @@ class FieldError(TypedDict):
     """An invalid field of a request."""
 
     detail: str
-    """What is wrong with it."""
+    """Why the field is invalid."""
     hint: NotRequired[str | None]
     """The pointer of the field that was probably meant."""
     pointer: str
@@ -107,13 +108,12 @@ KindFilter: TypeAlias = Literal["periodic", "one_shot"]
 
 
 class LedgerEffect(TypedDict):
-    """What a write means for the periods of a task. Each list has labels, oldest first, and is omitted if it is
-    empty."""
+    """How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty."""
 
     end_at_for_next: NotRequired[str | None]
     """An `end_at` with which the period after `last` would run too."""
     in_doubt: NotRequired[list[str]]
-    """The periods whose work may be done already. They run only if you name them."""
+    """The periods whose work may be done already. They run only if you request them by label."""
     last: NotRequired[str | None]
     """The last period that runs before `end_at`."""
     left_behind: NotRequired[list[str]]
@@ -121,11 +121,11 @@ class LedgerEffect(TypedDict):
     missed: NotRequired[list[str]]
     """The past periods that will become `missed`, because they exceed `catch_up`."""
     next: str
-    """The first period that the task has not opened yet."""
+    """The label of the first period that the task's schedule has not reached yet."""
     skipped: NotRequired[list[str]]
-    """The periods that a later `first` closes without a run."""
+    """The periods that are closed without a run, because the new `period.first` is after them."""
     would_run: NotRequired[list[str]]
-    """The past periods that will run, at the next due time or as soon as nothing holds them."""
+    """The past periods that will run, at the next due time or as soon as nothing blocks them."""
 
 
 ListOrder: TypeAlias = Literal["id", "due", "created", "name"]
@@ -139,11 +139,11 @@ class MissingGroup(TypedDict):
     group: int
     """The group's number."""
     reason: str
-    """Why it could not be read."""
+    """Why the group could not be read."""
 
 
 Trigger: TypeAlias = Literal["schedule", "manual", "backfill", "redrive", "result"]
-"""What started a run."""
+"""How a run was started."""
 Verdict: TypeAlias = Literal["delivered", "failed", "skipped", "cancelled"]
 """The final result of a run."""
 
@@ -156,7 +156,7 @@ class Pause(TypedDict):
     note: str
     """The reason for the pause. May be empty."""
     until: str | None
-    """When it resumes automatically; null if it does not."""
+    """When the task resumes automatically; null if it does not."""
 
 
 RetryAdvice: TypeAlias = Literal["never", "same_request", "after"]
@@ -200,9 +200,9 @@ class StartedRun(TypedDict):
     """The run that a request has started."""
 
     due_at: str
-    """When it was due, which is when the request was applied."""
+    """The run's due time, which is when the request was applied."""
     fire_id: str
-    """The `webhook-id` of its callbacks."""
+    """The `webhook-id` of the run's callbacks."""
 
 
 StatusFilter: TypeAlias = Literal["pending", "paused", "finished"]
@@ -219,7 +219,7 @@ class TaskRevision(TypedDict):
     notes: NotRequired[list[str]]
     """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
     revision: int
-    """The version of its definition, starting at 1."""
+    """The version of the task's definition, starting at 1."""
 
 
 class TouchRequest(TypedDict):
@@ -235,38 +235,38 @@ class ExplainQuery(TypedDict):
     """The parameters of `GET /v1/tasks/{id}/explain`."""
 
     due: NotRequired[str | datetime]
-    """Start with what happened to the run scheduled for this time."""
+    """Begin the explanation with what happened to the run that was scheduled for this time."""
     language: NotRequired[TextLanguage]
     """The language of the text. Defaults to `en`."""
 
 
 class FailureResolution(TypedDict):
-    """What has closed a failure."""
+    """How and when an open failure was closed."""
 
     at: str
-    """When it was closed."""
+    """When the failure was closed."""
     by: ResolvedBy
-    """What did its work, or `person`."""
+    """The kind of run that did the missing work, or `person` if someone resolved the failure by hand."""
     note: NotRequired[str | None]
-    """The person's note."""
+    """The note of the person who resolved the failure."""
 
 
 class TaskDiff(TypedDict):
     """How a write would change a task."""
 
     changes: list[FieldChange]
-    """Empty if the write would change nothing. Secrets are compared too."""
+    """The fields that would change, including secrets. Empty if the write would change nothing."""
     revision: int
-    """The revision that it was compared with, for `If-Match`."""
+    """The task's current revision. Send it as `If-Match` to apply exactly the previewed change."""
 
 
 class TaskDeleted(TypedDict):
     """The response to a delete."""
 
     deleted: bool
-    """`true`, except in a dry run."""
+    """Whether the task was deleted: always `true`, except in a dry run."""
     fired: NotRequired[Fired | None]
-    """Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay
+    """Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
     compatible with release 0.1.0: treat that as `maybe`."""
     notes: NotRequired[list[str]]
     """In a dry run: the consequences of the write, in sentences."""
@@ -280,7 +280,7 @@ class QueuedRun(TypedDict):
     due_at: str
     """When the run was due."""
     trigger: Trigger
-    """What started the run."""
+    """How the run was started."""
 
 
 class RunningJob(TypedDict):
@@ -305,7 +305,7 @@ class RunningJob(TypedDict):
     run: int
     """The run's number, as in its `xcron-run` header."""
     trigger: Trigger
-    """What started the run."""
+    """How the run was started."""
 
 
 class Problem(TypedDict):
@@ -316,7 +316,7 @@ class Problem(TypedDict):
     code: str
     """The kind of problem. Codes are stable, but a later release may add some."""
     detail: str
-    """What was wrong, and what to do. The wording may change."""
+    """A description of the problem and how to fix it. The wording may change."""
     errors: NotRequired[list[FieldError]]
     """The invalid fields of the request. Only the first one is reported."""
     retry: RetryAdvice
@@ -336,10 +336,10 @@ class RunTaskResponse(TypedDict):
     id: str
     """The task's id."""
     revision: int
-    """The version of its definition, starting at 1."""
+    """The version of the task's definition, starting at 1."""
     run: NotRequired[StartedRun | None]
-    """With `identify`: the new run. Absent if later runs or writes have already displaced it from the task's latest
-    ones."""
+    """The new run, if the request set `identify`. Absent if later runs or writes have already pushed it out of the
+    task's recent runs."""
 
 
 class TaskQuery(TypedDict):
@@ -375,7 +375,7 @@ class TaskQuery(TypedDict):
     page_size: NotRequired[int]
     """The maximum number of entries on the page. Defaults to 50."""
     outcomes: NotRequired[int]
-    """Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks."""
+    """Include up to this many `outcomes` from each task's history. A page then has at most 100 tasks."""
     describe: NotRequired[TextLanguage]
     """Add `schedule_text` in this language. A page then has at most 100 tasks."""
     with_period: NotRequired[bool]
@@ -383,42 +383,42 @@ class TaskQuery(TypedDict):
 
 
 class Outcome(TypedDict):
-    """How a run ended, and what has become of it since."""
+    """How a run ended, and whether its failure has since been retried or resolved."""
 
     at: str
     """When the outcome became final."""
     attempts: int
     """The number of attempts."""
     cause: NotRequired[str | None]
-    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
     """When the run was due."""
     dues: int
     """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
     fire_id: str | None
-    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    """The `webhook-id` of the run's callbacks, or `null` if there was no attempt."""
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
-    """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    """Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false."""
     open: NotRequired[bool]
-    """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]
-    """The label of its period, if its task has `period`."""
+    """The label of the run's period, if the task has `period`."""
     reason: str
-    """Why, such as `http_200`, `timeout` or `misfire`."""
+    """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
-    """Its redrive has no outcome yet. Absent if false."""
+    """Whether the run is being redriven (sent again), with no new outcome yet. Absent if false."""
     resolution: NotRequired[FailureResolution | None]
-    """Why it is no longer open. A task keeps its latest 32 resolutions."""
+    """How the failure was closed. A task keeps its latest 32 resolutions."""
     revision: int
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
     stopping: NotRequired[bool]
-    """Its job must stop, and has not reported that it has. Absent if false."""
+    """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     trigger: Trigger
-    """What started the run. `result` is an `on_result` notification."""
+    """How the run was started. `result` is an `on_result` notification."""
     verdict: Verdict
     """The final result."""
 
@@ -433,7 +433,7 @@ class Explanation(TypedDict):
     next: list[ScheduledRun]
     """The next runs."""
     notes: NotRequired[list[str]]
-    """Clock changes that affect the schedule, and what people often mean otherwise."""
+    """Warnings about clock changes that affect the schedule, and about settings that are often misunderstood."""
     request: NotRequired[RenderedRequest | None]
     """In a dry run of a task with placeholders: the request of its next run."""
     text: list[str]
@@ -446,14 +446,14 @@ class BatchResult(TypedDict):
     deleted: NotRequired[bool | None]
     """`true` after a successful delete."""
     fired: NotRequired[Fired | None]
-    """After a successful delete: whether it came before the callback."""
+    """After a successful delete: whether the callback was sent before the delete."""
     id: NotRequired[str | None]
     """The task's id. Absent if the item was invalid."""
     index: int
     """The item's position, starting at 0."""
     notes: NotRequired[list[str]]
-    """When the burst that the task has joined will end, if that takes a second or more. Only some items of a burst
-    have it."""
+    """If the task is due in a burst that takes a second or more to send, a note says when the burst will end. Only
+    some items of a burst have the note."""
     problem: NotRequired[Problem | None]
     """Why the item failed."""
     revision: NotRequired[int | None]
@@ -491,13 +491,13 @@ class Task(TypedDict):
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
     misfire: NotRequired[Misfire | None]
-    """What happens to runs that were missed, for example while the cluster was down."""
+    """How to handle runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
     namespace: str
     """The task's namespace."""
     needs: NotRequired[Needs | None]
-    """The tasks whose periods come first. Requires `period`."""
+    """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     next_due_at: str | None
     """The next scheduled time that has had no attempt; null if there is none."""
     next_start_at: NotRequired[str | None]
@@ -512,10 +512,11 @@ class Task(TypedDict):
     """How long after its due time an unfinished run or period is reported as overdue, from `1s` to `365d`. Nothing
     is cancelled. Default: `15m`, not counting work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
-    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
-    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
     owner: NotRequired[str | None]
-    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
+    """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
+    its own owner."""
     paused: Pause | None
     """The current pause; null if the task is not paused."""
     period: NotRequired[PeriodPolicy | None]
