@@ -402,7 +402,13 @@ fn gauges_and_histograms_show_what_they_were_given() {
 fn the_page_of_metrics_is_current() {
     let metrics = with_series();
     let (node, fire) = (&metrics.node, &metrics.fire);
-    for family in [&node.generation, &node.applied_index, &node.voters, &node.learners, &fire.due_soon] {
+    for family in [
+        &node.generation,
+        &node.applied_index,
+        &node.voters,
+        &node.learners,
+        &fire.due_soon,
+    ] {
         family.of("any").set(0_u64);
     }
     node.forwarded.inc("ok");
