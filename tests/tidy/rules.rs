@@ -58,7 +58,7 @@ pub const ONLY: &[Only] = &[
             "src/cluster/raft/replica",
         ],
     },
-    // Its parser has an advisory; see doc/design/replication.md#the-raft-engine.
+    // The protobuf crate's parser has a security advisory; see doc/design/replication.md#the-raft-engine.
     Only {
         path: "protobuf",
         within: &[],

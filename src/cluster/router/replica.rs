@@ -231,7 +231,7 @@ impl Replicas {
         self.propose_barred(group, ops, Vec::new()).await
     }
 
-    /// The same with the fences of their deletes.
+    /// Like [`Self::propose_all`], but holds `fences` so that no callback of a task starts while its delete is pending.
     async fn propose_barred(
         &self,
         group: &Group,
