@@ -15,7 +15,7 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, unless_frozen};
 use crate::router::rpc::{Route, requests};
 use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkIndex};
-use xcron_core::features::overdue::assess::Surroundings;
+use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::features::overdue::expired::ExpiredFailures;
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
@@ -44,7 +44,7 @@ pub trait HealthCalls: Send + Sync + 'static {
 
     /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
     /// loaded the directory.
-    fn surroundings(&self, now_ms: u64) -> Option<Surroundings>;
+    fn overdue_context(&self, now_ms: u64) -> Option<OverdueContext>;
 }
 
 /// The unfinished work of one group or of all. Nodes send it as JSON, so that it can get new fields.
@@ -116,8 +116,8 @@ impl HealthCalls for Router {
         })
     }
 
-    fn surroundings(&self, now_ms: u64) -> Option<Surroundings> {
-        self.surveys().surroundings(now_ms)
+    fn overdue_context(&self, now_ms: u64) -> Option<OverdueContext> {
+        self.surveys().overdue_context(now_ms)
     }
 }
 
@@ -125,12 +125,14 @@ impl Replicas {
     async fn work(&self, group: &Group, only: Option<&str>) -> Result<WorkReport, Refusal> {
         let (surveys, store, limit) = (&self.2, group.store(), FRESH_TASKS.div_ceil(self.count()));
         let _reading = surveys.readers.acquire(only.unwrap_or_default(), 1).await;
-        let around = surveys.surroundings(self.0.clock.wall_ms()).ok_or(Refusal::Unknown)?;
+        let context = surveys
+            .overdue_context(self.0.clock.wall_ms())
+            .ok_or(Refusal::Unknown)?;
         let (mut summary, mut is_counting) = (WorkSummary::default(), false);
         let (mut counted, mut sighted) = (Vec::new(), Vec::new());
         for index in WorkIndex::ALL {
             // A failure that is being retried is only in the due index, so even a run that is due right now must be read.
-            let (candidates, next) = index.read(store, &IndexPosition::default(), around.now_ms + 1, limit)?;
+            let (candidates, next) = index.read(store, &IndexPosition::default(), context.now_ms + 1, limit)?;
             if next.is_some() {
                 let complete = surveys.findings(group.id(), only, |survey| survey.complete.get(&index));
                 is_counting |= complete.is_none();
@@ -143,13 +145,13 @@ impl Replicas {
                 );
             }
             for candidate in candidates {
-                let Some(task) = SurveyedTask::read(store, candidate.key, around.now_ms).await? else {
+                let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? else {
                     continue;
                 };
                 if only.is_some() && task.namespace() != only {
                     continue;
                 }
-                let findings = task.assess(&around).findings();
+                let findings = task.assess(&context).findings();
                 if next.is_none() && index.counts(candidate, &task) {
                     for finding in findings {
                         summary.add(finding);
@@ -166,11 +168,11 @@ impl Replicas {
                 found.into_iter().flatten().filter(|finding| finding.task.is_some()),
             );
         }
-        refresh(store, &around, counted, limit)
+        refresh(store, &context, counted, limit)
             .await?
             .into_iter()
             .for_each(|finding| summary.add(finding));
-        refresh(store, &around, sighted, limit)
+        refresh(store, &context, sighted, limit)
             .await?
             .into_iter()
             .for_each(|finding| summary.add_sighting(finding));
@@ -207,7 +209,7 @@ impl Replicas {
 /// instead of after the next scan.
 async fn refresh(
     store: &GroupStore,
-    around: &Surroundings,
+    context: &OverdueContext,
     mut old: Vec<HealthFinding>,
     limit: usize,
 ) -> Result<Vec<HealthFinding>, StoreError> {
@@ -219,8 +221,8 @@ async fn refresh(
     let keys: BTreeSet<_> = old.iter().filter_map(key_of).take(limit).collect();
     old.retain(|finding| key_of(finding).is_none_or(|key| !keys.contains(&key)));
     for key in keys {
-        let task = SurveyedTask::read(store, key, around.now_ms).await?;
-        old.extend(task.iter().flat_map(|task| task.assess(around).findings()));
+        let task = SurveyedTask::read(store, key, context.now_ms).await?;
+        old.extend(task.iter().flat_map(|task| task.assess(context).findings()));
     }
     Ok(old)
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use xcron_core::apply::{TimerKind, View, timers_of};
 use xcron_core::directory::Directory;
-use xcron_core::features::overdue::assess::{Assessment, Surroundings, may_owe};
+use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::secondary_index::{Facet, WITH_PERIOD, WITH_UNFINISHED_PERIOD, facets_of};
 use xcron_core::target::Target;
@@ -153,8 +153,8 @@ impl SurveyedTask {
         self.state.extract.id.as_ref().map(TaskId::namespace)
     }
 
-    pub fn assess<'a>(&'a self, around: &'a Surroundings) -> Assessment<'a> {
-        Assessment::new(self.task.as_ref(), &self.state, around)
+    pub fn assess<'a>(&'a self, context: &'a OverdueContext) -> Assessment<'a> {
+        Assessment::new(self.task.as_ref(), &self.state, context)
     }
 }
 
@@ -168,7 +168,7 @@ pub struct GroupSurvey {
     /// Findings for tasks that were noticed before the regular scans reached them: one summary for the current minute,
     /// and one for the previous minute.
     pub sighted: [WorkSummary; 2],
-    /// This group's part of [`Surroundings::backlog_growth`].
+    /// This group's part of [`OverdueContext::backlog_growth`].
     pub backlog_growth: BTreeMap<Target, i64>,
 }
 
@@ -195,12 +195,12 @@ impl Default for Surveys {
 impl Surveys {
     /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
     /// loaded the directory.
-    pub fn surroundings(&self, now_ms: u64) -> Option<Surroundings> {
-        let mut around = Surroundings::new(now_ms, self.directory.get()?.borrow().clone()?);
+    pub fn overdue_context(&self, now_ms: u64) -> Option<OverdueContext> {
+        let mut context = OverdueContext::new(now_ms, self.directory.get()?.borrow().clone()?);
         for (flow, growth) in self.groups.lock().values().flat_map(|survey| &survey.backlog_growth) {
-            *around.backlog_growth.entry(*flow).or_default() += growth;
+            *context.backlog_growth.entry(*flow).or_default() += growth;
         }
-        Some(around)
+        Some(context)
     }
 
     /// Returns the findings in the summary that `part` selects from a group's survey, limited to the namespace `only`

@@ -8,7 +8,7 @@ use xcron_cluster::router::health::{HealthCalls, WorkReport};
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::rows::{Delivery, KeptMessage};
 use xcron_core::features::calendars::CalendarId;
-use xcron_core::features::overdue::assess::Surroundings;
+use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::op::calendar::CalendarUpdate;
 use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend};
@@ -67,7 +67,7 @@ impl HealthCalls for NoWork {
         Box::pin(async { Ok(0) })
     }
 
-    fn surroundings(&self, _: u64) -> Option<Surroundings> {
+    fn overdue_context(&self, _: u64) -> Option<OverdueContext> {
         None
     }
 }

@@ -18,7 +18,7 @@ const SHRINKING_BACKLOG_MS: u64 = 60 * 60_000;
 /// The facts outside a task that decide whether its work is overdue.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Surroundings {
+pub struct OverdueContext {
     pub now_ms: u64,
     pub directory: Arc<Directory>,
     /// By how many runs each flow's backlog has grown in the last minutes. A backlog that is younger than that has no entry.
@@ -28,7 +28,7 @@ pub struct Surroundings {
     restored_ms: u64,
 }
 
-impl Surroundings {
+impl OverdueContext {
     pub fn new(now_ms: u64, directory: Arc<Directory>) -> Self {
         let restored_ms = directory
             .restored()
@@ -61,41 +61,41 @@ pub struct Assessment<'a> {
     /// The task's definition. `None` for a deleted task, whose ledger can still have unfinished periods.
     pub(super) task: Option<&'a Task>,
     pub(super) state: &'a TaskState,
-    pub(super) around: &'a Surroundings,
+    pub(super) context: &'a OverdueContext,
     /// The unfinished runs and periods, oldest first, each with the time at which it becomes overdue.
     pub(super) owed: Vec<(Owed, u64)>,
 }
 
-/// Whether the task can have overdue work. If not, an [`Assessment`] needs neither its definition nor its [`Surroundings`].
+/// Whether the task can have overdue work. If not, an [`Assessment`] needs neither its definition nor its [`OverdueContext`].
 pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
     state.any_ledger().is_some() || !state.live.is_empty() || state.next_start_ms().is_some_and(|at_ms| at_ms <= now_ms)
 }
 
 impl<'a> Assessment<'a> {
-    pub fn new(task: Option<&'a Task>, state: &'a TaskState, around: &'a Surroundings) -> Self {
+    pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
         let mut items = Vec::new();
         // If the schedule is too costly to search here, its next due time stands in for the periods that it would open.
-        let has_all_periods = steps::quickly(|| items = owed_periods(task, state, around.now_ms)).is_some();
+        let has_all_periods = steps::quickly(|| items = owed_periods(task, state, context.now_ms)).is_some();
         let has_plain_dues = state.ledger.is_none() || !has_all_periods;
         if state.life == Life::Pending {
             items.extend(
-                owed_runs(state, around.now_ms).filter(|run| has_plain_dues || run.fire.trigger != Trigger::Schedule),
+                owed_runs(state, context.now_ms).filter(|run| has_plain_dues || run.fire.trigger != Trigger::Schedule),
             );
         }
-        let flows = &around.directory.flows;
+        let flows = &context.directory.flows;
         let flow =
             task.filter(|_| !items.is_empty() && !flows.is_empty())
                 .and_then(|Task { id, definition, .. }| {
                     flows.get_key_value(&flow_key_of(id, definition.flow.as_deref(), &definition.callback.url))
                 });
         let obstacle = match flow {
-            _ if around.directory.is_frozen() => Some(Cause::Frozen),
-            _ if around.directory.holds_firing() => Some(Cause::Held),
+            _ if context.directory.is_frozen() => Some(Cause::Frozen),
+            _ if context.directory.holds_firing() => Some(Cause::Held),
             Some((key, limits)) if limits.pause.is_some() => Some(Cause::FlowPaused(parts_of(key).1.to_owned())),
             _ => None,
         };
-        let is_shrinking = around.is_shrinking(state.lane(Trigger::Schedule), flow.map(|(_, limits)| limits));
-        let earliest_ms = task.map_or(0, |task| task.created_ms).max(around.restored_ms);
+        let is_shrinking = context.is_shrinking(state.lane(Trigger::Schedule), flow.map(|(_, limits)| limits));
+        let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
         let with_deadline = |mut item: Owed| {
             if let (Some(obstacle), Cause::Queued | Cause::Retrying(_)) = (&obstacle, &item.cause) {
                 item.cause = obstacle.clone();
@@ -110,7 +110,7 @@ impl<'a> Assessment<'a> {
         Self {
             task,
             state,
-            around,
+            context,
             owed: items.into_iter().map(with_deadline).collect(),
         }
     }
@@ -119,7 +119,7 @@ impl<'a> Assessment<'a> {
         let overdue = self
             .owed
             .iter()
-            .filter(|(_, deadline_ms)| *deadline_ms <= self.around.now_ms);
+            .filter(|(_, deadline_ms)| *deadline_ms <= self.context.now_ms);
         overdue.map(|(item, _)| item)
     }
 

@@ -18,7 +18,7 @@ impl Assessment<'_> {
     /// Adds to `report` the task's overdue work that matching rules have not reported yet, and any daily reminder that
     /// is due.
     pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
-        let (overdue, now_ms) = (self.overdue().collect::<Vec<_>>(), self.around.now_ms);
+        let (overdue, now_ms) = (self.overdue().collect::<Vec<_>>(), self.context.now_ms);
         let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
         let rules: Vec<&GroupRule> = rules
             .rules
@@ -99,7 +99,7 @@ impl Assessment<'_> {
             was_alerted.then_some(outcome.at_ms)
         };
         let at_ms = match &item.cause {
-            Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.around.now_ms)?,
+            Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.context.now_ms)?,
             Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => alerted_ms(outcome)?,
             // A period that is being retried has another cause now, but its failure is still in the history.
             _ if is_period(item) => {
@@ -113,7 +113,7 @@ impl Assessment<'_> {
             _ => return None,
         };
         let stored = self
-            .around
+            .context
             .directory
             .rules
             .get(&format!("{}/{}", rule.namespace, rule.name))?;
@@ -131,7 +131,7 @@ impl Assessment<'_> {
         let live = self.state.live.iter().find(|live| live.fire == oldest.fire);
         Some(AlertEvent {
             kind,
-            at_ms: self.around.now_ms,
+            at_ms: self.context.now_ms,
             task: id.id().to_owned(),
             timezone: definition
                 .and_then(|definition| definition.timezone())
@@ -151,7 +151,7 @@ impl Assessment<'_> {
             }),
             count,
             consecutive_failures: self.state.consecutive_failures(),
-            elapsed_ms: Some(self.around.now_ms.saturating_sub(oldest.due_ms)),
+            elapsed_ms: Some(self.context.now_ms.saturating_sub(oldest.due_ms)),
             excerpt: format!(
                 "{}: {}\nRun: {}",
                 self.subject(items, count),

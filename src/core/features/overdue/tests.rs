@@ -8,7 +8,7 @@ use crate::directory::Directory;
 use crate::features::alerts::rows::Outbox;
 use crate::features::alerts::rule::Rule;
 use crate::features::alerts::rules::RuleSet;
-use crate::features::overdue::assess::{Assessment, Surroundings};
+use crate::features::overdue::assess::{Assessment, OverdueContext};
 use crate::features::overdue::findings::WorkSummary;
 use crate::features::overdue::item::command;
 use crate::op::alert::{AlertOp, OverdueReport};
@@ -28,9 +28,9 @@ fn timer() -> TaskView {
 
 /// The minutes after the due time at which the timer is overdue, if its flow's backlog has grown by `growth` runs.
 fn overdue_after_minutes(timer: &TaskView, growth: i64) -> u64 {
-    let mut around = Surroundings::new(DUE_MS, Arc::default());
-    around.backlog_growth.insert(timer.state.target, growth);
-    (Assessment::new(Some(&timer.task), &timer.state, &around).owed[0].1 - DUE_MS) / MINUTE_MS
+    let mut context = OverdueContext::new(DUE_MS, Arc::default());
+    context.backlog_growth.insert(timer.state.target, growth);
+    (Assessment::new(Some(&timer.task), &timer.state, &context).owed[0].1 - DUE_MS) / MINUTE_MS
 }
 
 #[test]
@@ -64,8 +64,8 @@ fn a_report_that_is_proposed_twice_raises_one_event() {
     (directory.revision, rule.when.failed_after) = (1, Some(1));
     directory.rules.insert("default/all".into(), rule);
     let (key, rules, mut report) = (timer.task.id.key(), RuleSet::of(&directory), OverdueReport::default());
-    let around = Surroundings::new(2 * DUE_MS, Arc::new(directory));
-    Assessment::new(Some(&timer.task), &timer.state, &around).report(key, &rules, &mut report);
+    let context = OverdueContext::new(2 * DUE_MS, Arc::new(directory));
+    Assessment::new(Some(&timer.task), &timer.state, &context).report(key, &rules, &mut report);
     group.apply(Op::Migrated {
         key,
         task: None,

@@ -13,7 +13,7 @@ use crate::features::alerts::sweep::{OwnTasks, STEP_INTERVAL, with_facet};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkIndex};
 use xcron_core::features::alerts::rules::RuleSet;
-use xcron_core::features::overdue::assess::Surroundings;
+use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
@@ -81,7 +81,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             .trusted_clock
             .wall_ms()
             .filter(|_| passes.iter().any(|(_, pass)| pass.first_step <= step));
-        let Some(around) = now_ms.and_then(|now_ms| parts.router.surveys().surroundings(now_ms)) else {
+        let Some(context) = now_ms.and_then(|now_ms| parts.router.surveys().overdue_context(now_ms)) else {
             continue;
         };
         // On the test clock, the advance raises overdue alerts instead. This loop could wrongly report a run between a
@@ -92,7 +92,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let rules = if may_report { leader.rules()? } else { Arc::default() };
         let mut reporter = Reporter {
             group: &leader.group,
-            around,
+            context,
             rules,
             report: OverdueReport::default(),
             seen: BTreeSet::new(),
@@ -143,7 +143,7 @@ impl Search<'_> {
         reporter: &mut Reporter<'_>,
     ) -> Result<(), StoreError> {
         if pass.position.is_none() {
-            pass.began_ms = reporter.around.now_ms;
+            pass.began_ms = reporter.context.now_ms;
         }
         let from = pass.position.take().unwrap_or_default();
         let (candidates, next) = index.read(
@@ -206,7 +206,7 @@ impl Search<'_> {
         let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
         self.recurring = next;
         if is_slow {
-            let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.around.now_ms, limit)?;
+            let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.context.now_ms, limit)?;
             keys.extend(oldest.iter().map(|candidate| candidate.key));
             let watching = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
             keys.extend(
@@ -258,7 +258,7 @@ impl Drop for Search<'_> {
 /// Collects the overdue work found in one search step, and proposes it as alert events.
 struct Reporter<'g> {
     group: &'g Group,
-    around: Surroundings,
+    context: OverdueContext,
     rules: Arc<RuleSet>,
     report: OverdueReport,
     /// Tasks already handled in this step. A task can be in several indexes, but must be reported only once.
@@ -277,10 +277,10 @@ impl Reporter<'_> {
         if self.report.is_full() {
             self.propose().await;
         }
-        let Some(task) = SurveyedTask::read(self.group.store(), key, self.around.now_ms).await? else {
+        let Some(task) = SurveyedTask::read(self.group.store(), key, self.context.now_ms).await? else {
             return Ok(Vec::new());
         };
-        let assessment = task.assess(&self.around);
+        let assessment = task.assess(&self.context);
         self.items += assessment.owed_count();
         if self.seen.insert(key) {
             assessment.report(key, &self.rules, &mut self.report);
@@ -306,10 +306,10 @@ pub(crate) async fn report_now(
     now_ms: u64,
     until_ms: u64,
 ) -> Result<Option<u64>, StoreError> {
-    let Some((around, ahead)) = surveys.surroundings(now_ms).zip(surveys.surroundings(until_ms)) else {
+    let Some((context, ahead)) = surveys.overdue_context(now_ms).zip(surveys.overdue_context(until_ms)) else {
         return Ok(None);
     };
-    let (rules, mut next_ms) = (Arc::new(RuleSet::of(&around.directory)), None);
+    let (rules, mut next_ms) = (Arc::new(RuleSet::of(&context.directory)), None);
     let is_watched = rules.rules.iter().any(|rule| rule.when.reports_overdue());
     for group in groups.with_tasks().filter(|_| is_watched).collect::<Vec<_>>() {
         let mut keys = BTreeSet::new();
@@ -331,7 +331,7 @@ pub(crate) async fn report_now(
         }
         let mut reporter = Reporter {
             group: &group,
-            around: around.clone(),
+            context: context.clone(),
             rules: rules.clone(),
             report: OverdueReport::default(),
             seen: BTreeSet::new(),

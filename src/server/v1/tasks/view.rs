@@ -6,7 +6,7 @@ use crate::ApiState;
 use crate::auth::url_visibility::UrlVisibility;
 use crate::http::ApiError;
 use xcron_core::explain;
-use xcron_core::features::overdue::assess::{Assessment, Surroundings, may_owe};
+use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
 use xcron_core::form::show;
 use xcron_core::task::{Life, LiveFire, Phase, TaskView};
 use xcron_schedule::Seed;
@@ -90,11 +90,11 @@ pub(crate) fn described(
     task.unfinished.open_failures = stored.state.open_failures();
     let now_ms = api.clock.wall_ms();
     if may_owe(&stored.state, now_ms) {
-        let around = api
+        let context = api
             .health
-            .surroundings(now_ms)
-            .unwrap_or_else(|| Surroundings::new(now_ms, Arc::default()));
-        task.unfinished.overdue = Assessment::new(Some(own), &stored.state, &around).overdue_count();
+            .overdue_context(now_ms)
+            .unwrap_or_else(|| OverdueContext::new(now_ms, Arc::default()));
+        task.unfinished.overdue = Assessment::new(Some(own), &stored.state, &context).overdue_count();
     }
     Ok(task)
 }
