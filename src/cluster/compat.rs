@@ -1,10 +1,21 @@
 //! Public functions of earlier releases that the product no longer calls.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::net::{Offset, Peers};
 use crate::raft::{ChangeError, Group, Groups, Standing, compact_followed_logs};
 
 /// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
 pub async fn compact_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {
     compact_followed_logs(groups, is_short, || None).await;
+}
+
+impl Peers {
+    /// The clock offsets of all peers that have answered recently.
+    pub fn offsets(&self) -> BTreeMap<NodeId, Offset> {
+        self.offsets_since(Duration::ZERO)
+    }
 }
 
 impl Group {

@@ -2,6 +2,7 @@
 //!
 //! `window.rs` holds the next due times of a group, and `group.rs` is its loop. `queues.rs` shares the limits fairly among
 //! namespaces and targets, `dispatch.rs` makes the attempts, and the crate `outbound` sends them.
+mod compat;
 pub mod dispatch;
 pub mod features;
 pub mod firing;

@@ -143,12 +143,6 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         (queue.idle.is_none() || queue.owner.host == target).then(|| queue.owner.clone())
     }
 
-    /// Adds an item of the namespace `default`, without a named flow.
-    pub fn push(&mut self, target: K, item: T) {
-        let (namespace, host) = (xcron_types::id::DEFAULT.into(), target);
-        self.push_for(target, &FlowOwner { namespace, host }, item);
-    }
-
     /// Adds an item. A flow keeps its owner until it is idle.
     pub fn push_for(&mut self, target: K, owner: &FlowOwner<K>, item: T) {
         self.turns += 1;
@@ -175,11 +169,6 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return;
         }
         self.change(target, |queue| queue.waiting.push_back(item));
-    }
-
-    /// [`Self::pop_at`] for queues without rates, which need no time.
-    pub fn pop(&mut self) -> Option<(K, T)> {
-        self.pop_at(Duration::ZERO)
     }
 
     /// The next item that may start at the monotonic time `now`. It is in flight until [`Self::finish`] is called for its flow.

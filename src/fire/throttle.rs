@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use xcron_types::id::DEFAULT;
-
 /// A timer that wakes later than this has waited for a processor.
 const LAG_MAX: Duration = Duration::from_millis(5);
 /// So many single creates a second go on for each processor, however late the fires are.
@@ -74,11 +72,6 @@ impl CreatePace {
             state.pressure = (state.pressure(now).max(PRESSURE_MIN) * RISE).min(1.0);
             state.raised_at = now;
         }
-    }
-
-    /// [`Self::wait_in`] for the namespace `default`.
-    pub fn wait(&self, items: usize, now: Duration) -> Duration {
-        self.wait_in(DEFAULT, items, now)
     }
 
     /// Gives a turn to so many items of a batch, and returns how long they must wait for it. The namespaces that create divide the rate

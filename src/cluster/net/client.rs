@@ -67,12 +67,7 @@ impl Peers {
         calls.ping(self.0.link_parts.parts.local.now(), deadline).await
     }
 
-    /// The clock offsets of all peers that have answered recently.
-    pub fn offsets(&self) -> BTreeMap<NodeId, Offset> {
-        self.offsets_since(Duration::ZERO)
-    }
-
-    /// The same from measurements that are not older than the monotonic time `since`.
+    /// The peers' clock offsets, from recent measurements that are not older than the monotonic time `since`.
     pub fn offsets_since(&self, since: Duration) -> BTreeMap<NodeId, Offset> {
         let now = self.0.link_parts.parts.local.clock.monotonic();
         let links = self.0.links.lock();

@@ -11,7 +11,7 @@ use crate::queues::{Allowance, Queues};
 const PLENTY_DIVISOR: usize = 3;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Shortcut for [`Self::finish`] followed by [`Self::pop`], when the same flow is certain to get the permit and
+    /// Shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the same flow is certain to get the permit and
     /// nothing else could start. Otherwise returns `None` and changes nothing.
     pub fn succeed(&mut self, target: K) -> Option<T> {
         let is_plenty = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;

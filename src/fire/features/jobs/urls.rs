@@ -33,12 +33,7 @@ pub struct ReportUrls {
 }
 
 impl ReportUrls {
-    /// The headers that tell a receiver where and when to report.
-    pub fn headers(&self, ticket: &JobTicket) -> ReportTo {
-        self.headers_in(None, ticket)
-    }
-
-    /// Like [`Self::headers`], but the token also names the namespace that is charged for reports. Pass a namespace
+    /// The headers that tell a receiver where and when to report. `namespace` is charged for the reports; pass one
     /// only if every node supports `Feature::Charging`.
     pub(crate) fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
         let (origins, terms) = ((self.origins)(), ticket.terms);
@@ -52,11 +47,7 @@ impl ReportUrls {
         }
     }
 
-    pub fn token(&self, ticket: &JobTicket) -> String {
-        self.token_in(None, ticket)
-    }
-
-    fn token_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> String {
+    pub(crate) fn token_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> String {
         let bytes = match namespace {
             Some(namespace) => stored::versioned(TICKET_V2, &(namespace, ticket)),
             None => stored::versioned(TICKET_V1, ticket),
@@ -67,11 +58,8 @@ impl ReportUrls {
     }
 
     /// Verifies that this cluster signed the token, and returns its ticket. Does not check expiry.
-    pub fn open(&self, token: &str) -> Option<JobTicket> {
-        self.open_restored(token, || 0)
-    }
-
-    /// Like [`Self::open`], but also accepts a token from another cluster with the same secret if the run was due
+    ///
+    /// Also accepts a token from another cluster with the same secret if the run was due
     /// before `restored_ms`. A restore changes the cluster's id, and jobs started earlier must still be able to report.
     pub fn open_restored(&self, token: &str, restored_ms: impl FnOnce() -> u64) -> Option<JobTicket> {
         let (cluster, _, ticket) = self.verified(token)?;
