@@ -101,7 +101,19 @@ pub(super) fn explain(error: &anyhow::Error) -> (String, ExitCode) {
         None => error.downcast_ref().and_then(advice),
     };
     let next = next.map_or(String::new(), |next| format!("\n  next: {next}"));
-    (format!("xcron: {error:#}{next}"), Exit::of_error(error).into())
+    (format!("xcron: {}{next}", message(error)), Exit::of_error(error).into())
+}
+
+/// The error and its causes. A refusal to run a period names fields of the API, which become the flags of `task run`.
+fn message(error: &anyhow::Error) -> String {
+    let mut text = format!("{error:#}");
+    let code = error.downcast_ref::<Error>().and_then(Error::code);
+    if matches!(code, Some(Code::NothingToRun | Code::PeriodClosed)) {
+        for field in ["period", "early", "again", "note", "ignore_needs"] {
+            text = text.replace(&format!("`{field}`"), &format!("--{}", field.replace('_', "-")));
+        }
+    }
+    text
 }
 
 /// The outermost [`CliError`], whether it is a context or a cause.
@@ -234,6 +246,30 @@ mod tests {
     fn a_rejection_says_why_and_what_to_do_next() {
         let text = "xcron: line 3: why\n  next: 'xcron task list' lists the tasks";
         assert_eq!(rejected(Code::TaskNotFound, None), (text.to_owned(), ExitCode::from(3)));
+    }
+
+    #[test]
+    fn a_refusal_to_run_a_period_names_flags() {
+        for (code, detail, expected) in [
+            (
+                Code::NothingToRun,
+                "`ignore_needs` or `early`",
+                "xcron: --ignore-needs or --early",
+            ),
+            (
+                Code::PeriodClosed,
+                "`again` and a `note`",
+                "xcron: --again and a --note",
+            ),
+            (Code::Malformed, "`period` is wrong", "xcron: `period` is wrong"),
+        ] {
+            let problem = Box::new(Problem::new(code, detail));
+            let error = Error::Rejected {
+                problem,
+                retry_after: None,
+            };
+            assert_eq!(explain(&error.into()).0, expected);
+        }
     }
 
     #[test]

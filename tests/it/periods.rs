@@ -147,6 +147,7 @@ async fn a_closed_period_runs_again_only_on_request_and_under_a_new_id() {
     setup.advance("2h");
     setup.types("task run t", 4, "no period is open");
     setup.types("task run t --period 2026-12-31", 4, "is closed");
+    setup.types("task run t --period 2026-12-31", 4, "pass --again and a --note");
     setup.types(
         "task run t --period 2026-12-31 --again --note corrected --wait",
         0,
