@@ -22,6 +22,9 @@ use xcron_types::limits::BATCHED_BYTES_MAX;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
 
+/// A due time further ahead than this suggests a test clock rather than clock skew.
+const SKEW_MS_MAX: u64 = 5_000;
+
 const EXAMPLES: &str = "\
 Examples:
   xcron listen                              print every callback sent to http://127.0.0.1:9000
@@ -70,6 +73,15 @@ fn is_signed(head: &Parts, body: &[u8], secret: &SigningSecret) -> bool {
     )
 }
 
+/// A run's lateness, or its due time if that is far ahead: a test clock cannot be compared with this machine's clock.
+fn timing(due_ms: u64, now_ms: u64) -> String {
+    if due_ms.saturating_sub(now_ms) > SKEW_MS_MAX {
+        format!("due {}", rfc3339_ms(due_ms))
+    } else {
+        lateness(due_ms, now_ms)
+    }
+}
+
 struct Listener<C> {
     args: Args,
     clock: C,
@@ -94,7 +106,12 @@ impl<C: Clock> Listener<C> {
         };
         let (late, what) = match head.headers.get(webhook::BATCH) {
             Some(runs) => (String::new(), format!("batch of {}", shown(runs.as_bytes()))),
-            None => (callback.lateness(now_ms), shown(body)),
+            None => (
+                callback
+                    .due_ms
+                    .map_or_else(|| "no due".to_owned(), |due_ms| timing(due_ms, now_ms)),
+                shown(body),
+            ),
         };
         let line = format!(
             "{} {late:>9}  {} {}{of}{signed}  {what}\n",
@@ -103,10 +120,7 @@ impl<C: Clock> Listener<C> {
             head.uri
         );
         let runs = batched_runs(&head.headers, body).into_iter().flatten().map(|run| {
-            let (late, body) = (
-                lateness(run.due.as_millis(), now_ms),
-                shown(run.body.as_str().as_bytes()),
-            );
+            let (late, body) = (timing(run.due.as_millis(), now_ms), shown(run.body.as_str().as_bytes()));
             format!(
                 "{late:>22}    {}  attempt {}  {body}\n",
                 shown(run.task.as_bytes()),
@@ -185,6 +199,18 @@ mod tests {
             whole.starts_with(line) && whole.contains("    xcron-attempt: 2\n"),
             "{whole}"
         );
+    }
+
+    #[test]
+    fn a_due_time_far_ahead_is_shown_instead_of_called_early() {
+        for (due, expected) in [
+            ("2026-03-02T00:00:00.000Z", " due 2026-03-02T00:00:00.000Z  POST"),
+            ("2026-03-01T00:00:00.010Z", " 3 ms EARLY  POST"),
+        ] {
+            let request = Request::post("/").header("xcron-due", due).body(());
+            let line = text(false, request.expect("a valid request"));
+            assert!(line.contains(expected), "{line}");
+        }
     }
 
     #[test]
