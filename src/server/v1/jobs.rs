@@ -62,7 +62,7 @@ impl Jobs {
     }
 
     pub(super) fn report_to(&self, ticket: &JobTicket) -> ReportTo {
-        self.urls.headers(ticket)
+        self.urls.headers_in(None, ticket)
     }
 
     /// Rejects a task with `completion` if the node has no public URL to which its jobs could report.
@@ -192,7 +192,8 @@ async fn report(
 async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let (jobs, limit) = (&api.jobs, request.context.limit);
     let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
-    let own = jobs.urls.open(token);
+    // A restore time of 0 accepts only the tokens that this cluster signed.
+    let own = jobs.urls.open_restored(token, || 0);
     let ticket = own
         .or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms()))
         .ok_or_else(forged)?;

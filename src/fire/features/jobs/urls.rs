@@ -35,7 +35,7 @@ pub struct ReportUrls {
 impl ReportUrls {
     /// The headers that tell a receiver where and when to report. `namespace` is charged for the reports; pass one
     /// only if every node supports `Feature::Charging`.
-    pub(crate) fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
+    pub fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
         let (origins, terms) = ((self.origins)(), ticket.terms);
         let origin = origins.first().map_or("", String::as_str);
         let timeout = (JOB_TIMEOUT, terms.timeout_ms.div_ceil(1_000).to_string());
