@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::net::{Offset, Peers};
 use crate::raft::{ChangeError, Group, Groups, Standing, compact_followed_logs};
+use xcron_types::id::NodeId;
 
 /// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
 pub async fn compact_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {

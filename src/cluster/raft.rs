@@ -11,6 +11,7 @@
 //! - `verifier.rs` has groups verified, `verify.rs` compares the replicas of one, `checking.rs` checks one replica.
 //! - `recover.rs` restores a cluster whose majority is lost permanently.
 mod applier;
+mod burst;
 mod calendar;
 mod changes;
 mod checking;

@@ -48,7 +48,8 @@ pub async fn compact_followed_logs(
             ));
         }
         let purgeable = |group: &Group, part| group.purgeable(empties, samples.saved(group.id(), saved_ms), part);
-        if groups.iter().all(|group| purgeable(&group, 1).is_none()) {
+        // The sync flushes the memtable, which would slow a burst down.
+        if groups.is_in_burst() && !is_short() || groups.iter().all(|group| purgeable(&group, 1).is_none()) {
             continue;
         }
         // Each sync leaves small files to merge, so it also serves the logs that are half as long as usual.

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::yield_now;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 
 use crate::raft::group::Shared;
@@ -33,8 +33,12 @@ struct Engine {
     timers_at: Duration,
 }
 
-/// Runs until the future is dropped.
-pub(super) async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
+/// Starts the loop, which runs until its task is aborted. Not `async`, so that the loop is compiled with this crate's optimisation.
+pub(super) fn spawn(shared: Arc<Shared>, slots: Arc<Slots>) -> JoinHandle<()> {
+    tokio::spawn(run(shared, slots))
+}
+
+async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
     let _guard = shared.parts.failure.on_panic("the Raft loop");
     let mut engine = Engine {
         outbox: Outbox::new(shared.parts.call.clone()),
@@ -93,6 +97,7 @@ impl Engine {
         let is_beat = now >= self.beat_at;
         if is_beat {
             self.beat_at = now + HEARTBEAT;
+            self.turn.burst = self.shared.burst.tick();
         }
         let mut next = self.beat_at;
         for group in self.slots.iter() {

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::raft::applier::{Applier, Priority};
+use crate::raft::burst::BurstWatch;
 use crate::raft::demand::VerifyQueue;
 use crate::raft::departing::Departing;
 use crate::raft::error::{ProposeError, StartError};
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     pub parts: Arc<RaftParts>,
     pub wake: Arc<Wake>,
     pub applier: Arc<Applier>,
+    pub burst: BurstWatch,
     /// Notified when a leadership of this node has begun or ended.
     pub led_changed: Arc<Notify>,
     /// Wakes all who wait for the start of one.

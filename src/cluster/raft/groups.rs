@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::raft::applier::Applier;
+use crate::raft::burst::BurstWatch;
 use crate::raft::checks::Checks;
 use crate::raft::demand::VerifyQueue;
 use crate::raft::departing::Departing;
@@ -78,6 +79,7 @@ impl Groups {
             )),
             parts: Arc::new(parts),
             wake: Arc::default(),
+            burst: BurstWatch::default(),
             led_changed: Arc::default(),
             led_begun: tokio::sync::Notify::new(),
             departing: Departing::default(),
@@ -85,7 +87,7 @@ impl Groups {
             check_turns: Default::default(),
         });
         let groups = Self(Arc::new(Inner {
-            engine: tokio::spawn(engine::run(shared.clone(), slots.clone())),
+            engine: engine::spawn(shared.clone(), slots.clone()),
             inbox: Arc::new(Inbox::new(shared.parts.spools.clone(), count)),
             shared,
             slots,

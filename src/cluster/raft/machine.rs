@@ -237,6 +237,11 @@ impl Machine {
         view
     }
 
+    /// Whether a verification is waiting for the view that it requested with [`Self::view_at_blank`].
+    pub fn owes_view(&self) -> bool {
+        (self.wanted_view.lock().as_ref()).is_some_and(|(_, sender)| !sender.is_closed())
+    }
+
     /// A view of the data for a backup. Blocks.
     pub fn backup_view(&self) -> Option<BackupView> {
         let _writing = lock_unless_stalled(&self.writing, self.store.kv().as_ref())?;

@@ -9,6 +9,7 @@ use super::wire::{self, Body, Election, Message, RaftAnswer, RaftRequest};
 use super::{Groups, Standing, TransferMode};
 use xcron_types::id::NodeId;
 
+mod bursts;
 mod catching_up;
 mod damaged;
 mod fences;

@@ -44,6 +44,7 @@ impl Drop for PauseGuard<'_> {
 impl Group {
     /// Counts a fire until the guard is dropped. A transfer of leadership waits until the outcome of the fire is recorded.
     pub fn begin_fire(&self) -> FireGuard {
+        self.0.shared.burst.count_run();
         self.0.fires.begin().expect("fires are never closed")
     }
 

@@ -29,7 +29,7 @@ impl Replica {
                     self.learn_commit(commit);
                     let backlog = commit
                         .index
-                        .saturating_sub(self.machine.applied_index() + COLLECTED_ENTRIES);
+                        .saturating_sub(self.machine.applied_index() + COLLECTED_ENTRIES.max(self.deferred_entries()));
                     self.following.heard(now, backlog);
                     // So no leader takes it for a successor, or counts it as a replica.
                     let backlog = backlog.max(if self.is_damaged() { CAUGHT_UP_ENTRIES + 1 } else { 0 });

@@ -13,6 +13,7 @@ use raft_rs::eraftpb::Entry;
 use tokio::sync::oneshot;
 
 use crate::raft::applier::Priority;
+use crate::raft::burst::Phase;
 use crate::raft::library::{self, APPENDS_IN_FLIGHT_MAX};
 use crate::raft::log::Log;
 use crate::raft::machine::Machine;
@@ -39,6 +40,7 @@ const COLLECTED_BEATS: u32 = 3;
 pub struct Turn {
     /// The monotonic time at its start.
     pub now: Duration,
+    pub(in crate::raft) burst: Phase,
     pub messages: Vec<(NodeId, Message)>,
     pub to_apply: Vec<(Arc<Machine>, Priority)>,
     pub jobs: Vec<CatchUp>,
@@ -78,6 +80,8 @@ pub(super) struct Writes {
     pub scheduled: u64,
     collected_bytes: usize,
     collected_beats: u32,
+    /// While `collected_bytes` is below this, a follower applies nothing. 0 except around a burst.
+    deferred_bytes_max: usize,
 }
 
 enum Written {
@@ -139,6 +143,7 @@ impl Replica {
         let (commit, log) = (self.stored_commit(), self.raft.mut_store());
         log.recent_from = log.commit + 1;
         log.save_commit(commit);
+        self.writes.deferred_bytes_max = turn.burst.deferred_bytes_max(self.id, self.parts.count);
         self.writes.collected_beats = self.writes.collected_beats.saturating_add(1);
         if self.writes.collected_beats >= COLLECTED_BEATS {
             self.apply(Priority::Background, turn);
@@ -153,11 +158,25 @@ impl Replica {
     pub fn waits_for_disk(&self) -> bool {
         let log = &self.raft.raft_log;
         let is_current = self.leader.is_some() || self.raft.promotable() && !self.following.is_catching_up();
-        let has_work = log.persisted < log.last_index() || self.machine.applied_index() < log.committed;
+        let has_work =
+            log.persisted < log.last_index() || self.machine.applied_index() + self.deferred_entries() < log.committed;
         has_work && is_current && self.machine.is_open() && !self.is_installing && !self.is_stopped()
     }
 
+    /// Returns the number of committed entries that this follower leaves unapplied on purpose, because its node is in a burst.
+    pub(super) fn deferred_entries(&self) -> u64 {
+        let is_current = self.leader.is_none() && self.raft.promotable() && !self.following.is_catching_up();
+        if is_current && self.writes.collected_bytes < self.writes.deferred_bytes_max && !self.machine.owes_view() {
+            self.machine.target().saturating_sub(self.writes.scheduled)
+        } else {
+            0
+        }
+    }
+
     fn apply(&mut self, priority: Priority, turn: &mut Turn) {
+        if priority == Priority::Background && self.deferred_entries() > 0 {
+            return;
+        }
         let (target, writes) = (self.machine.target(), &mut self.writes);
         if target > writes.scheduled {
             (writes.scheduled, writes.collected_bytes, writes.collected_beats) = (target, 0, 0);

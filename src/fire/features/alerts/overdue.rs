@@ -73,6 +73,10 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
+        // Every waiting run of a burst is a candidate, so the search would take a large share of the processor from the callbacks.
+        if parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen() {
+            continue;
+        }
         step += 1;
         if step.is_multiple_of(60) {
             search.edit(|survey| survey.sighted[1] = take(&mut survey.sighted[0]));

@@ -1,0 +1,171 @@
+//! Detects a burst of runs on this node, so that work that can wait leaves the processor to the callbacks
+//! (doc/design/delivery.md#bursts).
+//!
+//! The [`Phase`] advances once per heartbeat. A heartbeat is *busy* if many runs have begun since the previous one.
+//!
+//! - `Calm` becomes `Burst` after three busy heartbeats in a row.
+//! - `Burst` becomes `Recovery` after a second without a busy heartbeat, or after 30 seconds.
+//! - `Recovery` becomes `Calm` once it has lasted as long as the burst, and the node is not busy. So deferred work gets at least half
+//!   of the time, and a lasting load defers nothing after its first 30 seconds.
+//!
+//! For example, 200,000 prices are sent from 08:00:00 to 08:00:10. Followers write the outcomes to their logs at once, but apply
+//! them from 08:00:11 on, a few groups per heartbeat.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::raft::groups::Groups;
+use xcron_types::id::{GroupCount, GroupId};
+
+/// A heartbeat interval is busy if this many runs began in it, which is 1,000 a second.
+pub(super) const BUSY_RUNS: u32 = 200;
+/// Number of consecutive busy heartbeats that start a burst.
+const START_BEATS: u32 = 3;
+/// Number of consecutive heartbeats with few runs that end a burst.
+const END_BEATS: u32 = 5;
+/// Longest time for which a burst defers other work, in heartbeats: 30 seconds.
+const BURST_BEATS_MAX: u32 = 150;
+/// Followers resume applying in this many waves. If all resumed at once, the writes of clients would wait behind them.
+const WAVES: u16 = 16;
+/// Maximum bytes of log entries that all of a node's followers leave unapplied. This bounds the delay of a failover, because a new
+/// leader must apply its group's part first.
+const DEFERRED_BYTES_MAX: usize = 64 << 20;
+
+/// Whether a node is in a burst, is recovering from one, or neither. All fields count heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Calm { busy: u32 },
+    Burst { age: u32, idle: u32 },
+    Recovery { age: u32, length: u32 },
+}
+
+impl Default for Phase {
+    fn default() -> Self {
+        Self::Calm { busy: 0 }
+    }
+}
+
+impl Phase {
+    fn next(self, is_busy: bool) -> Self {
+        match self {
+            Self::Calm { .. } if !is_busy => Self::default(),
+            Self::Calm { busy } if busy + 1 < START_BEATS => Self::Calm { busy: busy + 1 },
+            Self::Calm { .. } => Self::Burst { age: 1, idle: 0 },
+            Self::Burst { age, idle } if idle >= END_BEATS || age >= BURST_BEATS_MAX => Self::Recovery {
+                age: 0,
+                length: age.max(WAVES.into()),
+            },
+            Self::Burst { age, idle } => Self::Burst {
+                age: age + 1,
+                idle: if is_busy { 0 } else { idle + 1 },
+            },
+            Self::Recovery { age, length } if age >= length && !is_busy => Self::default(),
+            Self::Recovery { age, length } => Self::Recovery {
+                age: age.saturating_add(1),
+                length,
+            },
+        }
+    }
+
+    fn is_burst(self) -> bool {
+        matches!(self, Self::Burst { .. })
+    }
+
+    /// Returns how many bytes of log entries a follower of `group` may leave unapplied now. 0 means that nothing is deferred.
+    pub fn deferred_bytes_max(self, group: GroupId, count: GroupCount) -> usize {
+        let wave = group.0 % WAVES;
+        let defers = self.is_burst() || matches!(self, Self::Recovery { age, .. } if age < u32::from(wave));
+        // The directory holds tokens and holds on firing, which must take effect at once.
+        if !defers || group == GroupId::DIRECTORY {
+            return 0;
+        }
+        // The groups' logs grow equally fast, so each wave has a different limit.
+        DEFERRED_BYTES_MAX / usize::from(count.get()) / usize::from(2 * WAVES) * usize::from(WAVES + wave)
+    }
+}
+
+/// Counts the runs that begin on this node, and holds the resulting [`Phase`].
+#[derive(Default)]
+pub(super) struct BurstWatch {
+    runs: AtomicU32,
+    phase: Mutex<Phase>,
+}
+
+impl BurstWatch {
+    pub fn count_run(&self) {
+        self.runs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Ends a heartbeat interval, and returns the new phase.
+    pub fn tick(&self) -> Phase {
+        let mut phase = self.phase.lock();
+        *phase = phase.next(self.runs.swap(0, Ordering::Relaxed) >= BUSY_RUNS);
+        *phase
+    }
+}
+
+impl Groups {
+    /// Whether this node is sending a burst of runs, so that background work should pause. True for at most 30 seconds in a row, and
+    /// for at most half of the time.
+    pub fn is_in_burst(&self) -> bool {
+        self.0.shared.burst.phase.lock().is_burst()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::repeat_n;
+
+    use super::*;
+
+    fn phases(load: impl Iterator<Item = bool>) -> Vec<Phase> {
+        let step = |phase: &mut Phase, is_busy| {
+            *phase = phase.next(is_busy);
+            Some(*phase)
+        };
+        load.scan(Phase::default(), step).collect()
+    }
+
+    fn burst_beats(load: impl Iterator<Item = bool>) -> usize {
+        phases(load).iter().filter(|phase| phase.is_burst()).count()
+    }
+
+    #[test]
+    fn a_lasting_load_defers_work_only_at_its_start() {
+        assert_eq!(burst_beats(repeat_n(true, 10_000)), 150);
+    }
+
+    #[test]
+    fn a_short_spike_in_every_second_is_no_burst() {
+        assert_eq!(burst_beats((0..10_000).map(|beat| beat % 5 < 2)), 0);
+    }
+
+    #[test]
+    fn repeated_bursts_leave_half_of_the_time_to_deferred_work() {
+        for busy in [3, 10, 100, 149, 400] {
+            for idle in [1, 4, 5, 6, 50] {
+                let beats = burst_beats((0..20_000).map(|beat| beat % (busy + idle) < busy));
+                assert!((151..=10_075).contains(&beats), "{busy} busy, {idle} idle: {beats}");
+            }
+        }
+    }
+
+    #[test]
+    fn followers_resume_in_waves_after_a_burst() {
+        let count = GroupCount::new(64).expect("valid");
+        let deferring = |phase: &Phase| {
+            count
+                .with_directory()
+                .filter(|group| phase.deferred_bytes_max(*group, count) > 0)
+                .count()
+        };
+        let mut counts: Vec<_> = phases((0..40).map(|beat| beat < 3))
+            .iter()
+            .skip(2)
+            .map(deferring)
+            .collect();
+        counts.dedup();
+        assert_eq!(counts, (0..=16).rev().map(|waves| 4 * waves).collect::<Vec<_>>());
+    }
+}
