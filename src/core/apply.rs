@@ -171,6 +171,7 @@ impl<'v, V: View> Batch<'v, V> {
     }
 
     /// Applies one operation. An error comes from the view: drop the batch then; nothing of it was written.
+    #[inline(never)] // Lets `cluster` reuse the copy that `storage` has compiled.
     pub fn apply(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
         if op.starts_recording() {
             self.start_recording()?;
@@ -284,6 +285,7 @@ impl<'v, V: View> Batch<'v, V> {
     }
 
     /// Ends the batch. Returns the new state of the group and everything to write.
+    #[inline(never)] // Lets `cluster` reuse the copy that `storage` has compiled.
     pub fn finish(mut self) -> (GroupState, Changes) {
         self.close_counts();
         let mut changes = Changes {

@@ -2,6 +2,10 @@
 //!
 //! `compat` has the three calls of `/xcron/`, `v1` has all others, and `http` what they share. The API decides nothing about tasks:
 //! it checks a request, passes it to [`Tasks`], and renders the result.
+//!
+//! In this crate, `#[inline]` marks code that rarely runs: startup, and the routes for administration. An inline, generic or `async`
+//! function is compiled by its caller, here the unoptimised command line, which shortens the build. Code that must be fast is reached
+//! through a plain function. See doc/design/code.md#build-profiles.
 
 use std::fmt;
 use std::sync::Arc;
@@ -108,6 +112,7 @@ pub type App = Router;
 
 type Shared = State<Arc<ApiState>>;
 
+#[inline]
 pub fn app(state: ApiState) -> App {
     let calls = routes()
         .router
@@ -118,6 +123,7 @@ pub fn app(state: ApiState) -> App {
 }
 
 /// All routes, with the description of each call.
+#[inline]
 fn routes() -> Routes {
     compat::routes()
         .merge(v1::routes())

@@ -170,8 +170,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
 }
 
 /// [`run`] on the disk and the network of this machine. `api` is the address of the API's listener, and `opened` gets the node's identity.
-///
-/// It is neither generic nor `async`, so that the node is compiled here, and not in the unoptimised command line.
+#[inline]
 pub fn run_on_this_machine<'a>(
     config: &'a Config,
     basics: &'a Basics,
@@ -210,6 +209,7 @@ pub fn run_on_this_machine<'a>(
 }
 
 /// Reads the certificate of the API, if there is one, and keeps it up to date.
+#[inline]
 fn certificate(
     config: &Config,
     basics: &Basics,
@@ -395,6 +395,7 @@ impl Node {
     }
 
     /// The API of a node that serves.
+    #[inline]
     fn api(&self, verdicts: &Verdicts, basics: &Basics, secret: ClusterSecret) -> crate::App {
         let known = basics.secret.clone();
         let signing_secrets = move |namespace: &str, name: &str| Some(known.get()?.signing_texts(namespace, name));

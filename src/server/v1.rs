@@ -50,6 +50,7 @@ mod tokens;
 mod writes;
 
 /// In the order of the OpenAPI document.
+#[inline]
 pub(crate) fn routes() -> Routes {
     list::routes()
         .merge(tasks::routes())

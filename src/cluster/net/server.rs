@@ -66,7 +66,13 @@ pub async fn serve<L: ListenPeers>(
         };
         match accepted {
             Ok((io, address)) => {
-                connections.spawn(connection(io, address, shared.clone(), admissions.admit()));
+                spawn_connection(
+                    &mut connections,
+                    Box::new(io),
+                    address,
+                    shared.clone(),
+                    admissions.admit(),
+                );
             }
             Err(error) if is_of_one_connection(&error) => {
                 debug!(%error, "peer connection closed before it was accepted");
@@ -87,6 +93,17 @@ pub async fn serve<L: ListenPeers>(
 fn is_of_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
+}
+
+/// Serves a connection in a new task. Not generic, so that the task is compiled with this crate's optimisation.
+fn spawn_connection(
+    tasks: &mut JoinSet<()>,
+    stream: Box<dyn PeerStream>,
+    address: SocketAddr,
+    shared: Arc<Shared>,
+    admission: Admission,
+) {
+    tasks.spawn(connection(stream, address, shared, admission));
 }
 
 /// Handles one connection from its start to its end.

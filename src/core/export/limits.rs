@@ -29,6 +29,7 @@ pub struct LimitLine {
 impl LimitLine {
     /// Parses one line. This wrapper compiles the parser in this crate, so it is fast even if the calling crate is
     /// unoptimised. The result is boxed, because unoptimised code would copy it on every move.
+    #[inline] // Only the command line calls this, and compiles it faster.
     pub fn from_json(json: &[u8]) -> serde_json::Result<Box<Self>> {
         serde_json::from_slice(json)
     }

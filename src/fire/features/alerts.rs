@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use leader::{Leader, Shared};
 
-use xcron_cluster::supervisor::{LeaderLoop, supervise};
+use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_storage::store::StoreError;
 
 mod leader;
@@ -31,19 +31,21 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn keep_alerts(parts: AlertParts) {
     parts.router.surveys().directory.get_or_init(|| parts.directory.clone());
     let shared = Arc::new(Shared::new(parts));
-    let start = |group| -> LeaderLoop {
-        let shared = shared.clone();
-        Box::pin(async move {
-            let leader = Leader { shared, group };
-            // The health report and the metric need the search for overdue work even if there is no rule.
-            tokio::select! {
-                biased;
-                ended = work(&leader) => ended,
-                ended = overdue::run(&leader) => ended,
-            }
-        })
-    };
+    let start = |group| leader_loop(shared.clone(), group);
     supervise("alerts", &shared.parts.groups, &shared.parts.failure, &start).await;
+}
+
+/// Returns the alert loop of one group. A plain function, so that the loop is compiled with this crate's optimisation.
+fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
+    Box::pin(async move {
+        let leader = Leader { shared, group };
+        // The health report and the metric need the search for overdue work even if there is no rule.
+        tokio::select! {
+            biased;
+            ended = work(&leader) => ended,
+            ended = overdue::run(&leader) => ended,
+        }
+    })
 }
 
 async fn work(leader: &Leader) -> Result<Infallible, StoreError> {

@@ -62,11 +62,13 @@ pub async fn keep_calendars(parts: CalendarParts) {
         return;
     }
     let parts = Arc::new(parts);
-    let start = |group| -> LeaderLoop {
-        let parts = parts.clone();
-        Box::pin(async move { Leader { parts, group }.work().await })
-    };
+    let start = |group| leader_loop(parts.clone(), group);
     supervise("calendars", &parts.groups, &parts.failure, &start).await;
+}
+
+/// Returns the calendar loop of one group. A plain function, so that the loop is compiled with this crate's optimisation.
+fn leader_loop(parts: Arc<CalendarParts>, group: LedGroup) -> LeaderLoop {
+    Box::pin(async move { Leader { parts, group }.work().await })
 }
 
 /// Whether the next due time of any task of the group has yet to follow a change of its calendar.

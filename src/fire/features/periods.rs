@@ -77,19 +77,20 @@ pub async fn keep_periods(parts: PeriodParts) {
         parts,
         open: Mutex::default(),
     });
-    let start = |group| -> LeaderLoop {
-        Box::pin(
-            Leader {
-                shared: shared.clone(),
-                group,
-                watched: BTreeMap::new(),
-                alarms: BTreeSet::new(),
-                silent: SilentParents::default(),
-            }
-            .work(),
-        )
-    };
+    let start = |group| leader_loop(shared.clone(), group);
     supervise("periods", &shared.parts.groups, &shared.parts.failure, &start).await;
+}
+
+/// Returns the period loop of one group. A plain function, so that the loop is compiled with this crate's optimisation.
+fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
+    let leader = Leader {
+        shared,
+        group,
+        watched: BTreeMap::new(),
+        alarms: BTreeSet::new(),
+        silent: SilentParents::default(),
+    };
+    Box::pin(leader.work())
 }
 
 impl Leader {

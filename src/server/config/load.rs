@@ -89,6 +89,7 @@ impl Flags {
     }
 
     /// Reads the file, applies variables and flags, and checks the result.
+    #[inline]
     pub fn load(mut self) -> Result<Loaded, LoadError> {
         let (mut config, in_file) = match &self.file {
             Some(path) => read_file(path)?,
@@ -194,16 +195,19 @@ impl FromArgMatches for Flags {
 }
 
 /// Checks a file without flags and variables.
+#[inline]
 pub fn check_file(path: &Path) -> Result<(), LoadError> {
     file_warnings(path).map(drop)
 }
 
 /// Like [`check_file`], but returns the [warnings](Config::warnings) about a valid file.
+#[inline]
 pub fn file_warnings(path: &Path) -> Result<Vec<String>, LoadError> {
     load_file(path).map(|config| config.warnings())
 }
 
 /// Reads and checks a file without flags and variables.
+#[inline]
 pub fn load_file(path: &Path) -> Result<Config, LoadError> {
     let (mut config, in_file) = read_file(path)?;
     config.lower_defaults(&|key| !has(&in_file, key));
@@ -214,6 +218,7 @@ pub fn load_file(path: &Path) -> Result<Config, LoadError> {
     Ok(config)
 }
 
+#[inline]
 fn read_file(path: &Path) -> Result<(Config, toml::Table), LoadError> {
     let read_error = |error| LoadError::Read {
         path: path.to_owned(),

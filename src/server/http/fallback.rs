@@ -1,6 +1,6 @@
 //! The responses to an unknown path, and to a method that a path does not support.
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -10,18 +10,20 @@ use crate::http::error::ApiError;
 use crate::{Shared, routes};
 use xcron_types::problem::Code;
 
-static UNKNOWN_PATH: LazyLock<String> = LazyLock::new(|| {
+#[inline]
+fn unknown_path_message() -> String {
     let endpoints = routes().endpoints.into_iter();
     let names = endpoints.map(|endpoint| format!("{} {}", endpoint.operation.method, endpoint.operation.path));
     format!(
         "path not found. /docs describes all endpoints: {}",
         names.collect::<Vec<_>>().join(", ")
     )
-});
+}
 
 pub(crate) async fn unknown_path(State(api): Shared, request: Request) -> Response {
+    static MESSAGE: OnceLock<String> = OnceLock::new();
     let id = Context::of(&request, api.entropy.as_ref()).id;
-    ApiError::new(Code::NotFound, &*UNKNOWN_PATH).refusal(request.uri().path(), id)
+    ApiError::new(Code::NotFound, MESSAGE.get_or_init(unknown_path_message)).refusal(request.uri().path(), id)
 }
 
 pub(crate) async fn wrong_method(State(api): Shared, request: Request) -> Response {

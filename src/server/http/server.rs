@@ -137,17 +137,15 @@ pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: imp
             }
             io = next(&mut listener, &slots, &mut held) => io,
         };
-        let open = parts.metrics.connections.hold();
         let (io, client) = io;
-        let (admission, slot, stopping) = (admission.clone(), Arc::new(slots.enter()), stopping.clone());
-        let tls = tls.clone();
-        connections.spawn(async move {
-            match tls {
-                None => connection(io, client, admission, slot, stopping).await,
-                Some(tls) => secured(&tls, io, client, admission, slot, stopping).await,
-            }
-            drop(open);
-        });
+        let accepted = Accepted {
+            io: Box::new(io),
+            client,
+            admission: admission.clone(),
+            slot: Arc::new(slots.enter()),
+            stopping: stopping.clone(),
+        };
+        accepted.spawn(tls.clone(), &mut connections);
     }
     drop((listener, held));
     drop(stop);
@@ -195,43 +193,73 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
 
-/// The same over TLS.
-async fn secured<Io>(
-    tls: &TlsAcceptor,
-    io: Io,
+/// A byte stream of any transport. Hiding the transport lets the HTTP server be compiled once, and in this crate.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// A client's connection that has been given one of the server's connection slots.
+struct Accepted {
+    io: Box<dyn Stream>,
     client: SocketAddr,
     admission: Arc<Admission>,
     slot: Arc<Slot>,
-    mut stopping: watch::Receiver<()>,
-) where
-    Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let accepted = tokio::select! {
-        biased;
-        accepted = timeout(admission.parts.limits.header_timeout, tls::accept(tls, io)) => accepted,
-        () = slot.asked_to_close() => return,
-        _ = stopping.changed() => return,
-    };
-    match accepted {
-        Ok(Ok(io)) => Box::pin(connection(io, client, admission, slot, stopping)).await,
-        Ok(Err(error)) => {
-            admission.parts.metrics.tls_failures.inc();
-            debug!(%error, %client, "TLS handshake failed");
+    /// The sender is dropped when the server stops.
+    stopping: watch::Receiver<()>,
+}
+
+impl Accepted {
+    /// Serves the connection in a new task, after a TLS handshake if `tls` is set.
+    fn spawn(self, tls: Option<TlsAcceptor>, connections: &mut JoinSet<()>) {
+        let open = self.admission.parts.metrics.connections.hold();
+        connections.spawn(async move {
+            let ready = match tls {
+                None => Some(self),
+                Some(tls) => self.secured(&tls).await,
+            };
+            if let Some(ready) = ready {
+                connection(ready).await;
+            }
+            drop(open);
+        });
+    }
+
+    /// Does the TLS handshake. Returns `None` if the handshake fails, or the connection must close first.
+    async fn secured(mut self, tls: &TlsAcceptor) -> Option<Self> {
+        let (parts, client) = (&self.admission.parts, self.client);
+        let handshake = tokio::select! {
+            biased;
+            handshake = timeout(parts.limits.header_timeout, tls::accept(tls, self.io)) => handshake,
+            () = self.slot.asked_to_close() => return None,
+            _ = self.stopping.changed() => return None,
+        };
+        match handshake {
+            Ok(Ok(io)) => {
+                return Some(Self {
+                    io: Box::new(io),
+                    ..self
+                });
+            }
+            Ok(Err(error)) => {
+                parts.metrics.tls_failures.inc();
+                debug!(%error, %client, "TLS handshake failed");
+            }
+            Err(_) => debug!(%client, "TLS handshake timed out"),
         }
-        Err(_) => debug!(%client, "TLS handshake timed out"),
+        None
     }
 }
 
-/// Speaks HTTP on one connection until one side closes it. The sender of `stopping` is dropped when the server stops.
-async fn connection<Io>(
-    io: Io,
-    client: SocketAddr,
-    admission: Arc<Admission>,
-    slot: Arc<Slot>,
-    mut stopping: watch::Receiver<()>,
-) where
-    Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+/// Speaks HTTP on one connection until one side closes it.
+async fn connection(
+    Accepted {
+        io,
+        client,
+        admission,
+        slot,
+        mut stopping,
+    }: Accepted,
+) {
     let limits = admission.parts.limits;
     let own_slot = slot.clone();
     let server = Arc::new(Server {

@@ -138,12 +138,17 @@ pub(crate) fn routes() -> Routes {
         .route(&RESTORE, restore_again)
 }
 
+/// The routes that initialise a cluster. Not inline, because a restore must decode its steps at full speed.
+fn bootstrap_routes() -> Routes<WaitingState> {
+    Routes::default().route(&INIT, init).route(&RESTORE, restore)
+}
+
 /// The routes of a waiting node. When `whole` is set, requests go to it. Only a node that has founded its cluster by itself goes on
 /// answering `cluster init` here.
+#[inline]
 pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
     let (founding, restores) = (state.init.clone(), state.restores.clone());
-    let routes = Routes::default().route(&INIT, init).route(&RESTORE, restore);
-    let waiting = (routes.merge(health::routes()).merge(pages::routes()).router)
+    let waiting = (bootstrap_routes().merge(health::routes()).merge(pages::routes()).router)
         .route(dashboard::ASSETS_PATH, get(dashboard::asset))
         .fallback(unavailable)
         .with_state(Arc::new(state));

@@ -160,6 +160,7 @@ fn raft_parts<P>(
 }
 
 /// Keeps the logs short: shorter while there is little space, and longer while a continuous backup lacks them.
+#[inline]
 fn compact_logs(groups: &Groups, space: Space, directory: &DirectoryFollower, watches: &mut JoinSet<()>) {
     let directory = directory.watch();
     let saved_ms = move || Some(directory.borrow().as_ref()?.followed()?.saved_ms);

@@ -1,7 +1,7 @@
 //! Makes the OpenAPI document from the operations and the signatures of their handlers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 
 use hyper::StatusCode;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
@@ -53,7 +53,11 @@ const REFUSALS: [(&str, &str); 8] = [
 ];
 
 /// The response of `/openapi.json`.
-pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| document(&routes().endpoints));
+#[inline]
+pub(crate) fn api_document() -> &'static Value {
+    static DOCUMENT: OnceLock<Value> = OnceLock::new();
+    DOCUMENT.get_or_init(|| document(&routes().endpoints))
+}
 
 /// The named schemas. A type has two, because a field that a request may omit can be one that a response always has.
 struct Schemas {
@@ -120,6 +124,7 @@ fn inline(schema: SchemaFn, generator: &mut SchemaGenerator) -> Value {
     schema.to_value()
 }
 
+#[inline]
 fn document(endpoints: &[Arc<Endpoint>]) -> Value {
     let mut schemas = Schemas::new();
     let mut paths = json!({});

@@ -284,12 +284,12 @@ fn kind(schema: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::openapi::document::DOCUMENT;
+    use crate::openapi::document::api_document;
 
     #[test]
     fn every_operation_is_on_one_page() {
-        let paths = members(&DOCUMENT["paths"]).flat_map(|(_, methods)| members(methods));
-        let webhooks = members(&DOCUMENT["webhooks"]).map(|(name, _)| format!("webhook:{name}"));
+        let paths = members(&api_document()["paths"]).flat_map(|(_, methods)| members(methods));
+        let webhooks = members(&api_document()["webhooks"]).map(|(name, _)| format!("webhook:{name}"));
         let mut all: Vec<String> = paths
             .map(|(_, call)| text(call, "operationId").to_owned())
             .chain(webhooks)

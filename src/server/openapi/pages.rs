@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::http::routes::RouteState;
 use crate::http::{ApiError, Either, JsonBytes, Operation, Path, PathParameter, Routes};
-use crate::openapi::document::DOCUMENT;
+use crate::openapi::document::api_document;
 use crate::openapi::html::{Html, escaped, prose};
 use crate::openapi::operations;
 use xcron_types::problem::{Certainty, Code, Problem, Retry};
@@ -76,11 +76,11 @@ pub(crate) fn is_wanted(request: &Request) -> bool {
 }
 
 async fn openapi<S>(_: State<Arc<S>>) -> Result<JsonBytes<Map<String, Value>>, ApiError> {
-    Ok(JsonBytes::new(DOCUMENT.to_string()))
+    Ok(JsonBytes::new(api_document().to_string()))
 }
 
 async fn docs<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {
-    Ok(Html::new("/docs", "Introduction", &operations::index(&DOCUMENT)))
+    Ok(Html::new("/docs", "Introduction", &operations::index(api_document())))
 }
 
 async fn docs_page<S>(
@@ -88,7 +88,7 @@ async fn docs_page<S>(
     name: Result<Path<PageName>, ApiError>,
 ) -> Result<Either<Html<200>, Html<404>>, ApiError> {
     let name = name.map(|Path(PageName(name))| name).unwrap_or_default();
-    Ok(match operations::page(&DOCUMENT, &name) {
+    Ok(match operations::page(api_document(), &name) {
         Some((title, body)) => Either::Left(Html::new(&format!("/docs/{name}"), title, &body)),
         None => Either::Right(Html::new("", "Unknown page", "<h1>Unknown page</h1>\n")),
     })

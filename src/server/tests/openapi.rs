@@ -8,7 +8,7 @@ use std::path::Path;
 use super::doc::{clearing, clearing_after};
 use super::*;
 use crate::http::Operation;
-use crate::openapi::document::DOCUMENT;
+use crate::openapi::document::api_document;
 use crate::routes;
 use xcron_types::tokens::Scope;
 
@@ -32,7 +32,7 @@ fn fits(template: &str, path: &str) -> bool {
 /// Panics if the document does not have this answer.
 pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
     let path = path.split('?').next().unwrap_or_default();
-    let paths = DOCUMENT["paths"].as_object().expect("an object").iter();
+    let paths = api_document()["paths"].as_object().expect("an object").iter();
     // `{id}` also fits the path of `{id}:drain`.
     let mut fitting = paths.filter(|(template, _)| fits(template, path));
     let Some(call) = fitting.find_map(|(_, methods)| methods.get(method.as_str().to_lowercase())) else {
@@ -50,7 +50,7 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
     };
     let mut response = &call["responses"][answer.status.as_str()];
     if let Some(common) = response["$ref"].as_str() {
-        response = DOCUMENT
+        response = api_document()
             .pointer(common.trim_start_matches('#'))
             .expect("a reference leads somewhere");
     }
@@ -75,7 +75,7 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
         );
     }
     if media_type.ends_with("/json") || media_type.ends_with("+json") {
-        let wrong = schema::wrong(&DOCUMENT, &[&content["schema"]], &answer.json());
+        let wrong = schema::wrong(api_document(), &[&content["schema"]], &answer.json());
         assert!(
             wrong.is_none(),
             "not as described: {}\n{shown}",
@@ -91,12 +91,12 @@ fn assert_current(name: &str, text: &str) {
 
 #[test]
 fn the_document_in_doc_is_current() {
-    assert_current("openapi.json", &format!("{:#}\n", *DOCUMENT));
+    assert_current("openapi.json", &format!("{:#}\n", api_document()));
 }
 
 #[test]
 fn the_page_of_fields_is_current() {
-    assert_current("api/fields.md", &markdown::fields(&DOCUMENT));
+    assert_current("api/fields.md", &markdown::fields(api_document()));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn the_page_of_problem_codes_is_current() {
 
 /// The path, the method and the description of every operation.
 fn operations() -> impl Iterator<Item = (&'static str, Method, &'static Value)> {
-    let paths = DOCUMENT["paths"].as_object().expect("an object").iter();
+    let paths = api_document()["paths"].as_object().expect("an object").iter();
     paths.flat_map(|(path, methods)| {
         let methods = methods.as_object().expect("an object").iter();
         methods.map(|(method, operation)| {
@@ -187,7 +187,7 @@ fn every_operation_documents_its_scope() {
         let Operation {
             path, method, scope, ..
         } = endpoint.operation;
-        let documented = &DOCUMENT["paths"][path][method.to_ascii_lowercase()]["security"][0]["token"][0];
+        let documented = &api_document()["paths"][path][method.to_ascii_lowercase()]["security"][0]["token"][0];
         assert_eq!(documented.as_str(), scope.map(Scope::name), "{method} {path}");
     }
 }
@@ -278,7 +278,7 @@ fn every_example_of_a_body_fits_its_schema() {
     for (path, method, operation) in operations() {
         let content = &operation["requestBody"]["content"]["application/json"];
         for example in content["examples"].as_object().into_iter().flat_map(|all| all.values()) {
-            let wrong = schema::wrong(&DOCUMENT, &[&content["schema"]], &example["value"]);
+            let wrong = schema::wrong(api_document(), &[&content["schema"]], &example["value"]);
             assert_eq!(wrong, None, "{method} {path}");
         }
     }

@@ -21,6 +21,7 @@ use xcron_types::json::{Invalid, Timestamp};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     resource::routes::<Rule>([&LIST, &GET, &PUT, &DELETE]).route(&MESSAGES, messages)
 }

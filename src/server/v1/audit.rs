@@ -7,6 +7,7 @@ use crate::http::{ApiError, JsonBytes, Operation, Routes};
 use xcron_types::audit::AuditLog;
 use xcron_types::tokens::Scope;
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default().route(&LIST, list)
 }

@@ -22,6 +22,7 @@ use xcron_types::widened::{Notes, Widened};
 
 mod dry_run;
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     resource::routes::<xcron_schedule::Calendar>([&LIST, &GET, &PUT, &DELETE])
 }

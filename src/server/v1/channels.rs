@@ -40,6 +40,7 @@ pub struct ChannelParts {
     pub header_keys: HeaderKeys,
 }
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     resource::routes::<channel::Channel>([&LIST, &GET, &PUT, &DELETE]).route(&TEST, test)
 }

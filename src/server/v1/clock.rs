@@ -22,6 +22,7 @@ const WAIT: Duration = Duration::from_secs(10);
 /// until the client reads.
 const LINES_MAX: usize = 256;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&READ, read).route(&ADVANCE, advance)
 }

@@ -17,6 +17,7 @@ use xcron_types::limits::REPLICAS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route(&STATUS, status)

@@ -33,6 +33,7 @@ use xcron_types::problem::Code;
 /// The number of runs in an explanation, and by default in a preview.
 const DUES_SHOWN: usize = 5;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&EXPLAIN, explain_task).route(&PREVIEW, preview)
 }

@@ -27,6 +27,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::runs::RunStatus;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&HISTORY, history).route(&FAILED, failed)
 }

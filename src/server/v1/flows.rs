@@ -29,6 +29,7 @@ type Shown = Owned<MeasuredFlow>;
 
 const EDITS: &[Code] = &[Code::NameTaken, Code::Unknown];
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route(&LIST, list)

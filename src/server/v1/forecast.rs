@@ -32,6 +32,7 @@ const CACHED_FACTOR: u32 = 200;
 const CACHED_MIN: Duration = Duration::from_secs(2);
 const CACHED_MAX: Duration = Duration::from_mins(2);
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&FORECAST, forecast)
 }

@@ -9,6 +9,7 @@ use xcron_core::backup::restored_generation;
 use xcron_types::imports::RaisedGenerations;
 use xcron_types::tokens::Scope;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&RAISE, raise)
 }

@@ -30,6 +30,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(&RESOLVE_EXPIRED, resolve_expired)

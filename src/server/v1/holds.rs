@@ -19,6 +19,7 @@ use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(&FREEZE, freeze)

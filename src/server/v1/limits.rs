@@ -9,6 +9,7 @@ use xcron_types::limits::{
     BATCH_ITEM_BYTES_MAX, BATCH_REQUEST_BYTES_MAX, BODY_BYTES_MAX, LABELS_MAX, LIST_TASKS_MAX, REQUEST_BYTES_MAX,
 };
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default().route(&LIMITS, limits)
 }

@@ -24,6 +24,7 @@ use xcron_types::namespaces::{DefaultQuota, NamespaceStatus, Quota, SetQuota};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route(&LIST, list)

@@ -12,6 +12,7 @@ use xcron_types::id::Namespace;
 use xcron_types::operations::{self, OperationList};
 use xcron_types::problem::Code;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(&LIST, list)

@@ -26,6 +26,7 @@ use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, ResolvePeriod};
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(&LIST, list)

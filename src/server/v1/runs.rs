@@ -20,6 +20,7 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, one_of};
 use xcron_types::runs::{Run, RunFilter, RunPage, RunStatus};
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&LIST, list)
 }

@@ -13,6 +13,7 @@ use xcron_types::tokens::{self, Scope};
 /// Computes the secrets for a namespace and a name. `None` if the node does not have the cluster's secret.
 pub type SigningSecrets = Arc<dyn Fn(&str, &str) -> Option<Vec<String>> + Send + Sync>;
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default().route(&GET, get)
 }

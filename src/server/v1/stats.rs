@@ -18,6 +18,7 @@ const DEFAULT_PERIOD_MS: u64 = 24 * HOUR_MS;
 /// The longest time range for which `step` defaults to a minute: three hours, plus the minute that rounding can add.
 const BY_MINUTE_MS: u64 = 3 * HOUR_MS + MINUTE_MS;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&STATS, stats)
 }

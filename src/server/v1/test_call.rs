@@ -107,6 +107,7 @@ impl Drop for Permit<'_> {
     }
 }
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().route(&TEST, test)
 }

@@ -24,6 +24,7 @@ const LIFETIME_MIN: Duration = Duration::from_secs(1);
 /// Ten years.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
+#[inline]
 pub(crate) fn routes() -> Routes {
     Routes::default()
         .route(&LIST, list)

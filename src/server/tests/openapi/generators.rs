@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::operations;
-use crate::openapi::document::DOCUMENT;
+use crate::openapi::document::api_document;
 
 /// The value and all values in it.
 fn all(value: &Value) -> Vec<&Value> {
@@ -15,17 +15,19 @@ fn all(value: &Value) -> Vec<&Value> {
 }
 
 fn schema(name: &str) -> &'static Value {
-    &DOCUMENT["components"]["schemas"][name]
+    &api_document()["components"]["schemas"][name]
 }
 
 fn names() -> impl Iterator<Item = &'static str> {
-    let schemas = DOCUMENT["components"]["schemas"].as_object().expect("an object");
+    let schemas = api_document()["components"]["schemas"].as_object().expect("an object");
     schemas.keys().map(String::as_str)
 }
 
 #[test]
 fn the_references_are_exactly_the_named_schemas() {
-    let references = all(&DOCUMENT).into_iter().filter_map(|value| value["$ref"].as_str());
+    let references = all(api_document())
+        .into_iter()
+        .filter_map(|value| value["$ref"].as_str());
     let references = references.filter_map(|reference| reference.strip_prefix("#/components/schemas/"));
     let present = names().filter(|name| schema(name)["deprecated"] != true);
     assert_eq!(references.collect::<BTreeSet<_>>(), present.collect());
@@ -67,7 +69,7 @@ fn a_patch_may_be_null_wherever_the_node_accepts_that() {
         "callback": {"timeout": null, "headers": {"x-a": null}, "on_result": {"when": null}},
     });
     assert_eq!(
-        super::schema::wrong(&DOCUMENT, &[schema("DefinitionPatch")], &patch),
+        super::schema::wrong(api_document(), &[schema("DefinitionPatch")], &patch),
         None
     );
 }
@@ -92,7 +94,7 @@ fn all_successes_of_an_operation_on_one_task_have_one_type() {
         let [Some(reference)] = types[..] else {
             panic!("{method} {path}: {types:?}")
         };
-        let named = DOCUMENT.pointer(&reference[1..]).expect("a schema");
+        let named = api_document().pointer(&reference[1..]).expect("a schema");
         assert!(
             named["properties"].is_object() && named["anyOf"].is_null(),
             "{reference} is a union"
