@@ -10,7 +10,7 @@ import type { Schemas } from "./types.js";
 import { backoff, baseUrls, clip, sleep } from "./util.js";
 
 type Report = Schemas["ReportRequest"];
-type Answer = Schemas["ReportResponse"];
+type ReportResponse = Schemas["ReportResponse"];
 
 export interface Job<Body = unknown> extends Run<Body> {
   /**
@@ -31,7 +31,7 @@ export interface Job<Body = unknown> extends Run<Body> {
 export type JobHandler<Body> = (job: Job<Body>) => unknown;
 
 /** Where, how often and until when a job reports. Read from callback headers that the signature does not cover. */
-export interface Terms {
+export interface ReportSettings {
   path: string;
   heartbeatMs: number;
   expiresAtMs: number;
@@ -52,7 +52,7 @@ const REPORT_TIMEOUT_MS = RETRY_INTERVAL_MAX_MS - PROGRESS_MS;
 const WEEK_MS = 7 * 24 * 3_600_000;
 
 /** Reads a job's report headers. Returns `undefined` if the report URL is missing or belongs to another run. */
-export function parseTerms(headers: Headers, run: Run): Terms | undefined {
+export function parseReportSettings(headers: Headers, run: Run): ReportSettings | undefined {
   // Restrict the characters, so that a forged URL cannot send reports to another API route.
   const [path, id] = /\/v1\/reports\/([\w-]+)\.[\w.-]+$/.exec(headers.get("xcron-report-url") ?? "") ?? [];
   if (path === undefined || id !== run.id) return undefined;
@@ -81,18 +81,18 @@ export class Reporter {
    * Tries each origin once, until one accepts the report. The error is permanent only if every origin failed
    * permanently.
    */
-  async send(path: string, body: Report, timeoutMs: number, signal?: AbortSignal): Promise<Answer> {
+  async send(path: string, body: Report, timeoutMs: number, signal?: AbortSignal): Promise<ReportResponse> {
     let failure: unknown;
     for (const sender of this.#senders) {
       try {
         // Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
         const options = { body, timeoutMs, signal, safety: "read" } as const;
-        const response = await sender.send<Answer | null>("POST", path, options).catch((error: unknown) => {
+        const response = await sender.send<ReportResponse | null>("POST", path, options).catch((error: unknown) => {
           if (!refusesClaims(error)) throw error;
           // This node does not support claims yet, so resend without their fields. The next report tries them again,
           // because the cluster's upgrade may finish at any time.
           const plain = { ...body, claimant: undefined, in_doubt: undefined };
-          return sender.send<Answer | null>("POST", path, { ...options, body: plain });
+          return sender.send<ReportResponse | null>("POST", path, { ...options, body: plain });
         });
         // Check the body, so that a 200 from a server other than xcron is not mistaken for a won claim.
         if (typeof response?.cancel !== "boolean") throw new UnexpectedResponseError(200, "not a report's response");
@@ -131,12 +131,12 @@ export class RunningJob {
   #usesSignal = false;
   #sawCancel = false;
   #fence: number | undefined;
-  #terms: Terms;
+  #reportSettings: ReportSettings;
   #status: Pick<Report, "progress" | "message"> = {};
 
-  constructor(run: Run, terms: Terms, reporter: Reporter, onError: (error: unknown) => void) {
+  constructor(run: Run, reportSettings: ReportSettings, reporter: Reporter, onError: (error: unknown) => void) {
     this.#run = run;
-    this.#terms = terms;
+    this.#reportSettings = reportSettings;
     this.#reporter = reporter;
     this.#onError = onError;
   }
@@ -146,19 +146,19 @@ export class RunningJob {
    * request was permanently refused, or given up.
    */
   async claim(giveUp: AbortSignal): Promise<"won" | "lost" | "unanswered"> {
-    const answer = await this.report({ status: "running" }, giveUp);
-    if (!answer) return "unanswered";
-    this.#hasWon = !answer.cancel;
-    this.#fence = answer.fence ?? undefined;
+    const response = await this.report({ status: "running" }, giveUp);
+    if (!response) return "unanswered";
+    this.#hasWon = !response.cancel;
+    this.#fence = response.fence ?? undefined;
     return this.#hasWon ? "won" : "lost";
   }
 
   /**
    * Switches to the report URL of a repeated callback. Returns false if the job is stopping or has not won its claim.
    */
-  adopt(terms: Terms): boolean {
+  adopt(reportSettings: ReportSettings): boolean {
     if (!this.#hasWon || this.#cancelled.signal.aborted) return false;
-    this.#terms = terms;
+    this.#reportSettings = reportSettings;
     // A rerun must be claimed again. Copying the status makes the next tick send a heartbeat, which does that.
     this.#status = { ...this.#status };
     return true;
@@ -172,7 +172,7 @@ export class RunningJob {
   async work(handler: JobHandler<unknown>): Promise<Report> {
     const { signal } = this.#cancelled;
     const ended = this.#ended;
-    const heartbeats = this.#beat(ended.signal);
+    const heartbeats = this.#sendHeartbeats(ended.signal);
     try {
       // Yield first, so that the 202 is sent even if the handler blocks the event loop.
       await sleep(0);
@@ -207,14 +207,14 @@ export class RunningJob {
    * Sends a claim or a final report, with retries. Once `giveUp` aborts, each origin gets one last try. Returns
    * `undefined` if no node accepted the report.
    */
-  async report(report: Report, giveUp: AbortSignal): Promise<Answer | undefined> {
+  async report(report: Report, giveUp: AbortSignal): Promise<ReportResponse | undefined> {
     const what = report.status === "running" ? "the claim" : "the final report";
     for (let retries = 0; ; retries++) {
       const latestMs = performance.now() + RETRY_INTERVAL_MAX_MS;
       try {
         return await this.#send(report, REPORT_TIMEOUT_MS);
       } catch (cause) {
-        if (isPermanent(cause) || giveUp.aborted || Date.now() > this.#terms.expiresAtMs) {
+        if (isPermanent(cause) || giveUp.aborted || Date.now() > this.#reportSettings.expiresAtMs) {
           this.#onError(new XcronError(`${what} was not accepted: ${describe(cause)}`, { cause }));
           return undefined;
         }
@@ -240,10 +240,10 @@ export class RunningJob {
     });
   }
 
-  #send(report: Report, timeoutMs: number, signal?: AbortSignal): Promise<Answer> {
+  #send(report: Report, timeoutMs: number, signal?: AbortSignal): Promise<ReportResponse> {
     // A killed job sends no final report, so its heartbeats name the instance until the job sets a message.
     const body = { ...(report.status === "running" && { message: instance() }), ...report, claimant: this.#claimant };
-    return this.#reporter.send(this.#terms.path, body, timeoutMs, signal);
+    return this.#reporter.send(this.#reportSettings.path, body, timeoutMs, signal);
   }
 
   #setProgress(fraction: number, message?: string): void {
@@ -255,11 +255,11 @@ export class RunningJob {
     };
   }
 
-  async #beat(ended: AbortSignal): Promise<void> {
+  async #sendHeartbeats(ended: AbortSignal): Promise<void> {
     let last = { status: this.#status, atMs: performance.now() };
     let isFailing = false;
     for (;;) {
-      const { heartbeatMs } = this.#terms;
+      const { heartbeatMs } = this.#reportSettings;
       await sleep(Math.min(heartbeatMs, PROGRESS_MS), ended);
       // Keep sending after a cancellation, until the handler ends. xcron treats a silent cancelled job as stopped, and
       // would let the next run start.
@@ -282,12 +282,12 @@ export class RunningJob {
   }
 
   async #sendHeartbeat(ended: AbortSignal): Promise<void> {
-    const { path, heartbeatMs } = this.#terms;
+    const { path, heartbeatMs } = this.#reportSettings;
     // Use a short timeout, so that there is time to try the next node if this one hangs.
     const timeoutMs = Math.min(Math.max(heartbeatMs, PROGRESS_MS), REPORT_TIMEOUT_MS);
     const { cancel, fence } = await this.#send({ ...this.#status, status: "running" }, timeoutMs, ended);
     // Ignore the response if the report URL has changed meanwhile, because it concerns an earlier attempt.
-    if (path !== this.#terms.path) return;
+    if (path !== this.#reportSettings.path) return;
     if (cancel) this.cancel("the run was cancelled or has timed out");
     else this.#fence = fence ?? this.#fence;
   }

@@ -2,7 +2,7 @@
 import { runBatch } from "./batch.js";
 import { summary } from "./diagnosis.js";
 import { describe, throwIfErrorResponse } from "./errors.js";
-import { type JobHandler, parseTerms, Reporter, RunningJob, type Terms } from "./job.js";
+import { type JobHandler, parseReportSettings, Reporter, RunningJob, type ReportSettings } from "./job.js";
 import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
 import type { ClientOptions } from "./sender.js";
 import { SignatureError, Verifier } from "./signature.js";
@@ -150,16 +150,16 @@ export class Receiver {
     return this.#endpoint(async (headers, body) => {
       const run = parseRun(headers, body);
       if (!run) return MALFORMED;
-      const terms = parseTerms(headers, run);
-      if (!terms) return reply(400, "there is no report URL for this run: set `callback.completion` in the task");
+      const reportSettings = parseReportSettings(headers, run);
+      if (!reportSettings) return reply(400, "there is no report URL for this run: set `callback.completion` in the task");
       if (isUnprovenTest(headers, [run])) return TEST_UNPROVEN;
       if (run.isTest) {
         const job = { ...(run as Run<Body>), signal: this.#graceOver.signal, progress: () => undefined };
         return testCalls ? this.#handle(run, () => handler(job)) : TEST_SKIPPED;
       }
-      const result = await this.#claim(run, () => this.#start(run, terms, reporter, handler as JobHandler<unknown>));
+      const result = await this.#claim(run, () => this.#start(run, reportSettings, reporter, handler as JobHandler<unknown>));
       // Accept a repeated callback only if this process runs the job, because a 202 promises that reports will follow.
-      return result === NOT_CLAIMED.running && this.#jobs.get(run.id)?.adopt(terms) ? ACCEPTED : result;
+      return result === NOT_CLAIMED.running && this.#jobs.get(run.id)?.adopt(reportSettings) ? ACCEPTED : result;
     });
   }
 
@@ -227,8 +227,8 @@ export class Receiver {
     return reply(200, "done");
   }
 
-  async #start(run: Run, terms: Terms, reporter: Reporter, handler: JobHandler<unknown>): Promise<Reply> {
-    const job = new RunningJob(run, terms, reporter, (error) => this.#log(error, run));
+  async #start(run: Run, reportSettings: ReportSettings, reporter: Reporter, handler: JobHandler<unknown>): Promise<Reply> {
+    const job = new RunningJob(run, reportSettings, reporter, (error) => this.#log(error, run));
     this.#jobs.set(run.id, job);
     const giveUp = this.#graceOver.signal;
     if (giveUp.aborted) job.cancel("the receiver is closing");

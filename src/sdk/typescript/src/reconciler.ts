@@ -42,7 +42,7 @@ export class Reconciler<Tx> {
     let count = 0;
     let failure: string | undefined;
     for (let hasMore = true; hasMore && hasTime(); ) {
-      const page = await this.table.bookkeeping((tx) => this.table.due(tx, beganMs, PAGE_ROWS));
+      const page = await this.table.runInternal((tx) => this.table.due(tx, beganMs, PAGE_ROWS));
       if (page.length === 0) break;
       const repairs = new Map<TimerRow, Repair>();
       for (const timer of page) {
@@ -56,7 +56,7 @@ export class Reconciler<Tx> {
       }
       // In a burst, most timers with a delivered task have run since the page was read, and need no new task.
       const candidates = page.filter((timer) => repairs.get(timer) === "rearm");
-      const lost = await this.table.bookkeeping((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
+      const lost = await this.table.runInternal((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
       const problems = await this.tasks.create(lost.map(rearmed));
       for (const [index, timer] of lost.entries()) {
         if (!problems[index]) continue;
@@ -64,7 +64,7 @@ export class Reconciler<Tx> {
         failure = `xcron has refused the timer "${timer.id}": ${problems[index].detail}`;
       }
       await this.tasks.redrive([...repairs.values()].filter((repair) => Array.isArray(repair)).flat());
-      const updated = await this.table.bookkeeping((tx) => this.#record(tx, repairs));
+      const updated = await this.table.runInternal((tx) => this.#record(tx, repairs));
       const replaced = lost.filter((_, index) => !problems[index]);
       await this.tasks.delete(replaced);
       count += replaced.length;

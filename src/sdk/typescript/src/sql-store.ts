@@ -67,7 +67,7 @@ export class SqlStore<Tx> implements RunStore {
   async claim({ id, namespace, task, generation, sentAt }: Run): Promise<Claim> {
     if (this.#held.has(id)) return "running";
     const table = this.#table;
-    const claim = await table.bookkeeping<Claim>(async (tx) => {
+    const claim = await table.runInternal<Claim>(async (tx) => {
       const lease = await table.lock(tx, entry(leaseOf(id)));
       if (lease.check_ms > Date.now()) return "running";
       const known = await table.lock(tx, entry(id));
@@ -86,7 +86,7 @@ export class SqlStore<Tx> implements RunStore {
       return "claimed";
     });
     if (claim === "claimed") this.#held.add(id);
-    if (!this.#isRenewing) void this.#keepUp();
+    if (!this.#isRenewing) void this.#maintain();
     return claim;
   }
 
@@ -109,7 +109,7 @@ export class SqlStore<Tx> implements RunStore {
   }
 
   async #finish(id: string, hasSucceeded: boolean): Promise<void> {
-    const finished = this.#table.bookkeeping(async (tx) => {
+    const finished = this.#table.runInternal(async (tx) => {
       const lease = await this.#table.lock(tx, entry(leaseOf(id)));
       if (lease.holder === this.#holder || lease.holder === "") await this.#table.delete(tx, lease.id);
       else if (!hasSucceeded) return;
@@ -120,13 +120,13 @@ export class SqlStore<Tx> implements RunStore {
     await finished.finally(() => this.#held.delete(id));
   }
 
-  async #keepUp(): Promise<void> {
+  async #maintain(): Promise<void> {
     this.#isRenewing = true;
     for (let hasMore = false; hasMore || this.#held.size > 0; ) {
       await idle(hasMore ? 50 : this.#leaseMs / 3);
       try {
-        if (this.#held.size > 0) await this.#table.bookkeeping((tx) => this.#renew(tx));
-        hasMore = await this.#table.bookkeeping((tx) => this.#prune(tx));
+        if (this.#held.size > 0) await this.#table.runInternal((tx) => this.#renew(tx));
+        hasMore = await this.#table.runInternal((tx) => this.#prune(tx));
       } catch (error) {
         hasMore = false;
         if (this.#held.size > 0) console.error("xcron: the leases of runs were not renewed:", error);

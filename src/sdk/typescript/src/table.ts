@@ -49,7 +49,7 @@ export class Table<Tx, Row extends Keyed> {
    * Runs a transaction that holds only the SDK's own statements, and repeats it after a conflict.
    * In PostgreSQL it uses READ COMMITTED, because serializable reads here could abort the application's transactions.
    */
-  async bookkeeping<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+  async runInternal<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
     for (let retries = 0; ; retries++) {
       try {
         return await this.transaction(async (tx) => {
@@ -77,7 +77,7 @@ export class Table<Tx, Row extends Keyed> {
       mysql: `FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '${this.name}'`,
       sqlite: `FROM sqlite_master WHERE name = '${this.name}'`,
     }[dialect];
-    await this.bookkeeping(async (tx) => {
+    await this.runInternal(async (tx) => {
       if ((await this.#run(tx, `SELECT 1 AS found ${exists}`)).length > 0) return;
       if (dialect === "postgresql") await this.#run(tx, `SELECT 1 AS locked FROM pg_advisory_xact_lock(${CREATE_LOCK})`);
       for (const statement of this.#schema()) await this.#run(tx, statement);

@@ -96,7 +96,7 @@ export class Timers<Tx> {
     const target: TimerTasks["target"] = () => ({ url: typeof url === "string" ? url : url(), sign_with: signWith });
     this.#tasks = new TimerTasks(client, target, this.#onError);
     this.#reconciler = new Reconciler(this.#table, this.#tasks, this.#everyMs);
-    void this.#keepUp();
+    void this.#maintain();
   }
 
   /** Creates the table unless it exists. */
@@ -234,7 +234,7 @@ export class Timers<Tx> {
     this.#obsolete.push({ ...timer, definition: "", untilMs: Date.now() + COMMIT_WAIT_MAX_MS });
   }
 
-  async #keepUp(): Promise<void> {
+  async #maintain(): Promise<void> {
     let [nextPutMs, isFailing] = [0, false];
     for (;;) {
       await idle(1_000);
@@ -264,7 +264,7 @@ export class Timers<Tx> {
     for (const queue = this.#obsolete.splice(0); queue.length > 0; ) {
       const page = queue.splice(0, PAGE_ROWS);
       const ids = page.map(({ id }) => id);
-      const rows = await this.#table.bookkeeping((tx) => this.#table.read(tx, ids));
+      const rows = await this.#table.runInternal((tx) => this.#table.read(tx, ids));
       const live = new Set(rows.map(({ token }) => token));
       this.#obsolete.push(...page.filter(({ token, untilMs }) => live.has(token) && untilMs > Date.now()));
       await this.#tasks.delete(page.filter(({ token }) => !live.has(token)));

@@ -29,7 +29,7 @@ class Pages(Generic[T]):
     items: str
     missing: list[t.MissingGroup] = field(default_factory=list)
 
-    def turn(self, page: dict[str, Any]) -> list[T]:
+    def advance(self, page: dict[str, Any]) -> list[T]:
         assert self.next
         # Only a missing token ends the list. A short or empty page does not.
         token = page.get("next_page_token")
@@ -37,7 +37,7 @@ class Pages(Generic[T]):
         self.missing += [group for group in page.get("incomplete", []) if group not in self.missing]
         return list(page[self.items])
 
-    def end(self) -> None:
+    def raise_if_incomplete(self) -> None:
         if self.missing:
             raise IncompleteListError(self.missing)
 
@@ -259,7 +259,7 @@ def list_tasks(**query: Unpack[t.TaskQuery]) -> Pages[t.Task]:
     return Pages(Call("GET", "/v1/tasks", READ, params=query), "tasks")
 
 
-def _doubt_failures(results: list[t.BatchResult]) -> None:
+def _mark_failures_unknown(results: list[t.BatchResult]) -> None:
     # A result describes only the latest attempt. An earlier attempt, whose response was lost, may have applied an item
     # that failed now.
     for result in results:
@@ -276,7 +276,7 @@ def batch(items: Iterable[t.BatchItem], /, *, idempotency_key: str | None = None
         list(items),
         idempotency_key=idempotency_key,
         pick="results",
-        after_doubt=_doubt_failures,
+        after_doubt=_mark_failures_unknown,
     )
 
 

@@ -45,8 +45,8 @@ def _iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["Client", P],
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         pages = call(*args, **kwargs)
         while pages.next:
-            yield from pages.turn(send(self._transport, self._settings, pages.next))
-        pages.end()
+            yield from pages.advance(send(self._transport, self._settings, pages.next))
+        pages.raise_if_incomplete()
 
     _describe(method, call)
     return method
@@ -67,9 +67,9 @@ def _async_iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["AsyncC
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
         pages = call(*args, **kwargs)
         while pages.next:
-            for item in pages.turn(await send_async(self._transport, self._settings, pages.next)):
+            for item in pages.advance(await send_async(self._transport, self._settings, pages.next)):
                 yield item
-        pages.end()
+        pages.raise_if_incomplete()
 
     _describe(method, call)
     return method

@@ -51,7 +51,7 @@ def failure_report(reason: str | BaseException) -> ReportRequest:
     return {"status": "failed", "message": clip(message, MESSAGE_BYTES_MAX), "output": output}
 
 
-class Pulse:
+class Heartbeats:
     """Sends a job's heartbeats from a thread, so that they go on while its handler blocks."""
 
     def __init__(self, reporter: Reporter | None = None, limit: str = "", require_progress: bool = False) -> None:
@@ -60,12 +60,12 @@ class Pulse:
         self.cancelled = threading.Event()
         self.has_won = self.saw_cancel = False
         # Set once the heartbeats have ended.
-        self.silent = threading.Event()
+        self.stopped = threading.Event()
         self.fence: int | None = None
         self.latest: ReportRequest = {"status": "running"}
         self._interval = min(int(limit) / 3, INTERVAL_MAX) if re.fullmatch(r"[1-9][0-9]{0,8}", limit) else INTERVAL_MAX
         self._changed = threading.Condition()
-        self._has_news = self._has_ended = self._is_abandoned = False
+        self._has_update = self._has_ended = self._is_abandoned = False
         self._require_progress, self.has_progressed = require_progress, False
         # The number of open `with job.heartbeat()` blocks.
         self._blocks = 0
@@ -78,11 +78,11 @@ class Pulse:
         """
         return {"message": instance(), **self.latest}
 
-    def update(self, news: ReportRequest, blocks: int = 0) -> None:
+    def update(self, report: ReportRequest, blocks: int = 0) -> None:
         with self._changed:
             self._blocks += blocks
-            self.latest = self.latest | news
-            self._has_news = True
+            self.latest = self.latest | report
+            self._has_update = True
             self._changed.notify()
 
     def end(self, *, abandon: bool = False) -> None:
@@ -96,20 +96,20 @@ class Pulse:
             self._has_ended = True
             self._changed.notify()
 
-    def beat(self) -> None:
+    def send_until_ended(self) -> None:
         """Sends heartbeats until the job ends, and applies any cancellation or fencing token in the responses."""
         assert self.reporter
         shortest = min(PROGRESS_INTERVAL, self._interval)
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._has_ended, shortest)
-                self._changed.wait_for(lambda: self._has_ended or self._has_news, self._interval - shortest)
+                self._changed.wait_for(lambda: self._has_ended or self._has_update, self._interval - shortest)
                 if self._has_ended:
                     break
                 must_progress = self._require_progress and self.has_progressed and not self._blocks
-                if must_progress and not self._has_news and not self.cancelled.is_set():
+                if must_progress and not self._has_update and not self.cancelled.is_set():
                     continue
-                report, self._has_news = self.running_report(), False
+                report, self._has_update = self.running_report(), False
             response = self.reporter.heartbeat(report, self._interval)
             if response is None:
                 # Flag an update, so that the heartbeat is retried before the usual interval has passed.
@@ -121,37 +121,37 @@ class Pulse:
         if self._is_abandoned:
             message = "the receiver shut down while the job was running"
             self.reporter.deliver(failure_report(message) | {"in_doubt": True}, self.cancelled)
-        self.silent.set()
+        self.stopped.set()
 
 
 @dataclass(frozen=True, kw_only=True)
 class Job(Run):
     """A long job: a run that continues after the HTTP response. A `Job` constructed in a unit test sends no reports."""
 
-    _pulse: Pulse = field(default_factory=Pulse, repr=False, compare=False)
+    _heartbeats: Heartbeats = field(default_factory=Heartbeats, repr=False, compare=False)
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:
         """Keeps heartbeats going in a step that cannot call `progress`. Only `require_progress` makes it necessary."""
         self.raise_if_cancelled()
-        self._pulse.update({"status": "running"}, blocks=1)
+        self._heartbeats.update({"status": "running"}, blocks=1)
         try:
             yield
         finally:
-            self._pulse.update({"status": "running"}, blocks=-1)
+            self._heartbeats.update({"status": "running"}, blocks=-1)
 
     def progress(self, fraction: float | None = None, message: str | None = None) -> None:
         """Reports how much is done, from 0 to 1, in the background. Raises `JobCancelledError` after a cancel."""
-        news: ReportRequest = {"status": "running"}
+        report: ReportRequest = {"status": "running"}
         if fraction is not None:
             if not 0 <= fraction <= 1:
                 raise ValueError(f"progress must be from 0 to 1, not {fraction}")
-            news["progress"] = float(fraction)
+            report["progress"] = float(fraction)
         if message is not None:
-            news["message"] = clip(message, MESSAGE_BYTES_MAX)
+            report["message"] = clip(message, MESSAGE_BYTES_MAX)
         self.raise_if_cancelled()
-        self._pulse.has_progressed = True
-        self._pulse.update(news)
+        self._heartbeats.has_progressed = True
+        self._heartbeats.update(report)
 
     @property
     def fence(self) -> int | None:
@@ -159,7 +159,7 @@ class Job(Run):
 
         `None` if the cluster has not been upgraded to support claims.
         """
-        return self._pulse.fence
+        return self._heartbeats.fence
 
     @property
     def cancelled(self) -> bool:
@@ -167,8 +167,8 @@ class Job(Run):
 
         Once this has returned true, the job fails even if its handler returns normally.
         """
-        if is_cancelled := self._pulse.cancelled.is_set():
-            self._pulse.saw_cancel = True
+        if is_cancelled := self._heartbeats.cancelled.is_set():
+            self._heartbeats.saw_cancel = True
         return is_cancelled
 
     def raise_if_cancelled(self) -> None:
@@ -177,5 +177,5 @@ class Job(Run):
 
     def sleep(self, seconds: float) -> None:
         """Like `time.sleep`, but raises `JobCancelledError` as soon as the job should stop."""
-        if self._pulse.cancelled.wait(seconds) and self.cancelled:
+        if self._heartbeats.cancelled.wait(seconds) and self.cancelled:
             raise JobCancelledError(f"run {self.id} was cancelled, or has timed out")

@@ -23,7 +23,7 @@ from ._drivers import per_process, tls_context
 from ._errors import DatabaseSetupError, JobCancelledError, SignatureError, XcronError
 from ._exchange import parse_endpoints
 from ._handlers import BusyError, ErrorResponse, Loop, Response, resolve, respond
-from ._job import OUTPUT_BYTES_MAX, Job, Pulse, clip, failure_report
+from ._job import OUTPUT_BYTES_MAX, Heartbeats, Job, clip, failure_report
 from ._process import PerProcess
 from ._reports import Origins, Reporter, report_path
 from ._run import TEST_ID_PREFIX, Run, read_runs
@@ -78,9 +78,9 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
     """Runs the handler with heartbeats, and returns the final report."""
     try:
         job.raise_if_cancelled()
-        threading.Thread(target=job._pulse.beat, name="xcron-heartbeat", daemon=True).start()
+        threading.Thread(target=job._heartbeats.send_until_ended, name="xcron-heartbeat", daemon=True).start()
         output = resolve(handler(job), loop, lambda: job.cancelled)
-        if job._pulse.saw_cancel:
+        if job._heartbeats.saw_cancel:
             # The handler may have returned early, so reporting success could close a failure whose work is not done.
             return failure_report("returned after it was cancelled")
         if isinstance(output, str):
@@ -135,7 +135,7 @@ class Receiver:
         self._batch_concurrency, self._arrivals = batch_concurrency, Arrivals()
         self._changed = threading.Condition()
         # The jobs that are claiming or running, and the number of those that have not been reported yet.
-        self._running: dict[str, Pulse] = {}
+        self._running: dict[str, Heartbeats] = {}
         self._unreported = 0
         self._is_closing = False
         self._give_up = threading.Event()
@@ -185,16 +185,16 @@ class Receiver:
             self._is_closing = True
             _WITH_JOBS.get().discard(self)
             is_idle = self._changed.wait_for(lambda: not self._unreported, timeout)
-            for pulse in self._running.values():
-                pulse.cancelled.set()
+            for heartbeats in self._running.values():
+                heartbeats.cancelled.set()
             self._give_up.set()
             self._changed.wait_for(lambda: not self._running, STOP_SECS_MAX)
             left = list(self._running.values())
         deadline = time.monotonic() + STOP_SECS_MAX
-        for pulse in left:
-            pulse.end(abandon=True)
-        for pulse in left:
-            pulse.silent.wait(deadline - time.monotonic())
+        for heartbeats in left:
+            heartbeats.end(abandon=True)
+        for heartbeats in left:
+            heartbeats.stopped.wait(deadline - time.monotonic())
         with self._changed:
             self._changed.wait_for(lambda: self._unreported == len(self._running), deadline - time.monotonic())
         if is_idle and self._origins:
@@ -299,10 +299,10 @@ class Receiver:
         if run.is_test:
             return self._run(lambda run: handler(Job(**vars(run))), run, loop, test_calls)
         limit = run.headers.get("xcron-job-heartbeat", "")
-        pulse = Pulse(Reporter(origins, run.id, path), limit, self._require_progress)
-        job = Job(**vars(run), _pulse=pulse)
+        heartbeats = Heartbeats(Reporter(origins, run.id, path), limit, self._require_progress)
+        job = Job(**vars(run), _heartbeats=heartbeats)
         response: futures.Future[Response] = futures.Future()
-        if known := self._admit(run, path, pulse, lambda: self._execute(handler, job, loop, response)):
+        if known := self._admit(run, path, heartbeats, lambda: self._execute(handler, job, loop, response)):
             return known
         try:
             return response.result(CLAIM_WAIT_SECS_MAX)
@@ -310,7 +310,7 @@ class Receiver:
             # An unanswered claim may already have won, so accept the job and keep retrying the claim.
             return _ACCEPTED
 
-    def _admit(self, run: Run, path: str, pulse: Pulse, execute: Callable[[], None]) -> Response | None:
+    def _admit(self, run: Run, path: str, heartbeats: Heartbeats, execute: Callable[[], None]) -> Response | None:
         """Starts `execute` in a thread and returns `None`, or returns the response for a job that is not started."""
         try:
             claim = self._store.claim(run)
@@ -341,7 +341,7 @@ class Receiver:
                 except RuntimeError:
                     log.exception("no thread could be started for run %s", run.id)
                 else:
-                    self._running[run.id] = pulse
+                    self._running[run.id] = heartbeats
                     self._unreported += 1
                     _WITH_JOBS.get().add(self)
                     return None
@@ -349,14 +349,14 @@ class Receiver:
         return respond(429, "the receiver is stopping, or runs too many jobs")
 
     def _execute(self, handler: JobHandler, job: Job, loop: Loop, response: futures.Future[Response]) -> None:
-        pulse = job._pulse
-        assert pulse.reporter
+        heartbeats = job._heartbeats
+        assert heartbeats.reporter
         outcome: ReportRequest | None = None
         try:
             try:
-                claim = pulse.reporter.deliver(pulse.running_report(), self._give_up)
+                claim = heartbeats.reporter.deliver(heartbeats.running_report(), self._give_up)
                 if claim and not claim["cancel"]:
-                    pulse.has_won, pulse.fence = True, claim.get("fence")
+                    heartbeats.has_won, heartbeats.fence = True, claim.get("fence")
                     response.set_result(_ACCEPTED)
                     outcome = _work(handler, job, loop)
                 elif not claim and self._give_up.is_set():
@@ -367,11 +367,11 @@ class Receiver:
                 with self._changed:
                     del self._running[job.id]
                 self._finish(job, outcome is not None and outcome["status"] == "succeeded")
-                pulse.end()
-            if not pulse.has_won:
+                heartbeats.end()
+            if not heartbeats.has_won:
                 response.set_result(_ACCEPTED if claim else respond(500, "no node in `origins` accepted the claim"))
             if outcome:
-                pulse.reporter.deliver(pulse.latest | outcome, self._give_up)
+                heartbeats.reporter.deliver(heartbeats.latest | outcome, self._give_up)
         finally:
             with self._changed:
                 self._unreported -= 1

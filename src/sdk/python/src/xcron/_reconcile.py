@@ -74,7 +74,7 @@ class Reconciliation:
     def run(self) -> int:
         began, deadline = now_ms(), time.monotonic() + RECONCILE_SECS_MAX
         while time.monotonic() < deadline:
-            page = [TimerRow(*row) for row in self.database.keep_books(lambda rows: rows.due(began, PAGE_ROWS))]
+            page = [TimerRow(*row) for row in self.database.run_internal(lambda rows: rows.due(began, PAGE_ROWS))]
             if not page or not self._handle(page, deadline) or len(page) < PAGE_ROWS:
                 break
         if self.failure:
@@ -110,7 +110,7 @@ class Reconciliation:
                 changes[timer] = self._checked(timer)
         rearmed = self._rearm(lost) if lost else {}
         self.tasks.redrive(redrives)
-        has_stored = self.database.keep_books(lambda rows: _store(rows, changes | rearmed))
+        has_stored = self.database.run_internal(lambda rows: _store(rows, changes | rearmed))
         self.tasks.delete(list(rearmed))
         self.created += len(rearmed)
         return has_stored
@@ -118,7 +118,7 @@ class Reconciliation:
     def _rearm(self, lost: list[TimerRow]) -> dict[TimerRow, TimerRow]:
         """Creates new tasks, and returns each old row with its replacement."""
         # Read the rows again: most timers with a delivered task have been deleted meanwhile, and need no new task.
-        current = set(self.database.keep_books(lambda rows: rows.read([timer.id for timer in lost])))
+        current = set(self.database.run_internal(lambda rows: rows.read([timer.id for timer in lost])))
         renewed = {timer: self._checked(timer._replace(arms=timer.arms + 1)) for timer in lost if timer in current}
         for timer, problem in zip(list(renewed), self.tasks.create(list(renewed.values())), strict=True):
             if problem:

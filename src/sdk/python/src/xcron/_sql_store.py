@@ -95,13 +95,13 @@ class SqlStore:
 
     def create_table(self) -> None:
         """Creates the table unless it exists."""
-        self._database.keep_books(Rows.create)
+        self._database.run_internal(Rows.create)
 
     def claim(self, run: Run) -> Claim:
         leases = self._leases.get()
         if run.id in leases.runs:
             return "running"
-        claim: Claim = self._database.keep_books(lambda rows: self._claim(rows, run, leases.holder))
+        claim: Claim = self._database.run_internal(lambda rows: self._claim(rows, run, leases.holder))
         if claim != "new":
             return claim
         with leases.lock:
@@ -124,7 +124,7 @@ class SqlStore:
     def finish(self, run: Run, succeeded: bool) -> None:
         leases = self._leases.get()
         try:
-            self._database.keep_books(lambda rows: self._finish(rows, run, leases.holder, succeeded))
+            self._database.run_internal(lambda rows: self._finish(rows, run, leases.holder, succeeded))
         finally:
             with leases.lock:
                 leases.runs.discard(run.id)
@@ -183,8 +183,8 @@ class SqlStore:
                 held = list(leases.runs)
             try:
                 if held:
-                    self._database.keep_books(partial(self._extend, runs=held, holder=leases.holder))
-                has_expired = self._database.keep_books(_sweep)
+                    self._database.run_internal(partial(self._extend, runs=held, holder=leases.holder))
+                has_expired = self._database.run_internal(_sweep)
             except Exception:
                 has_expired = False
                 log.exception("the leases of runs were not renewed")

@@ -112,7 +112,7 @@ class Timers:
 
     def create_table(self) -> None:
         """Creates the table unless it exists."""
-        self._database.keep_books(Rows.create)
+        self._database.run_internal(Rows.create)
 
     def handler(self, name: str) -> Callable[[H], H]:
         """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back."""
@@ -298,10 +298,10 @@ class Timers:
     def _upkeep(self) -> _Upkeep:
         upkeep = self._upkeeps.get()
         if upkeep.started.acquire(blocking=False):
-            threading.Thread(target=self._keep_up, args=[upkeep], name="xcron-timers", daemon=True).start()
+            threading.Thread(target=self._maintain, args=[upkeep], name="xcron-timers", daemon=True).start()
         return upkeep
 
-    def _keep_up(self, upkeep: _Upkeep) -> None:
+    def _maintain(self, upkeep: _Upkeep) -> None:
         next_put, is_failing = 0.0, False
         while not upkeep.closed.wait(1):
             if self._is_offline:
@@ -346,7 +346,7 @@ class Timers:
         queue = [upkeep.obsolete.popleft() for _ in range(len(upkeep.obsolete))]
         for start in range(0, len(queue), PAGE_ROWS):
             page = queue[start : start + PAGE_ROWS]
-            stored = self._database.keep_books(partial(Rows.read, ids=[timer.id for timer, _ in page]))
+            stored = self._database.run_internal(partial(Rows.read, ids=[timer.id for timer, _ in page]))
             live = {TimerRow(*row).token for row in stored}
             upkeep.obsolete.extend(item for item in page if item[0].token in live and item[1] > time.monotonic())
             self._tasks.delete([timer for timer, _ in page if timer.token not in live])

@@ -110,7 +110,7 @@ class Transactions:
             )
         return cast(T, resolve(drive(run), loop))
 
-    def keep_books(self, work: Callable[[Rows], T]) -> T:
+    def run_internal(self, work: Callable[[Rows], T]) -> T:
         """Like `run`, for the SDK's own work on this table, which is retried after a serialization failure."""
 
         def run(_: object, rows: Rows) -> T:

@@ -75,8 +75,8 @@ final class Job {
      */
     void execute(Handler handler, Consumer<Boolean> finish) {
         try {
-            Optional<JsonNode> claim = deliver(run.pulse().heartbeat());
-            claim.ifPresent(run.pulse()::hear);
+            Optional<JsonNode> claim = deliver(run.jobState().heartbeat());
+            claim.ifPresent(run.jobState()::applyResponse);
             claimed.complete(claim.isPresent());
             // A claim abandoned at shutdown may still have won, so xcron needs a result. The job is already cancelled,
             // so it reports a failure without calling the handler.
@@ -97,23 +97,23 @@ final class Job {
      * if the callback is for another run, or this job is not running.
      */
     boolean adopt(Job repeat) {
-        if (!run.id().equals(repeat.run.id()) || !claimed.isDone() || ended.isDone() || run.pulse().isCancelled()) {
+        if (!run.id().equals(repeat.run.id()) || !claimed.isDone() || ended.isDone() || run.jobState().isCancelled()) {
             return false;
         }
         // The signature does not cover the URL, so switch only after a node has accepted a report there.
-        run.pulse().hear(send(repeat.path, run.pulse().heartbeat(), TIMEOUT));
+        run.jobState().applyResponse(send(repeat.path, run.jobState().heartbeat(), TIMEOUT));
         path = repeat.path;
         return !ended.isDone();
     }
 
     void cancel() {
-        run.pulse().cancel();
+        run.jobState().cancel();
         givenUp.complete(null);
     }
 
     /** Ensures that a cancelled transactional job never commits, and interrupts its handler. */
     synchronized void rollBack() {
-        if (transactionThread != null && run.pulse().forbidCommit()) {
+        if (transactionThread != null && run.jobState().forbidCommit()) {
             isRolledBack = true;
             transactionThread.interrupt();
         }
@@ -140,11 +140,11 @@ final class Job {
     private ObjectNode work(Handler handler) {
         try {
             if (!run.isCancelled()) {
-                Background.daemon(this::beat).start();
+                Background.daemon(this::sendHeartbeats).start();
                 setTransactionThread(handler.isTransactional() ? Thread.currentThread() : null);
                 handler.handle(run);
             }
-            return run.pulse().sawCancel() ? failure("cancelled") : Json.object().put("status", "succeeded");
+            return run.jobState().sawCancel() ? failure("cancelled") : Json.object().put("status", "succeeded");
         } catch (Throwable e) {
             Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed", e);
             return failure(isRolledBack ? ROLLED_BACK : Errors.summary(e)).put("output", Errors.trace(e) + INSTANCE);
@@ -156,7 +156,7 @@ final class Job {
     }
 
     private static ObjectNode failure(String message) {
-        return Json.object().put("status", "failed").put("message", Texts.clip(message, Pulse.MESSAGE_BYTES_MAX))
+        return Json.object().put("status", "failed").put("message", Texts.clip(message, JobState.MESSAGE_BYTES_MAX))
                 .put("output", INSTANCE);
     }
 
@@ -168,7 +168,7 @@ final class Job {
         }
     }
 
-    private void beat() {
+    private void sendHeartbeats() {
         String limit = Objects.toString(run.header("xcron-job-heartbeat"), "");
         long intervalMs = limit.matches("[1-9]\\d{0,8}")
                 ? Math.min(Long.parseLong(limit) * 1_000 / 3, INTERVAL_MS_MAX) : INTERVAL_MS_MAX;
@@ -177,7 +177,7 @@ final class Job {
         Duration timeout = Duration.ofMillis(Math.min(Math.max(intervalMs, TICK.toMillis()), TIMEOUT.toMillis()));
         ObjectNode last = null;
         for (long silentMs = tickMs; !Background.await(ended, Duration.ofMillis(tickMs)); silentMs += tickMs) {
-            ObjectNode heartbeat = run.pulse().heartbeat();
+            ObjectNode heartbeat = run.jobState().heartbeat();
             String used = path;
             if (heartbeat == last && silentMs + tickMs <= intervalMs) {
                 continue;
@@ -186,7 +186,7 @@ final class Job {
                 JsonNode response = send(used, heartbeat, timeout);
                 // Ignore the response if the report URL has changed meanwhile, because it concerns an earlier attempt.
                 if (used.equals(path)) {
-                    run.pulse().hear(response);
+                    run.jobState().applyResponse(response);
                 }
                 last = heartbeat;
                 silentMs = 0;

@@ -20,7 +20,7 @@ public final class Run {
     private final long generation;
     private final JsonNode body;
     private final Function<String, String> headers;
-    private final Pulse pulse = new Pulse();
+    private final JobState jobState = new JobState();
 
     private Run(JsonNode item, Function<String, String> headers) {
         id = name(item.path("id").textValue());
@@ -97,14 +97,14 @@ public final class Run {
 
     /** In a long job: a fencing token that rises with each claim of the task. Otherwise 0. */
     public long fence() {
-        return pulse.fence();
+        return jobState.fence();
     }
 
     /**
      * Whether a long job should stop. Once this has returned true, the job fails even if its handler returns normally.
      */
     public boolean isCancelled() {
-        return pulse.look();
+        return jobState.observeCancel();
     }
 
     /** Reports how much of a long job is done, from 0 to 1. Throws if the job should stop. */
@@ -112,10 +112,10 @@ public final class Run {
         if (isCancelled()) {
             throw new CancellationException("the run was cancelled or has timed out, or the receiver is closing");
         }
-        pulse.setProgress(fraction, message);
+        jobState.setProgress(fraction, message);
     }
 
-    Pulse pulse() {
-        return pulse;
+    JobState jobState() {
+        return jobState;
     }
 }

@@ -156,7 +156,8 @@ final class Sharing {
             }
         } finally {
             calls.stream().filter(call -> !call.outcome.isDone())
-                    .forEach(call -> doubt(call, new XcronException("the batch has no result for this call", null)));
+                    .forEach(call -> handleUnknownOutcome(call,
+                            new XcronException("the batch has no result for this call", null)));
             onBatchEnd();
         }
     }
@@ -194,7 +195,7 @@ final class Sharing {
         } else if (failure != null) {
             // The batch cannot be retried, but its calls may still succeed as separate requests.
             calls.forEach(failure.mayBeApplied()
-                    ? call -> doubt(call, failure.error()) : call -> call.continueAlone(null));
+                    ? call -> handleUnknownOutcome(call, failure.error()) : call -> call.continueAlone(null));
         }
     }
 
@@ -216,7 +217,7 @@ final class Sharing {
             }
             Problem problem = Json.as(result.get("problem"), Problem.class);
             if (afterDoubt || problem.mayBeApplied()) {
-                doubt(call, new XcronException.Rejected(problem));
+                handleUnknownOutcome(call, new XcronException.Rejected(problem));
             } else if (call.isDelete && problem.code().equals("task_not_found")) {
                 // Do not resend a delete that found nothing: it could remove a task that a later call has created.
                 call.outcome.completeExceptionally(new XcronException.Rejected(problem));
@@ -228,7 +229,7 @@ final class Sharing {
     }
 
     /** Handles an item that may have been applied: a create is safe to repeat alone, and a delete is not. */
-    private void doubt(Call call, XcronException error) {
+    private void handleUnknownOutcome(Call call, XcronException error) {
         if (call.isDelete) {
             call.outcome.completeExceptionally(new XcronException.UnknownOutcome(error));
         } else {

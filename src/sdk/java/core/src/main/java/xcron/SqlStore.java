@@ -52,7 +52,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
         if (lease.toSeconds() < 1) {
             throw new IllegalArgumentException("the lease must be at least a second");
         }
-        this.database = new Bookkeeping(database);
+        this.database = new InternalTransactions(database);
         this.lease = lease;
         upkeep = Background.repeat("renewing the leases of runs", lease.dividedBy(3), () -> {
             while (renewAndPrune()) {
@@ -146,7 +146,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
      * another process has done the run, or the handler has seen a cancellation. The transaction must then roll back.
      */
     public void markDone(Connection tx, Run run) throws SQLException {
-        if (!run.pulse().beginCommit()) {
+        if (!run.jobState().beginCommit()) {
             throw new CancellationException("run " + run.id() + " was cancelled");
         }
         if (lock(tx, run.id()).holder.equals(DONE)) {

@@ -28,7 +28,7 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     }
 
     private Map<String, Problem> create(List<TimerRow> timers, Function<TimerRow, Definition> task) {
-        JsonNode results = batch(timers.stream().map(task).map(this::addressed).toList());
+        JsonNode results = batch(timers.stream().map(task).map(this::withCallback).toList());
         Map<String, Problem> problems = new HashMap<>();
         for (int index = 0; index < timers.size(); index++) {
             JsonNode problem = results.path(index).path("problem");
@@ -39,7 +39,7 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return problems;
     }
 
-    private JsonNode addressed(Definition task) {
+    private JsonNode withCallback(Definition task) {
         return (task.fields().hasNonNull("flow") ? task : task.with("/flow", flow())).to(url.get(), signWith).fields();
     }
 

@@ -61,7 +61,7 @@ public final class Timers implements Handler, AutoCloseable {
     private final BlockingQueue<TimerRow> obsolete = new LinkedBlockingQueue<>(OBSOLETE_MAX);
     private final RunningTimers running = new RunningTimers();
     private final Database database;
-    private final Database bookkeeping;
+    private final Database internalTransactions;
     private final Table<TimerRow> table;
     /**
      * Manages the timers' tasks in xcron. Null in {@link #offline} timers, as are {@link #quick} and {@link #upkeep}.
@@ -84,7 +84,7 @@ public final class Timers implements Handler, AutoCloseable {
 
     private Timers(Database database, Options options, TimerTasks tasks, TimerTasks quick) {
         this.database = database;
-        bookkeeping = new Bookkeeping(database);
+        internalTransactions = new InternalTransactions(database);
         table = new Table<>(options.table, "token VARCHAR(32), definition TEXT, due_ms BIGINT, arms INTEGER",
                 row -> new TimerRow(row.getString(1), row.getString(2), row.getString(3), row.getLong(4),
                         row.getInt(5), row.getLong(6)));
@@ -92,7 +92,8 @@ public final class Timers implements Handler, AutoCloseable {
         this.quick = quick;
         every = options.reconcileEvery;
         isDown = tasks == null;
-        upkeep = tasks == null ? null : Background.repeat("the upkeep of timers", Duration.ofSeconds(1), this::keepUp);
+        upkeep = tasks == null ? null
+                : Background.repeat("the upkeep of timers", Duration.ofSeconds(1), this::maintain);
     }
 
     /**
@@ -125,7 +126,7 @@ public final class Timers implements Handler, AutoCloseable {
     /** Creates the table unless it exists. Several processes may call this at once. */
     public void createTable() throws Exception {
         if (!database.transaction(this::storesNothing)) {
-            bookkeeping.transaction(table::create);
+            internalTransactions.transaction(table::create);
         }
     }
 
@@ -249,7 +250,7 @@ public final class Timers implements Handler, AutoCloseable {
     /** Creates the tasks that xcron never got or has lost, and retries failed ones. xcron calls this by itself. */
     public void reconcile() throws Exception {
         if (tasks != null) {
-            new Reconciliation(bookkeeping, table, tasks, every).run();
+            new Reconciliation(internalTransactions, table, tasks, every).run();
         }
     }
 
@@ -303,7 +304,7 @@ public final class Timers implements Handler, AutoCloseable {
         }
     }
 
-    private Void keepUp() throws Exception {
+    private Void maintain() throws Exception {
         if (isStarted.getAsBoolean() && (isDown || System.currentTimeMillis() > nextPutMs)) {
             try {
                 // Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
@@ -324,7 +325,7 @@ public final class Timers implements Handler, AutoCloseable {
         for (int left = obsolete.size(); left > 0; left -= Table.PAGE_ROWS) {
             List<TimerRow> page = new ArrayList<>();
             obsolete.drainTo(page, Math.min(left, Table.PAGE_ROWS));
-            Set<String> live = bookkeeping.transaction(tx -> table.read(tx, Table.ids(page), "")).stream()
+            Set<String> live = internalTransactions.transaction(tx -> table.read(tx, Table.ids(page), "")).stream()
                     .map(TimerRow::token).collect(Collectors.toSet());
             page.stream().filter(timer -> live.contains(timer.token()) && timer.checkMs() > System.currentTimeMillis())
                     .forEach(obsolete::offer);

@@ -4,7 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 
 /** The progress, cancellation state and fencing token that a job's handler shares with its heartbeat thread. */
-final class Pulse {
+final class JobState {
     static final int MESSAGE_BYTES_MAX = 1 << 10;
 
     private volatile ObjectNode heartbeat = Json.object().put("status", "running");
@@ -24,7 +24,7 @@ final class Pulse {
     }
 
     /** Applies the cancellation or the fencing token in a node's response to a claim or a heartbeat. */
-    void hear(JsonNode response) {
+    void applyResponse(JsonNode response) {
         if (response.path("cancel").asBoolean()) {
             cancel();
         } else {
@@ -48,7 +48,7 @@ final class Pulse {
      * Returns whether the job is cancelled. If so, records that the handler knows, so that an early return cannot count
      * as success.
      */
-    boolean look() {
+    boolean observeCancel() {
         if (isCancelled) {
             sawCancel = true;
         }
@@ -63,7 +63,7 @@ final class Pulse {
 
     /** Makes {@link #beginCommit} fail for a cancelled job. Returns false if it is too late for that. */
     synchronized boolean forbidCommit() {
-        return !isCommitting && look();
+        return !isCommitting && observeCancel();
     }
 
     boolean sawCancel() {

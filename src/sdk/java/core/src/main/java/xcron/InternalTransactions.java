@@ -7,7 +7,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * Runs the SDK's own transactions, which contain no handler and so may be repeated after a conflict. On PostgreSQL
  * they are READ COMMITTED, because at SERIALIZABLE their reads could abort a handler's transaction.
  */
-record Bookkeeping(Database database) implements Database {
+record InternalTransactions(Database database) implements Database {
     private static final int ATTEMPTS_MAX = 5;
     /** PostgreSQL's error when the application's {@link Database} has already run a query in the transaction. */
     private static final String TOO_LATE_TO_SET_LEVEL = "25001";
