@@ -174,7 +174,8 @@ export class Sender {
   /** Sends a batch once, without retries. After a failure, each call in the batch retries through `send`. */
   async postOnce(path: string, body: Serialized): Promise<{ value: unknown } | Failure> {
     const [endpoint, target] = [this.#current, this.#target("POST", path, {})];
-    const { init } = this.#prepare("POST", { body });
+    // With any other values of these two options, `fetch` copies the request and its body in case it must resend them.
+    const init: RequestInit = { ...this.#prepare("POST", { body }).init, redirect: "error", window: null };
     return { ...(await this.#attempt(this.endpoints[endpoint] ?? "", target, init, this.#timeoutMs, {})), endpoint };
   }
 
@@ -217,7 +218,8 @@ export class Sender {
     signal?.addEventListener("abort", abort);
     try {
       const response = await (this.#options.fetch ?? fetch)(endpoint + target, { ...init, signal: controller.signal });
-      const body = await readBody(response.body, this.#maxBytes);
+      const chunks = response.body instanceof ReadableStream ? untilAborted(response.body, controller.signal) : response.body;
+      const body = await readBody(chunks, this.#maxBytes);
       if (!body) {
         const error = new NoResponseError(`the response of ${endpoint} exceeds ${this.#maxBytes} bytes`);
         return { error, mayBeApplied: true, maySucceedLater: false, isNodeFault: false };
@@ -228,6 +230,11 @@ export class Sender {
     } catch (cause) {
       // Errors name only the endpoint: the path of a report is a credential.
       const reason = isRecord(cause) ? (cause.cause ?? cause) : cause;
+      // Node.js reports a redirect in these words under `redirect: "error"`, without its status.
+      if (init.redirect === "error" && isRecord(reason) && reason.message === "unexpected redirect") {
+        const error = new NoResponseError(`${endpoint} redirected the request`, { cause });
+        return { error, mayBeApplied: false, maySucceedLater: false, isNodeFault: false };
+      }
       const mayBeApplied = !neverConnected(reason);
       const error = mayBeApplied
         ? new NoResponseError(`no response from ${endpoint}: ${describe(reason)}`, { cause })
@@ -237,6 +244,26 @@ export class Sender {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }
+  }
+}
+
+/**
+ * Yields a response's chunks, and throws once `signal` aborts. Passing the signal to `fetch` is not enough: under
+ * `redirect: "error"`, Node.js 20 can garbage-collect its listener after the headers have arrived.
+ */
+async function* untilAborted(body: ReadableStream<Uint8Array>, signal: AbortSignal): AsyncIterable<Uint8Array> {
+  const reader = body.getReader();
+  const cancel = (): void => void reader.cancel().catch(() => undefined);
+  signal.addEventListener("abort", cancel);
+  try {
+    while (!signal.aborted) {
+      const { done, value } = await reader.read();
+      if (done) break;
+      yield value;
+    }
+    signal.throwIfAborted();
+  } finally {
+    cancel();
   }
 }
 

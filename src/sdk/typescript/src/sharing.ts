@@ -36,12 +36,13 @@ const ALONE_MAX = 8;
  */
 const IN_FLIGHT = 2;
 const GATHER_MS = 10;
-const ITEMS_MAX = 100;
-/**
- * The longest item to batch, in UTF-16 units. A longer one gets its own request, so that a batch stays below the node's
- * 4 MiB.
- */
+/** The bounds on the number of items in a full batch, which grows with the number of calls in progress. */
+const FULL_ITEMS_MIN = 100;
+const FULL_ITEMS_MAX = 500;
+/** The longest item to batch, in UTF-16 units. A longer one gets its own request. */
 const ITEM_LENGTH_MAX = 8_192;
+/** The limit on the total length of a batch's items, which keeps the request below the node's 4 MiB. */
+const BATCH_LENGTH_MAX = FULL_ITEMS_MIN * ITEM_LENGTH_MAX;
 /** How long automatic batching stays off after a proxy has blocked a batch request. */
 const BLOCKED_MS = 60_000;
 
@@ -72,8 +73,9 @@ export class Sharing {
   readonly #isExplicit: boolean;
   /** By task id, the pending writes that a later write must wait for, so that it cannot overtake a batched write. */
   readonly #earlierWrites = new Map<string, Promise<unknown>>();
-  #waiting: Waiting[] = [];
+  readonly #waiting: Waiting[] = [];
   #gatherTimer: ReturnType<typeof setTimeout> | undefined;
+  #isFlushQueued = false;
   #batchesInFlight = 0;
   #shareableCalls = 0;
   #hasBatchSucceeded = false;
@@ -112,28 +114,36 @@ export class Sharing {
     until.then(release, release);
   }
 
-  async #share<T>(item: Item<T>, alone: (state: CallState) => Promise<T>): Promise<T> {
-    const outcome = await new Promise<Outcome>((resolve, reject) => {
-      const count = this.#waiting.push({ item, resolve, reject });
-      if (count === ITEMS_MAX) void this.#flush();
+  #share<T>(item: Item<T>, alone: (state: CallState) => Promise<T>): Promise<T> {
+    if (!this.#isFlushQueued) {
+      this.#isFlushQueued = true;
       // Flush in a microtask, so that calls made in the same tick share a batch. A promise is used because Jest's fake
       // timers would hold back `queueMicrotask`.
-      else if (count === 1) void Promise.resolve().then(() => this.#flushOrGather());
-    });
-    return "result" in outcome ? item.response(outcome.result) : alone(outcome.alone);
+      void Promise.resolve().then(() => {
+        this.#isFlushQueued = false;
+        this.#flushOrGather();
+      });
+    }
+    const queued = new Promise<Outcome>((resolve, reject) => this.#waiting.push({ item, resolve, reject }));
+    return queued.then((outcome) => ("result" in outcome ? item.response(outcome.result) : alone(outcome.alone)));
   }
 
-  #flushOrGather(): void {
-    if (this.#waiting.length === 0) return;
-    if (this.#batchesInFlight < IN_FLIGHT) void this.#flush();
-    else this.#gatherTimer ??= setTimeout(() => void this.#flush(), GATHER_MS);
-  }
-
-  async #flush(): Promise<void> {
-    const calls = this.#waiting;
-    this.#waiting = [];
+  /** Sends the batches that are ready, and starts the gather timer for any calls that remain. */
+  #flushOrGather(isOverdue = false): void {
+    // Split the calls evenly, so that the node works on one batch while this process prepares the next.
+    const fullItems = Math.min(Math.max(Math.ceil(this.#shareableCalls / IN_FLIGHT), FULL_ITEMS_MIN), FULL_ITEMS_MAX);
+    while (this.#waiting.length > 0) {
+      if (!isOverdue && this.#batchesInFlight >= IN_FLIGHT && this.#waiting.length < fullItems) {
+        this.#gatherTimer ??= setTimeout(() => this.#flushOrGather(true), GATHER_MS);
+        return;
+      }
+      void this.#flush(takeBatch(this.#waiting, fullItems));
+    }
     clearTimeout(this.#gatherTimer);
     this.#gatherTimer = undefined;
+  }
+
+  async #flush(calls: Waiting[]): Promise<void> {
     this.#batchesInFlight++;
     try {
       const body = new Serialized(`[${calls.map(({ item }) => item.json).join()}]`);
@@ -144,8 +154,9 @@ export class Sharing {
     } catch (error) {
       for (const { reject } of calls) reject(error);
     } finally {
-      this.#batchesInFlight--;
-      this.#flushOrGather();
+      // While another batch is in flight, leave the flush to the next call or the gather timer. This batch's callers
+      // are about to resume, and their next calls can then share a request with the waiting ones.
+      if (--this.#batchesInFlight === 0) this.#flushOrGather();
     }
   }
 
@@ -177,6 +188,17 @@ export class Sharing {
     // The batch cannot be retried, but its calls may still succeed as separate requests.
     return failure.mayBeApplied ? { failure: inDoubt(failure.error) } : {};
   }
+}
+
+/** Removes and returns the oldest calls that fit in one batch. */
+function takeBatch(waiting: Waiting[], itemsMax: number): Waiting[] {
+  let [count, length] = [0, 0];
+  for (const { item } of waiting) {
+    length += item.json.length;
+    if (count === itemsMax || length > BATCH_LENGTH_MAX) break;
+    count++;
+  }
+  return waiting.splice(0, count);
 }
 
 function settle({ item, resolve, reject }: Waiting, result: Result | undefined, batchKey: string): void {

@@ -1,4 +1,7 @@
 // A client with default options shares requests under load, and each call still ends as it would alone.
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { type ClientOptions, Xcron } from "xcron";
 import { eventually, gate, problem, refused, reset, sharedNode } from "./support.js";
@@ -63,6 +66,22 @@ test.for<[string, Proxy]>([
   const others = Promise.all(createAll());
   await expect(tasks.create({ ...task("wrong"), schedule: { after: "soon" } })).rejects.toMatchObject({ name });
   expect(await others).toEqual(CREATED);
+});
+
+test("a redirected batch leaves no call in doubt", async () => {
+  const proxy = createServer((_, response) => response.writeHead(307, { location: "/login" }).end()).listen(0, "127.0.0.1");
+  onTestFinished(() => void proxy.close());
+  await once(proxy, "listening");
+  const { tasks } = new Xcron({ endpoints: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` });
+  const results = await Promise.allSettled(IDS.map((id) => tasks.create(task(id))));
+  expect(results).toMatchObject(IDS.map(() => ({ reason: { name: "UnexpectedResponseError", status: 307 } })));
+});
+
+test("a batch whose response stalls times out, even if fetch ignores the signal", async () => {
+  const cancel = vi.fn();
+  const { tasks } = connect(() => new Response(new ReadableStream({ cancel })), { timeoutMs: 20, retries: 0 });
+  await expect(tasks.batch([task("a")])).rejects.toMatchObject({ name: "UnknownOutcomeError" });
+  expect(cancel).toHaveBeenCalledOnce();
 });
 
 test("a create whose item has an unknown outcome is retried", async () => {

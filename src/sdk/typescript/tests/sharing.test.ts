@@ -26,7 +26,17 @@ test("concurrent calls share requests, and each has its own result", async () =>
   const ids = Array.from({ length: 250 }, (_, number) => `o${number}`);
   expect(await Promise.all(ids.map((id) => tasks.create(task(id))))).toEqual(ids.map((id) => ({ id, revision: 1 })));
   expect(await Promise.all(ids.map((id) => tasks.delete(id)))).toEqual(ids.map(() => ({ deleted: true, fired: "no" })));
-  expect(sent).toHaveLength(6);
+  expect(sent).toHaveLength(4);
+});
+
+test.for([
+  { count: 1_001, length: 1, batches: 3 },
+  { count: 400, length: 8_000, batches: 4 },
+])("$count creates with bodies of $length characters need $batches batches", async ({ count, length, batches }) => {
+  const { tasks, sent } = sharing();
+  const callback = { ...task("").callback, body: "x".repeat(length) };
+  await Promise.all(Array.from({ length: count }, (_, number) => tasks.create({ ...task(`o${number}`), callback })));
+  expect(sent).toHaveLength(batches);
 });
 
 test("a wrong call fails alone", async () => {
