@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks that take long or need more than Rust: the judge, the simulation, lints, dependencies, SDKs, generated clients, the Go
+# The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs, generated clients, the Go
 # receiver, and the dashboard in a browser.
 # doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
 set -euo pipefail
@@ -8,6 +8,7 @@ if [ "${BASH_SOURCE[0]}" = "$0" ]; then
     [ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }
     cd "$(dirname "$0")/.."
     source scripts/steps.sh
+    source scripts/long-tests.sh
     export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
 fi
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -25,15 +26,15 @@ dependencies() {
 # The simulation never waits for a clock, so it runs at a lower priority beside tests that do.
 simulation() {
     local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
-    step 'simulation: more seeds, each twice' "${sim[@]}" --seeds 4..6 --twice
+    # Without reproducible runs, a seed is useless.
+    step 'simulation: a few seeds, each twice' "${sim[@]}" --seeds 1..6 --twice
     step 'simulation: seeds that once failed' "${sim[@]}" --regressions
     step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
-    step 'simulation: swarm' "${sim[@]}" --seeds 7..30
+    step 'simulation: swarm' "${sim[@]}" --seeds 9..30
 }
 
-# As in scripts/test.sh, so that it is built only once.
-it=(cargo test --locked --workspace --config scripts/fast-engine.toml --test it)
-required_step 'build' "${it[@]}" --no-run
+tests() { cargo test --locked --workspace --config scripts/fast-engine.toml --no-fail-fast "$@"; }
+required_step 'build' tests --test '*' --lib --bin mutants --no-run
 required_step 'build: tools' cargo build --locked --workspace --config scripts/fast-engine.toml --example conformance --bin xcron-sim
 
 # An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
@@ -44,7 +45,9 @@ done
 wait_for_all
 
 in_background simulation
-step 'long integration tests' "${it[@]}" -- "${long_tests[@]}" --test-threads=$(($(nproc) * 2))
+step 'long integration tests' tests --test '*' -- "${long_process_tests[@]}" "${campaign_tests[@]/#/--skip=}" --test-threads=$(($(nproc) * 4))
+step 'campaigns' tests --test '*' -- "${campaign_tests[@]}" --test-threads=$(($(nproc) * 2))
+step 'long unit tests' tests --lib --bin mutants -- "${long_unit_tests[@]}" --test-threads=$(($(nproc) * 2))
 
 # These often wait for elections, so they run side by side, and the lints get the time that they leave.
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do

@@ -6,9 +6,6 @@ logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
 touch "$logs"/{passed,failed,output}
 background_logs=() background_jobs=()
-# The modules of tests/it that take long or need more tools. scripts/test.sh skips them, and scripts/check.sh runs them.
-# shellcheck disable=SC2034 # The scripts that source this file use it.
-long_tests=(backup::s3::errors judge:: linear:: fuzz:: receivers::)
 
 # Usage: step NAME COMMAND... A failure is counted, and the next step still runs.
 step() {

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# The product's Rust tests and a sample of the simulation. With scripts/check.sh, it is the gate that a change must pass. It never changes the
-# working tree; scripts/fix.sh does. Runs from any directory.
+# Runs the unit tests, the tests with real processes and a sample of the simulation, except the tests in scripts/long-tests.sh. With
+# scripts/check.sh, it is the gate that a change must pass. It never changes the working tree; scripts/fix.sh does. Runs from any directory.
+# With XCRON_TEST_OPTIMIZE=1, it uses the optimised build of scripts/check.sh, which saves time if you run both.
 #   scripts/test.sh quick   format, lints, unit tests and a few seeds: for each commit
 #   scripts/test.sh full    the gate with more rounds, rustdoc, 1,000 seeds and all mutations: before a release
 set -euo pipefail
@@ -13,18 +14,19 @@ case $#:$mode in
 *) echo 'usage: scripts/test.sh [quick|full]' >&2 && exit 2 ;;
 esac
 source scripts/steps.sh
+source scripts/long-tests.sh
 
 sim=${CARGO_TARGET_DIR:-target}/debug/xcron-sim
-options=(--locked --workspace --config scripts/fast-engine.toml)
+options=(--locked --workspace)
+if [ "$mode" = full ] || [ "${XCRON_TEST_OPTIMIZE:-}" = 1 ]; then options+=(--config scripts/fast-engine.toml); fi
 tests() { cargo test "${options[@]}" --no-fail-fast "$@"; }
 
 # The steps that only keep the processor busy, and never wait for a clock.
 compute() {
     # Any lower, and a busy machine would starve them.
     renice -n 5 -p $BASHPID >/dev/null
-    # Without reproducible runs, a seed is useless.
-    step 'simulation: a few seeds, each twice' "$sim" --seeds 1..3 --twice
     step 'unit tests: build' tests --lib --bin mutants --no-run
+    step 'simulation: two seeds' "$sim" --seeds 7..8
 }
 
 if [ "$mode" = quick ]; then
@@ -37,14 +39,17 @@ if [ "$mode" = quick ]; then
     step 'simulation: a few seeds' "$sim" --seeds 1..4
     finish
 fi
+# The incremental cache makes a build from nothing slower, and fills gigabytes.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 required_step 'build' cargo build "${options[@]}" --bin xcron-sim --test '*'
 
 # Most tests of whole nodes wait more than they work: several run on each core, and `compute` gets the time that they leave.
 in_background compute
-step 'integration tests' tests --test '*' -- "${long_tests[@]/#/--skip=}" --test-threads=$(($(nproc) * 4))
+skipped=("${campaign_tests[@]}" "${long_process_tests[@]}")
+step 'integration tests' tests --test '*' -- "${skipped[@]/#/--skip=}" --test-threads=$(($(nproc) * 4))
 echo 'Waiting for the simulation, and for the build of the unit tests.'
 wait_for_all
-step 'unit tests' tests --lib --bin mutants -- --test-threads=$(($(nproc) * 4))
+step 'unit tests' tests --lib --bin mutants -- "${long_unit_tests[@]/#/--skip=}" --test-threads=$(($(nproc) * 4))
 step 'doctests' tests --doc
 
 if [ "$mode" = full ]; then

@@ -28,6 +28,8 @@ def secure(trial: Trial) -> Figures:
     trial.fill(range(200_000), f'"schedule":{{"at":"{datetime.fromtimestamp(due, UTC).isoformat()}"}},"callback":{{"url":"{url}","sign_with":"shop"')
     time.sleep(due - time.time())
     rate = 200_000 / (trial.last_arrival(200_000) - due)
+    # After a burst, the nodes catch up on postponed work, which would slow the probe down.
+    trial.kill()
     probe = float(re.findall(r"([\d.]+) req/s", trial.run(f"h2load --h1 -n 60000 -c 64 -d secret {url}"))[0])
     return {"runs/s": rate, "of the probe": rate / probe}
 

@@ -21,8 +21,10 @@ def pending(trial: Trial) -> Figures:
     trial.found(1)
     steps = [trial.fill(range(MILLION))]
     figures = reads(trial, "at 1M")
-    steps += [trial.fill(range(n * MILLION, (n + 1) * MILLION)) for n in range(1, trial.arguments.millions)]
-    print("thousand creates/s:", *(round(step["creates/s"] / 1e3) for step in steps), flush=True)
+    print(f"million 1: {shown(steps[0])}", flush=True)
+    for n in range(1, trial.arguments.millions):
+        steps.append(trial.fill(range(n * MILLION, (n + 1) * MILLION)))
+        print(f"million {n + 1}: {shown(steps[-1])}", flush=True)
     figures |= {name: max(step[name] for step in steps) for name in ("slowest batch s", "refused")}
     figures |= {"creates/s": statistics.harmonic_mean(step["creates/s"] for step in steps)}
     figures |= {"last/first": steps[-1]["creates/s"] / steps[0]["creates/s"], "import CPU us": trial.cpu_secs() / len(steps)}

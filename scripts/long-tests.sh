@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2034 # The scripts that source this file use its lists.
+# The tests that scripts/test.sh skips and scripts/check.sh runs, on an optimised build. Each entry is a filter for `cargo test`, so
+# it matches any part of a test's path. A test belongs here if it needs more than about two seconds of CPU time.
+
+# Random campaigns in tests/it, and tests that need other servers. Each keeps several processes busy.
+campaign_tests=(backup::s3::errors judge:: linear:: fuzz:: receivers::)
+
+long_process_tests=(
+    # Failures and replacement of machines, backups, and the data of past releases.
+    backup:: cluster:: damage:: disk:: first_start:: power:: releases:: sdk::kills:: setup::
+    # Load.
+    bursts:: delete_race:: memory:: teams:: among_idle_connections a_large_backlog_of_one_target
+    a_late_run_is_told_before_the_backlog no_failure_is_lost_or_counted_twice every_stuck_run_is_counted_once
+    a_sampled_forecast_has_every_recurring_task the_limits_of_a_flow_hold
+    # Hundreds of commands.
+    apply::ageing:: a_second_apply_plans_nothing commands_have_forms_exit_codes
+)
+
+# Property tests and exhaustive searches.
+long_unit_tests=(
+    plan::tests:: jobs::tests::laws:: a_group_reaches_its_plan the_size_of_batches_changes_no_row
+    no_and_yes_are_true max_wait_bounds_each_series every_failure_is_in_exactly_one_message
+    gossip::tests::cluster:: replicas_at_different_positions nodes_that_are_told_at_the_same_time
+    tests::damage:: tests::stress:: wal::tests::crash:: an_interrupted_ a_flush_that_breaks_off the_store_and_its_views_are_ordered
+    tests::mixed:: dues_match_a_slow windows_have_the_due_times clocks_show_what_the_zone_database_says
+    tests::at_random:: tests::corpus::
+)
