@@ -32,7 +32,8 @@ pub enum AuxKind {
     AlertRules,
     /// An outbox: alert events that the home group of their rule has not acknowledged yet.
     AlertEvents,
-    /// The latest batch of alert events that a rule has collected from each group.
+    /// The number of the latest batch of alert events that a rule has collected from each group, for detecting
+    /// duplicates.
     AlertState,
     /// A mailbox: a rule's events and message that have not reached their channel yet.
     AlertMessage,

@@ -11,7 +11,8 @@ use xcron_types::limits::{ENTRY_OPS_MAX, OUTCOME_HELD_MS_MAX};
 
 /// How often [`Outbox::tick`] is called while outcomes are held.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
-/// If backlogged flows produce fewer outcomes than this in one tick, the node has time to write the held outcomes.
+/// Threshold for a burst, during which writing outcomes to the log is delayed. If backlogged flows produce fewer
+/// outcomes than this in one tick, the delayed outcomes are written.
 const BURST_PER_TICK: usize = 100;
 /// Maximum number of held outcomes being written at once. Bounded because clients' writes queue behind them.
 const WRITING_MAX: usize = 4 * ENTRY_OPS_MAX;

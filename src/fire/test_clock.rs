@@ -52,7 +52,7 @@ pub struct TestClock {
     pub stuck: Mutex<BTreeSet<Timer>>,
 }
 
-/// Where an advance ends.
+/// How far to advance the test clock: by a duration, or to a given time.
 #[derive(Clone, Copy, Debug)]
 pub enum Goal {
     By(u64),

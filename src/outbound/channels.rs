@@ -23,12 +23,12 @@ pub trait Messenger: Debug + Send + Sync {
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent>;
 }
 
-/// Sends to the real services.
+/// Sends alerts over the network, to chat services, webhooks and mail servers.
 #[derive(Clone, Debug)]
 pub struct NetworkMessenger {
-    /// Makes the connections.
+    /// The callback client, which also opens the connections for alerts.
     pub deliver: HttpDeliver,
-    /// Decrypt the secrets of channels.
+    /// The keys that decrypt the secrets of alert channels.
     pub header_keys: HeaderKeys,
     /// Signs the requests of webhooks.
     pub secret: ClusterSecret,
@@ -55,7 +55,7 @@ impl Messenger for NetworkMessenger {
 impl NetworkMessenger {
     async fn attempt(&self, channel: &Channel, message: &AlertMessage) -> Sent {
         let dashboard = self.dashboard.as_deref();
-        // The text of a library's error may quote the URL or the server.
+        // Redact the channel's secrets from errors, because a library's error may quote the URL or the server's reply.
         let shown = |failure: NotSent| NotSent {
             cause: channel.shown(&failure.cause),
             ..failure

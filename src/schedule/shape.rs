@@ -16,13 +16,13 @@ pub(super) const WINDOW_DAYS: i64 = 63;
 
 const LEVELS: usize = 4;
 const SECONDS: usize = LEVELS - 1;
-/// The length in seconds of one unit at each level. `UNITS` is the number of units per level, and `ALL` is their bit
-/// mask.
+/// The length in seconds of one unit at each level of the search: day, hour, minute and second. `UNITS` is the number
+/// of units per level, and `ALL` is their bit mask.
 const LENGTH: [i64; LEVELS] = [DAY, HOUR, MINUTE, 1];
 const UNITS: [i64; LEVELS] = [WINDOW_DAYS, 24, 60, 60];
 const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), below(UNITS[3])];
 
-/// A set of seconds.
+/// A set of instants, in whole seconds, that a schedule makes due or excludes.
 #[derive(Clone, Copy)]
 enum Shape {
     /// Every combination of the days, hours, minutes and seconds in `bits`. From the level `whole_from` on, each
@@ -31,7 +31,8 @@ enum Shape {
         bits: [Bits; LEVELS],
         whole_from: usize,
     },
-    /// The seconds `phase + n * interval`. At each level, units that are `periods[level]` apart have the same content.
+    /// The seconds `phase + n * interval`. The pattern repeats after `periods[level]` days, hours, minutes or seconds,
+    /// depending on the level.
     Every {
         interval: i64,
         phase: i64,

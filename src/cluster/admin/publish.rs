@@ -13,8 +13,8 @@ use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
 
-/// A link whose pings time out counts as slow instead of broken for this long after any response. Shorter than the time
-/// it takes to report a link.
+/// For this long after any response from a peer, timed-out pings mean that the link is slow rather than broken. Shorter
+/// than the time it takes to report a broken link.
 const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 
 impl Cluster {

@@ -14,9 +14,11 @@ use crate::gossip::{ClusterView, Health, Member};
 use xcron_core::plan::ZONES_MIN;
 
 const BACKOFF_SAMPLES_MIN: u32 = 60;
-/// The longest backoff, in samples. After being healthy for this long, a node starts again from the shortest backoff.
+/// The longest wait, in health samples, before a node that gave up its leaderships takes them back. After being healthy
+/// for this long, the node starts again from the shortest wait.
 const BACKOFF_SAMPLES_MAX: u32 = 1_200;
-/// How many samples a node stays `Returning`: a little longer than placement needs to offer it every group once.
+/// Number of health samples for which a recovered node stays in the state `Returning`: a little longer than placement
+/// needs to offer the node each group's leadership once.
 const RETURNING_SAMPLES: u32 = 50;
 /// A lost lease counts as a repeated loss if the age of the previous loss, in samples, is in this range. Losses closer
 /// together are one outage that several groups have noticed.
@@ -25,7 +27,7 @@ const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
 #[derive(Debug, Default)]
 pub(super) struct StandDown {
     health: Health,
-    /// Samples since the last fault or change of state.
+    /// Number of health samples taken since the last network fault or change of `health`.
     calm: u32,
     backoff: u32,
     /// Samples since a lease was last lost, or `None` if no loss is recent. Time spent standing down does not count,

@@ -19,8 +19,9 @@ use xcron_storage::store::{GroupStore, Scanned, StoreError, key};
 use xcron_types::id::{DEFAULT, GroupId, TaskId, TaskKey};
 use xcron_types::limits::{LIST_OWN_TASKS_MAX, LIST_TASKS_MAX};
 
-/// Row budgets of successive rounds. Each round tries the namespace's id index and then the shared index. Neither size
-/// is known in advance, so growing budgets keep the work close to that of the cheaper one.
+/// Maximum rows to read in each round of listing a namespace's tasks. A round tries the namespace's id index, and then
+/// the index that all namespaces share. Neither size is known in advance, so growing limits keep the work close to that
+/// of the cheaper index.
 const ROUNDS: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
 /// A shared index with at most this many rows in the group is read first, unless the namespace has just as few tasks
 /// there.

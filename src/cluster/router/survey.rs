@@ -168,7 +168,7 @@ pub struct GroupSurvey {
     /// Findings for tasks that were noticed before the regular scans reached them: one summary for the current minute,
     /// and one for the previous minute.
     pub sighted: [WorkSummary; 2],
-    /// This group's part of [`OverdueContext::backlog_growth`].
+    /// By how many runs each flow's backlog in this group has recently grown. Feeds [`OverdueContext::backlog_growth`].
     pub backlog_growth: BTreeMap<Target, i64>,
 }
 

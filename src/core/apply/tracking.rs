@@ -137,7 +137,7 @@ impl<V: View> Batch<'_, V> {
         let key = match (op, op.bare()) {
             (Op::Pause(pause), _) => Some(pause.key),
             (_, Op::Touch(touch)) => Some(touch.key),
-            // An undelete restores the tracking from the tombstone.
+            // An undelete needs no snapshot, because it restores the task's run-tracking state from the tombstone.
             (_, Op::Lifecycle(LifecycleOp::Undelete(_))) => None,
             _ => op.ends_fires_of(),
         };
@@ -173,8 +173,8 @@ impl<V: View> Batch<'_, V> {
             && self
                 .state_mut(before.key)
                 .is_some_and(|state| !was_plain_timer(state, before));
-        // The saved state was introduced in the same release as upgraded ledgers, so that marker shows that every
-        // replica can read it.
+        // Save the state for an undelete only if every replica can read it. `keeps_ledgers` proves that, because both
+        // formats came with the same release.
         let is_kept = is_needed && self.keeps_ledgers()?;
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
@@ -319,7 +319,8 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
     } else if has_advanced && state.is_recurring() {
         let is_early = before.next_due_ms.is_some_and(|due_ms| due_ms < before.moved_from_ms)
             && state.next_due_ms.is_none_or(|due_ms| due_ms > before.moved_from_ms);
-        // A second touch can overwrite `moved_from_ms`, so remember the due time that the run originally replaced.
+        // Rescheduling a run a second time can overwrite `moved_from_ms`, so remember the due time that the run
+        // originally replaced.
         let displaced = Some(before.moved_from_ms)
             .filter(|from_ms| (1..state.moved_from_ms).contains(from_ms) && Some(*from_ms) != state.next_due_ms);
         let has_fired = state

@@ -27,7 +27,7 @@ enum Subject {
 pub struct EditLog {
     /// The leader generation in which these edits were proposed. `None` before the first edit.
     generation: Option<u64>,
-    /// Every edit of this revision or a later one is remembered.
+    /// The directory revision from which `edits` is complete. Older edits may be missing.
     since: u64,
     /// The subject of each edit, with the directory revision that it was applied to, oldest first.
     edits: VecDeque<(u64, Subject)>,

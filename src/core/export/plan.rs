@@ -35,8 +35,8 @@ pub enum Loss {
     OpenRuns,
     /// The next due time of a periodic task has passed.
     MissedRun,
-    /// A rescheduled run was due before the next regular run, in addition to it. The import can only replace the
-    /// regular run with it.
+    /// The task had a rescheduled run as well as a later regular run. The import cannot keep both, so the rescheduled
+    /// run replaces the regular one.
     DisplacedRun,
     /// The schedule ended while the task was paused.
     EndedInPause,
@@ -168,7 +168,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
         plan.losses.extend(loss);
     }
     if outline.ledger.is_some() {
-        // With a ledger these runs are not lost, because they become periods in doubt.
+        // A task with a period ledger does not lose its unfinished, failed or missed runs: the import turns them into
+        // periods in doubt.
         plan.losses.retain(|loss| {
             !matches!(
                 loss,

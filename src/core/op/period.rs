@@ -42,7 +42,8 @@ pub(crate) struct Review {
     /// The past dates that were added to the calendar's `workdays`.
     pub(crate) late_workdays: Vec<Entry>,
     pub(crate) opened: Opened,
-    /// `end_at` has come, and the periods that it cuts off are among the missed ones.
+    /// Whether the schedule has reached its `end_at`. If so, `opened.missed` includes the periods that can no longer
+    /// run.
     pub(crate) has_ended: bool,
 }
 

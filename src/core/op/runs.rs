@@ -23,14 +23,15 @@ pub enum RunsOp {
 pub struct RemoveRuns {
     pub namespace: String,
     pub verdict: Verdict,
-    /// [`crate::features::runs::ListUsage::removals`] before the leader's scan. Nothing is done if there was another removal since.
+    /// The list's removal counter, [`crate::features::runs::ListUsage::removals`], as the leader read it before
+    /// choosing `keys`. The operation does nothing if the counter has changed.
     pub removals: u64,
     pub keys: Vec<AuxKey>,
     /// The leader's scan found no run besides `keys` that ended before this time, in milliseconds since the Unix epoch.
     pub before_ms: u64,
 }
 
-/// Removes the oldest counts of a namespace.
+/// Removes a namespace's oldest hourly counts of run outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveCounts {
     pub namespace: String,

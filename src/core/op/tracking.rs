@@ -15,8 +15,8 @@ pub enum TrackingOp {
     /// Turns on run tracking in the group, and does nothing else.
     Start,
     Report(Box<RuledReport>),
-    /// Stops executions that have not reported in time, as of `at_ms`, from blocking other runs. Each gets at least
-    /// until `not_before_ms`.
+    /// Stops silent workers from blocking the task's other runs, if their next report is overdue at `at_ms`. No worker
+    /// counts as overdue before `not_before_ms`.
     Release {
         key: TaskKey,
         at_ms: u64,

@@ -131,7 +131,7 @@ impl Dispatcher {
             };
             let taken = shared.with(take).unwrap_or_default();
             if !taken.is_empty() {
-                // The window may need to refill this lane from the due index.
+                // Wake the group's loop, which may need to load more of this flow's timers from the due index.
                 shared.wake();
             }
             found.extend(

@@ -20,7 +20,8 @@ use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
 const SCAN_ROWS: usize = 512;
-/// A search that finds nothing stops after sampling enough groups to expect this many runs from a one-second burst.
+/// Decides when a search for a burst gives up: once it has found nothing in so many groups that a burst lasting one
+/// second would have about this many runs in them.
 const EXPECTED_RUNS: u64 = 8;
 /// How far before a new task's due second to look for runs that could still be queued ahead of it, in milliseconds.
 const EARLIER_MS: u64 = 3_600_000;
@@ -76,8 +77,8 @@ impl Dispatcher {
             .div_ceil(1_000_000_000);
         let (mut sample, mut read) = (Sample::default(), 0_u32);
         for group in &groups {
-            // Far beyond the row budget the result is an estimate anyway, and a quarter of the rows is nearly as
-            // accurate.
+            // If reading all groups would far exceed `rows_max`, read only a quarter of `rows_max`. The result is an
+            // estimate anyway, and the smaller sample is nearly as accurate.
             let is_large = sample.rows * groups.len() > 2 * rows_max * read as usize && !only_slow;
             let enough = if is_large { rows_max / 4 } else { rows_max };
             if sample.rows >= enough || sample.tasks.is_none() && u64::from(read) >= probed.max(1) {

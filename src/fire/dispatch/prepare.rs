@@ -40,7 +40,7 @@ struct Preparing {
     bytes_max: usize,
     new: Option<ToPrepare>,
     left_out: Option<LeftOut>,
-    /// The namespace of each lane.
+    /// The namespace that each flow belongs to.
     namespaces: BTreeMap<Target, String>,
 }
 
@@ -138,7 +138,8 @@ impl Preparing {
             let (entries, next) = scanned.found.split_at(scanned.found.len().min(SCAN_ROWS));
             let has_prepared = self.entries(entries, only)?;
             from = match (next.first(), scanned.stopped_at) {
-                // Skip the rest of this due time, which probably belongs to the same full namespaces.
+                // Nothing on this page was prefetched. Skip the other entries of this due time, whose namespaces have
+                // probably filled their share of the cache too.
                 (Some((at_ms, ..)), _) if !has_prepared => (at_ms + 1, LOWEST_KEY),
                 (Some((at_ms, key, _)), _) => (*at_ms, *key),
                 (None, Some(next)) => next,

@@ -174,7 +174,7 @@ impl Dispatcher {
         if let Some(report) = self.withhold(group, fire, task, attempt) {
             return Step::Done(report);
         }
-        // If each missed due time is fired, there may be another after this one.
+        // With the misfire policy `all`, every missed due time gets a run, so more runs may be due after this attempt.
         let is_each = task.rules.misfire.policy == MisfirePolicy::All;
         let is_last = due.attempts.len() == 1 && due.waits_until_ms.is_none() && !is_each;
         Step::Due { attempt, is_last }

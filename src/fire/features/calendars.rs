@@ -71,7 +71,7 @@ fn leader_loop(parts: Arc<CalendarParts>, group: LedGroup) -> LeaderLoop {
     Box::pin(async move { Leader { parts, group }.work().await })
 }
 
-/// Whether the next due time of any task of the group has yet to follow a change of its calendar.
+/// Whether any task of the group still needs its next due time recomputed after a calendar change.
 pub(crate) async fn has_pending_moves(group: &Group) -> Result<bool, StoreError> {
     for (_, copy) in alert_rows::<CalendarCopy>(group.store(), &[]).await? {
         if sweep::is_behind(group.store(), seen(&copy))? {
@@ -163,7 +163,7 @@ impl Leader {
                 version,
                 days,
             };
-            // If it fails, a later round finds the same work.
+            // Ignore a failed calendar update, because a later round of the loop tries it again.
             let _ = self.group.set_calendar(update, &self.parts.trusted_clock).await;
         }
         Ok(is_any)

@@ -7,9 +7,11 @@ use std::hash::Hash;
 use crate::queues::health::Health;
 use xcron_runtime::fast_map::FastMap;
 
-/// A namespace, and a host within it, takes at most so many permits for each one that it leaves free.
+/// A namespace, or a host within it, may hold this many concurrency permits for each one that it leaves free: three
+/// quarters of those available.
 const TAKEN_PER_FREE: usize = 3;
-/// A flow whose target may never answer takes a further permit only while this many times more permits are free than it has.
+/// A flow whose target is not known to respond gets another concurrency permit only while the free permits exceed this
+/// multiple of those that it holds.
 pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
 /// Hosts or flows waiting for a permit, ordered by permits held, then round-robin position, then key.
@@ -112,7 +114,8 @@ impl<K: Copy + Ord + Hash> Share<K> {
             if left < cost {
                 break;
             }
-            // Hosts that begin to hang one after the other must leave a permit for each that follows.
+            // Once half of the permits are taken, serve only flows with priority. Otherwise hosts that begin to hang
+            // one after another would leave no permit for the next host.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && left <= all / 2;
             let factor = if health == Health::Unknown {
                 UNKNOWN_FREE_FACTOR

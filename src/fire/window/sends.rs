@@ -24,7 +24,7 @@ pub(super) struct Sends {
 impl Sends {
     pub(super) fn new(generation: u64) -> Self {
         Self {
-            // The first leader of a group has no predecessor.
+            // A group's first leader has no predecessor that could have sent requests without recording them.
             doubted_to_ms: (generation == 1).then_some(0),
             ..Self::default()
         }
@@ -41,7 +41,8 @@ impl Window {
         }
     }
 
-    /// Notes, once, the latest time that the clock of an earlier leader can have shown.
+    /// Records that earlier leaders may have sent, without recording it, any run due up to `latest_ms`: the latest time
+    /// that their clocks can have shown. Only the first call has an effect.
     pub fn note_earlier_leaders(&mut self, latest_ms: impl FnOnce() -> u64) {
         self.sends.doubted_to_ms.get_or_insert_with(latest_ms);
     }

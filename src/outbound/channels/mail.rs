@@ -149,8 +149,9 @@ async fn open(deliver: &HttpDeliver, target: &str, security: Security) -> Result
         Security::Plain => return greet(Wire::new(&early, stream, peer), own).await,
         Security::Implicit => (stream, Bytes::new()),
         Security::StartTls => {
-            // lettre keeps its stream, and would use certificates of its own. So it gets a second handle of the socket. Whatever it
-            // has read ahead in plain text is dropped with it.
+            // lettre never gives its stream back, and its own TLS would not use our certificates. So give lettre a
+            // clone of the socket for the plain-text phase, and start TLS on the original. Any plain text that lettre
+            // has buffered is dropped with the clone.
             let socket = stream.into_std().map_err(broken)?;
             let stream = socket.try_clone().and_then(TcpStream::from_std).map_err(broken)?;
             let mut plain = greet(Wire::new(&early, stream, peer), own).await?;

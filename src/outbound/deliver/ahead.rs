@@ -106,7 +106,8 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         until((2 + rounds) * connect_time + MARGIN + HANDSHAKE * count).await;
         ahead.open(held, limit, connect_time).await?;
     }
-    // A TLS handshake ends only if the server takes the connection, so a small server gets no more requests than it has workers.
+    // With TLS, more connections than the current limit may be opened safely. A handshake completes only once the
+    // server accepts the connection, so a small server gets no more requests than it has workers.
     let wave = if site.has_tls() {
         most.min(limit.max(TLS_WAVE))
     } else {
@@ -130,7 +131,8 @@ struct Ahead<'a> {
     site: &'a Site,
     endpoint: &'a Arc<Endpoint>,
     due: Duration,
-    /// How long after the due time a connection waits for its attempt, if it might block the target.
+    /// How long after the due time an unused connection stays open, if it might be occupying a worker that the target
+    /// needs.
     grace: Duration,
 }
 

@@ -87,7 +87,8 @@ impl Connection {
         let (mut is_writing, mut head) = (true, None);
         let exchange = poll_fn(|context| {
             if is_writing && let Poll::Ready(result) = self.poll_write(context, &mut request) {
-                // After an error, a response or a better reason may still be there to read.
+                // Keep reading after a write error, because the socket may still have a response or a more informative
+                // error.
                 (self.is_written, is_writing) = (result.is_ok(), false);
             }
             if head.is_none()
@@ -95,7 +96,8 @@ impl Connection {
             {
                 head = Some(read?);
             }
-            // A target that accepts a request before it has all of it still gets the rest.
+            // If a success status arrives before the whole request is written, finish writing first. Any other status
+            // ends the exchange at once.
             if (head.as_ref()).is_some_and(|head| !is_writing || !head.status().is_success()) {
                 return Poll::Ready(Ok(()));
             }

@@ -206,12 +206,13 @@ impl Endpoint {
         }
     }
 
-    /// See [`Limiter::limits`].
+    /// Returns two limits on requests in flight to this target: the current one, and the one after ramp-up. See
+    /// [`Limiter::limits`].
     pub(super) fn limits(&self, demand: Demand) -> [usize; 2] {
         self.state.lock().limiter.limits(demand)
     }
 
-    /// The limit for ordinary requests of a single node.
+    /// The current limit on requests in flight to this target, assuming a 10 s timeout and one sending node.
     pub(super) fn limit(&self) -> usize {
         self.limits(Demand::ORDINARY)[0]
     }
@@ -253,7 +254,8 @@ impl Endpoint {
         )
     }
 
-    /// An open connection, if the request need not wait for the limit or for earlier attempts.
+    /// Takes an open connection without queueing. Returns `None` if there is none, the target's concurrency limit is
+    /// reached, or other attempts are waiting.
     pub(super) fn take(self: &Arc<Self>, demand: Demand) -> Option<RequestSlot> {
         let (now, mut state) = (self.clock.monotonic(), self.state.lock());
         let link = (state.waiting.is_empty() && state.limiter.has_room(demand, 0)).then(|| state.take(now))??;

@@ -136,7 +136,7 @@ fn local_limit(error: &AnyError) -> Option<LocalLimit> {
 fn before_sending(error: &AnyError) -> NoAnswer {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, UnexpectedEof};
     if find(error).any(reqwest::Error::is_builder) {
-        // For example a host that is valid in a URL and not in a request.
+        // The request could not be built, for example because its host is valid in a URL but not in an HTTP request.
         return NoAnswer::BadUrl;
     }
     if find::<NotAllowed>(error).next().is_some() {
@@ -168,7 +168,8 @@ fn after_sending(error: &AnyError) -> NoAnswer {
         .map(tls_cause)
         .any(|cause| cause == Cause::ClientCertificate)
     {
-        // In TLS 1.3 a client sends its request before the server has judged its certificate.
+        // A client certificate can be rejected after the request was sent, because a TLS 1.3 client does not wait for
+        // the server's check.
         NoAnswer::Caused(Cause::ClientCertificate)
     } else if is_closed(error) {
         NoAnswer::Reset

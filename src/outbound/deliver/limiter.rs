@@ -10,9 +10,11 @@
 
 use std::time::Duration;
 
-/// The ramp starts low enough for the shortest listen queue in common use, which holds five.
+/// The initial and lowest slow-start limit (`ramp`) on requests in flight. Fits the shortest listen queue in common
+/// use, which holds five connections.
 const RAMP_MIN: u64 = 4;
-/// The load of one ordinary request. See [`Demand::new`].
+/// The weight with which a request counts against the target's capacity, given a 10 s timeout and one sending node. See
+/// [`Demand::new`].
 const UNIT: u64 = 1_024;
 const CAPACITY_FIRST: u64 = 32 * UNIT;
 /// Number of priority requests that may exceed the capacity, so that a hanging flow does not block the target's other
@@ -23,7 +25,7 @@ const TIMEOUT: u64 = 1_000;
 /// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
 /// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
-/// The pause before each probe.
+/// The pause before each probe, an empty connection that tests whether the target has a free worker.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A request's rank in the queue for its target, from the lowest.
@@ -38,7 +40,7 @@ pub enum Precedence {
     Exempt,
 }
 
-/// How one request counts towards the limit.
+/// The weight and priority of one request under its target's adaptive concurrency limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     timeout: Duration,
@@ -53,8 +55,9 @@ impl Demand {
         precedence: Precedence::Normal,
     };
 
-    /// A timeout above 10 s tolerates a longer queue, so it lowers the load. Each further sending node raises the load, so that
-    /// the first wave of a cluster is no larger than that of one node.
+    /// Computes a request's weight (`load`) under the target's concurrency limit. A timeout above 10 s tolerates a
+    /// longer queue, so it lowers the weight. The weight is multiplied by the number of sending `nodes`, so that a
+    /// whole cluster starts no more requests at first than a single node would.
     pub(super) fn new(timeout: Duration, nodes: usize, precedence: Precedence) -> Self {
         Self {
             timeout,
@@ -103,7 +106,8 @@ struct Round {
     peak: u64,
     answered: u64,
     timed_out: u64,
-    /// The shortest response time near the peak. A queue delays every request, whereas an uneven handler delays only some.
+    /// The shortest response time among requests sent near the round's peak load. The minimum reveals queueing: a queue
+    /// delays every request, whereas an uneven handler delays only some.
     quickest: Option<u64>,
 }
 
@@ -114,9 +118,10 @@ pub(super) struct Limiter {
     capacity: u64,
     load: u64,
     round: Round,
-    /// The response time without a queue.
+    /// The target's response time when requests do not queue there, in thousandths of the timeout.
     baseline: u64,
-    /// Requests have waited in the target's queue since the last pause. The capacity then follows the target's throughput.
+    /// Whether requests have queued at the target since this limiter was last idle. If so, `capacity` follows the
+    /// target's throughput.
     has_queued: bool,
     /// The previous round's peak load and shortest response time.
     last_round: (u64, u64),
@@ -124,7 +129,7 @@ pub(super) struct Limiter {
     connected: u64,
     finished: u64,
     admitted_since_pause: u64,
-    /// The shortest exchange on a new connection since the last pause.
+    /// The shortest response time on a new connection since this limiter was last idle.
     quickest_new: Duration,
     next_probe: Duration,
 }
@@ -161,7 +166,8 @@ impl Limiter {
     pub(super) fn admit(&mut self, demand: Demand, now: Duration) -> Ticket {
         if self.in_flight == 0 {
             if std::mem::take(&mut self.has_queued) {
-                // The node that finished last had the target to itself, and must share it again in the next burst.
+                // Start the new burst with low limits. This node may have had the target to itself at the end of the
+                // last burst, but must now share it with the other nodes again.
                 (self.capacity, self.ramp) = (self.capacity.min(CAPACITY_FIRST), RAMP_MIN);
             }
             (self.admitted_since_pause, self.quickest_new) = (0, Duration::MAX);
@@ -184,8 +190,8 @@ impl Limiter {
         }
     }
 
-    /// Records that a request has a connection. Only a TLS handshake raises the ramp, because the kernel completes a
-    /// TCP handshake before the server accepts the connection.
+    /// Records that a request has a connection. Only a TLS handshake raises the slow-start limit, because the kernel
+    /// completes a TCP handshake before the server accepts the connection.
     pub(super) fn connect(&mut self, ticket: &mut Ticket, has_tls: bool) {
         self.connected += 1;
         ticket.position = Some(self.connected);
@@ -202,8 +208,11 @@ impl Limiter {
         self.ramp = self.ramp.max(2 * requests);
     }
 
-    /// Starts a probe if only the ramp holds a request back, and returns the probe's position. A probe is an empty connection, which a
-    /// server closes as soon as it takes it. Without TLS, nothing else tells one busy worker from many before the first response.
+    /// Starts a probe if one is due and only the slow-start limit holds a request back. Returns the probe's position in
+    /// the sequence of connections.
+    ///
+    /// A probe is an empty connection, which a server closes as soon as a worker accepts it. Without TLS, this is the
+    /// only way to detect free workers before the first response.
     pub(super) fn begin_probe(&mut self, demand: Demand, now: Duration) -> Option<u64> {
         (now >= self.next_probe && self.has_capacity(demand, 0)).then(|| {
             self.next_probe = Duration::MAX;
@@ -211,7 +220,8 @@ impl Limiter {
         })
     }
 
-    /// Ends a probe, and raises the ramp according to its `position`, which is `None` if the server did not close the
+    /// Ends a probe for a free worker, and raises the slow-start limit to reflect the connections that the server
+    /// accepted at once. `position` comes from [`Self::begin_probe`], or is `None` if the server did not close the
     /// probe.
     pub(super) fn finish_probe(&mut self, position: Option<u64>, now: Duration) {
         self.takes_at_once(position.unwrap_or(0).saturating_sub(self.finished));
@@ -242,7 +252,8 @@ impl Limiter {
             Outcome::Unknown => return,
         }
         if self.has_queued && time > TIMEOUT / 2 && Some(self.finished) <= ticket.position {
-            // No later request has overtaken this one, so the queue is too long. The end of the round would be too late to react.
+            // This request took over half its timeout and no later one overtook it, so the target's queue is too long.
+            // Halve the load now, because the regular adjustment would come too late.
             self.capacity = self.capacity.min(ticket.load / 2).max(demand.load);
         }
         if 4 * ticket.load > 3 * self.round.peak {
@@ -266,8 +277,8 @@ impl Limiter {
         self.takes_at_once(ticket.position.unwrap_or(0).saturating_sub(gone));
     }
 
-    /// Lowers the ramp by one. A single lost packet thus costs little, while the many drops of a full listen queue
-    /// remove the whole excess.
+    /// Lowers the slow-start limit on requests in flight by one. A single lost packet thus costs little, while the many
+    /// drops of a full listen queue remove the whole excess.
     fn lower_ramp(&mut self) {
         self.ramp = (self.ramp - 1).max(RAMP_MIN);
     }
@@ -288,7 +299,8 @@ impl Limiter {
         let (last_peak, last_quickest) = std::mem::replace(&mut self.last_round, (peak, quickest));
         let is_unrelieved = 3 * peak <= 2 * last_peak && quickest.abs_diff(last_quickest) <= quickest / 16;
         if timed_out == 0 && length > TIMEOUT / 3 && (is_unrelieved || quickest <= length / 8) {
-            // Less load has not shortened the responses, or some were quick at full load. So the handler itself is slow.
+            // Lowering the load did not speed up the responses, or some were fast at full load. So the delay comes from
+            // a slow handler rather than a queue, and becomes the new baseline.
             (self.baseline, self.has_queued) = (length, false);
         }
         self.has_queued |= answered > 0 && quickest > (self.baseline * 9 / 8).max(length / 8).max(TIMEOUT / 16);
@@ -296,14 +308,16 @@ impl Limiter {
         let next = if self.has_queued && quickest > TIMEOUT / 3 {
             self.capacity.min(peak / 2).min(finished_within(TIMEOUT / 2))
         } else if 8 * timed_out > peak {
-            // These requests may hang for reasons of their own. The flow's circuit breaker deals with a target that is down.
+            // Many requests timed out, but perhaps not from overload, so do not cut the capacity below its initial
+            // value. The flow's circuit breaker deals with a target that is down.
             self.capacity.min(CAPACITY_FIRST.max(answered / 2))
         } else if 2 * peak < self.capacity {
             self.capacity
         } else if self.has_queued {
             finished_within(TIMEOUT / 4).max(self.capacity.min(peak) * 17 / 16)
         } else if peak >= 8 * demand.load && length <= (quickest * 5 / 4).min(TIMEOUT / 8) {
-            // The whole round was served at once, and quickly. The next fits the timeout even if the target has no further worker.
+            // The target served all requests of this round quickly and in parallel. Raise the capacity to what it can
+            // finish in 80% of the timeout, even without any further worker.
             finished_within(TIMEOUT * 4 / 5)
         } else {
             finished_within(TIMEOUT / 3).max(peak * 3 / 2)

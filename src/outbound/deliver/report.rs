@@ -39,7 +39,8 @@ impl Reports {
         }
     }
 
-    /// The result of an attempt at this URL. `is_sent`: a byte of the request may have been sent.
+    /// Converts a failed request to `url` into the attempt's result. `is_sent` means that part of the request may have
+    /// been sent.
     pub(super) fn failed(&self, url: &str, failure: &Failure, is_sent: bool) -> Delivered {
         let kind = match failure.fault {
             Fault::Lacks(limit) => return Delivered::NotTried(limit),

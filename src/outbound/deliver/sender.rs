@@ -117,7 +117,8 @@ impl Sender {
             let own = credential.as_ref().and_then(|credential| credential.clients.as_ref());
             let connect = ahead::connect(own.unwrap_or(&self.clients), &site, &expected);
             let token = async {
-                // If this fails, the attempt asks again and reports it.
+                // Fetch the OAuth token in advance. A failure is ignored, because the attempt fetches the token again
+                // and reports the error.
                 if let Some(tokens) = credential.as_ref().and_then(|credential| credential.tokens.as_ref()) {
                     drop(tokio::time::timeout(expected.due_in, tokens.token()).await);
                 }
@@ -132,7 +133,8 @@ impl Sender {
 
     pub(super) async fn probe(self: Arc<Self>, namespace: String, url: String) -> Option<bool> {
         let site = self.site(&url).ok()?;
-        // This charges the lookup to the namespace's share, as for an attempt.
+        // Resolve the host through `is_ready`, so that the probe counts towards the namespace's share of DNS lookups,
+        // as an attempt does.
         while !self.clients.is_ready(&url, &namespace).await {
             tokio::time::sleep(LOOKUP_POLL_INTERVAL).await;
         }
@@ -317,7 +319,7 @@ impl Sending<'_> {
             let time = pin!(sleep_until(self.deadline));
             return Box::pin(self.extras.reading.read(response, answer, &secrets, time)).await;
         }
-        // The status decides, whatever happens to the body.
+        // Drain the body and ignore any error or timeout, because the HTTP status alone decides this attempt's result.
         drop(timeout_at(self.deadline, read_and_drop(response.into_body())).await);
         (answer, None)
     }

@@ -108,7 +108,8 @@ async fn timers(store: &GroupStore, namespace: &str, recurring: &BTreeSet<TaskKe
         from = next;
         tokio::task::yield_now().await;
     }
-    // The scan found too few, because the namespace has only a small part of the group's tasks. Use its index instead.
+    // The scan found too few tasks for a sample, because the namespace has only a small part of the group's tasks.
+    // Sample from the namespace's index instead.
     let (mut keys, _) = shuffled(keys(store, namespace).await?);
     keys.retain(|key| !recurring.contains(key));
     Sample::of(store, namespace, keys, TIMERS_SAMPLED).await

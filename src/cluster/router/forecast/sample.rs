@@ -84,7 +84,8 @@ async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize
         } else {
             dues.found.len()
         };
-        // Relabel the entries that were already counted. The count ignores every kind except `Fire`.
+        // Avoid counting a task twice: relabel the entries of already counted tasks as retries, which the forecast
+        // ignores.
         for (.., entry) in dues.found.iter_mut().filter(|(_, key, _)| counted.contains(key)) {
             entry.kind = xcron_core::apply::TimerKind::Retry;
         }

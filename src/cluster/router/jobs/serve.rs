@@ -21,7 +21,7 @@ use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskView};
 use xcron_types::jobs::ClaimResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
-/// Replaces the output of a job while the disk's reserve is in use.
+/// The text that is stored instead of a job's output while the disk is nearly full.
 const NO_ROOM: &str = "[output dropped: the disk was nearly full]";
 /// How long a group may pause its runs, waiting for those in flight, before it starts a new leader generation.
 const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -58,7 +58,8 @@ impl Replicas {
             return Ok(JobsReply::Untracked);
         }
         let mut is_settled = false;
-        // Allow two extra rounds, because adopting the job and claiming it each take one.
+        // Allow two iterations beyond the retries for conflicts: taking over a job from before a restore needs one, and
+        // recording the worker's claim needs another.
         for _ in 0..READS_MAX + 2 {
             if let Some(has_succeeded) = report
                 .has_succeeded

@@ -137,7 +137,8 @@ pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
     prune(group, half).await
 }
 
-/// Prunes every namespace of the group.
+/// Removes the oldest entries from each namespace's lists of runs in this group. `bound_of` gives a list's retention
+/// limits.
 pub(super) async fn prune(
     group: &impl PrunableGroup,
     bound_of: impl Fn(&ListUsage) -> Bound,

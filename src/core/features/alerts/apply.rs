@@ -59,7 +59,7 @@ impl<V: View> Batch<'_, V> {
         Ok(if is_done { Reply::Done } else { Reply::Changed })
     }
 
-    /// Writes the events of a new outcome for the rules that match its task.
+    /// Queues alert events about a run's new outcome, for each alert rule that matches the task.
     pub(crate) fn raise_alerts(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
         let is_eventful = |state: &&mut TaskState| !conditions::is_uneventful(state, outcome);
         let Some(state) = self.state_mut(key).filter(is_eventful) else {
@@ -302,7 +302,8 @@ impl<V: View> Batch<'_, V> {
             let Some(state) = self.state_mut(key) else { break };
             let run = overdue.fire().map(|fire| open_run(key, state, fire));
             let event = event::describe(Finding::lasting(overdue, elapsed_ms), look.at_ms, &task, state, run);
-            // Drop the marks of runs that are no longer pending, for example because a client moved the due time.
+            // Forget the alerts recorded for runs that are no longer pending, for example because a client moved the
+            // due time.
             let is_current = |mark: &Lasting| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
             let marks = state.alerted.by(rule).into_iter().flatten().copied();
             let marks = marks.filter(is_current).chain([overdue]).collect();

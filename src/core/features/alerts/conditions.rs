@@ -52,8 +52,8 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     }
 }
 
-/// The findings of a rule for a new outcome, in order. `reported` is the result of [`crate::task::Alerted::by`] for
-/// that rule.
+/// Returns the conditions of an alert rule that a run's new outcome meets, in order. `reported` has the time-based
+/// conditions that the rule has already reported for the task: see [`crate::task::Alerted::by`].
 pub fn at_outcome(
     when: &Conditions,
     reported: Option<&[Lasting]>,

@@ -179,7 +179,8 @@ fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms
         message: String::new(),
         output: String::new(),
     };
-    // A receiver that does not use claims may be working on the rerun too, so the old deadline must not stop it.
+    // While the job is being rerun, do not stop this worker at the old job's deadline: a worker that does not use
+    // claims may be doing the rerun too.
     let is_rerun = state.jobs.running().iter().any(|job| state.run(job.fire) == own.run);
     let is_wanted = !response(Some(state), ticket, &heartbeat).cancel
         && state.tracking.resolution(own.run).is_none()

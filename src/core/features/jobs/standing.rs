@@ -28,7 +28,8 @@ impl JobStanding {
         if let Some(known) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
             return known;
         }
-        // Accept either due time, because another leader may have skipped the ones before this run in the meantime.
+        // The run is still next if the task's next due time is the one that the ticket expected, or the run's own. The
+        // latter happens if another leader has meanwhile skipped the due times before this run.
         let is_next = |due_ms| fire.trigger == Trigger::Schedule && [ticket.expected_ms, fire.due_ms].contains(&due_ms);
         let is_open = state.live.iter().any(|live| live.fire == fire) || state.next_due_ms.is_some_and(is_next);
         if is_open && state.life == Life::Pending && is_current(state, ticket.revision) {

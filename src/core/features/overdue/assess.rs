@@ -74,7 +74,8 @@ pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
 impl<'a> Assessment<'a> {
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
         let mut items = Vec::new();
-        // If the schedule is too costly to search here, its next due time stands in for the periods that it would open.
+        // List the unfinished periods within a small search budget. If the schedule is too expensive for that, its next
+        // due time is assessed instead, as for a task without `period`.
         let has_all_periods = steps::quickly(|| items = owed_periods(task, state, context.now_ms)).is_some();
         let has_plain_dues = state.ledger.is_none() || !has_all_periods;
         if state.life == Life::Pending {
@@ -179,7 +180,7 @@ fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
         };
         Owed::new(live.fire, due_ms, Cause::of_live(state, live))
     });
-    // Pausing a plain recurring task asks for its due times to be skipped, so they are not owed.
+    // A paused recurring task without `period` skips its due times on purpose, so they cannot become overdue.
     let is_skipped = state.pause.is_some() && state.is_recurring() && state.ledger.is_none();
     let next = state
         .next_due_ms

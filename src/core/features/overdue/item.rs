@@ -100,7 +100,7 @@ impl Owed {
         let on_task = |verb: &str| command(namespace, verb, id.id(), "");
         let retry = || match &label {
             Some(label) => command(namespace, "task run", id.id(), &format!(" --period {label}")),
-            // With the id, the command cannot pick another failure of the task.
+            // Include the run's id, so that the suggested command cannot retry a different failure of the task.
             None => format!("{} {}", on_task("task retry"), self.run(state).id(id.key())),
         };
         let look = || {

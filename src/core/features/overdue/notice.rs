@@ -33,8 +33,8 @@ impl Assessment<'_> {
         let mut marks = old.clone();
         let is_known = |item: &Owed| old.has_reported(item.fire);
         if !self.owed.iter().any(|(item, _)| is_known(item)) {
-            // The first reminder is due one day after the failure alert, so a period that failed long before the
-            // upgrade gets one at once.
+            // Count the day until the first reminder from the original failure alert. A period that failed long before
+            // the cluster supported reminders therefore gets one at once.
             let failed_ms = overdue
                 .iter()
                 .filter_map(|item| self.failure_alerted_ms(rules[0], item));
@@ -66,7 +66,8 @@ impl Assessment<'_> {
         if has_reminder {
             marks.reminded_ms = now_ms;
         }
-        // An item that is making progress again keeps its mark, so that another setback does not report it twice.
+        // A run or period stays marked as reported until it finishes, even while it is not overdue, so that another
+        // delay does not raise a second alert.
         let reported = self
             .owed
             .iter()
@@ -101,7 +102,8 @@ impl Assessment<'_> {
         let at_ms = match &item.cause {
             Cause::Parent { has_alerted: true, .. } => self.state.alerted.by(rule.id).map(|_| self.context.now_ms)?,
             Cause::Failed(outcome) | Cause::Retired(Some(outcome)) => alerted_ms(outcome)?,
-            // A period that is being retried has another cause now, but its failure is still in the history.
+            // A failed period that is being retried is no longer `Cause::Failed`, so look for its failure among the
+            // task's outcomes.
             _ if is_period(item) => {
                 let run = item.run(self.state);
                 self.state

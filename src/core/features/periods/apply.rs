@@ -238,13 +238,15 @@ fn apply_review(
     if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
         record_failure(state, oldest, review.in_doubt.len(), tally);
     }
-    // Each late workday gets its own alert, because the alert names the period that already covered that day.
+    // Each past date that was turned into a workday gets its own alert, because the alert names the period that already
+    // covered that date.
     for missed in review.late_workdays.iter().filter_map(Entry::failure) {
         record_failure(state, missed, 1, tally);
     }
     open(ledger, state, &review.opened, at_ms, tally);
     let upkeep = ledger.upkeep.get_or_insert_default();
-    // An imported ledger keeps its review request, so that the task cannot finish before its periods are put in doubt.
+    // Clear the request for ledger maintenance, unless the ledger was just imported. The pending request keeps an
+    // imported task from finishing before its periods are put in doubt.
     upkeep.review_ms.take_if(|_| !ledger.is_imported);
     upkeep.end.take_if(|_| review.has_ended);
     (upkeep.starts_passed, upkeep.plain_runs_ms) = (false, Vec::new());

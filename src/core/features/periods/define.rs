@@ -138,7 +138,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// The value of [`super::ledger::Upkeep::calendar`] for this definition.
+/// Returns the task's calendar name and time zone, for [`super::ledger::Upkeep::calendar`]. `None` unless the task's
+/// periods are business days.
 fn calendar_of(definition: &Definition) -> Option<(String, String)> {
     let (rule, used) = (definition.period.as_ref()?, definition.bounds.calendar.as_ref()?);
     (rule.unit == Unit::BusinessDay).then(|| (used.name.clone(), definition.timezone().unwrap_or("UTC").to_owned()))

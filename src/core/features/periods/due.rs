@@ -36,7 +36,8 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
     let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
     let change = if ledger.is_imported || ledger.epoch < restored.epoch {
         let until_ms = restored.at_ms.filter(|_| !ledger.is_imported).unwrap_or(now_ms);
-        // A run that was brought forward stands for the due time that it replaces.
+        // If a run that a client moved to an earlier time has come due, extend the doubt to its original due time,
+        // whose period that run processes.
         let until_ms = until_ms.max(if state.next_due_ms <= Some(until_ms) {
             state.moved_from_ms
         } else {
@@ -95,7 +96,7 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
             state.next_due_ms.filter(|_| state.next_start_ms() <= Some(now_ms))?,
             dates.timetable.as_ref()?,
         );
-        // A run that was brought forward stands for the due time that it replaces.
+        // If a client moved this run to an earlier time, its original due time still decides which periods to open.
         let last_ms = due_ms.max(state.moved_from_ms);
         let passed = table.missed(last_ms, (now_ms - state.delay_ms).max(last_ms));
         let opened = dates.opened(ledger, dates.last_due(passed.latest_ms), most);

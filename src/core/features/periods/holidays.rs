@@ -21,7 +21,8 @@ pub(super) struct History<'a> {
 }
 
 impl History<'_> {
-    /// Whether a date that was never opened must run.
+    /// Whether the task must still process the date `index`, which has no period in the ledger yet. Considers both the
+    /// current calendar and the version in force on that date.
     pub(super) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
         let (today, day) = (&self.calendar.days, Day(index.into()));
         // A new ledger judges past dates by the calendar as it was when the task was created. A re-created task
@@ -43,7 +44,8 @@ fn imported(ledger: &PeriodLedger) -> &[u32] {
     ledger.upkeep.as_ref().map_or(&[], |upkeep| &upkeep.former_holidays)
 }
 
-/// The labels of the former holidays that the ledger has not passed yet, for an export.
+/// Lists, for an export, the dates that need no run because they were holidays at the time, although the current
+/// calendar makes them business days. Omits dates that the ledger has already passed.
 pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
     let mut dates: BTreeSet<u32> = imported(ledger).iter().copied().collect();
     if let Some(history) = history {

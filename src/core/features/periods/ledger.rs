@@ -224,7 +224,7 @@ impl PeriodLedger {
         self.marked().is_empty() && self.entries.is_empty()
     }
 
-    /// A copy without the entries and the upkeep, which `packed.rs` stores separately.
+    /// Copies the ledger without its `entries` and `upkeep` fields, which `packed.rs` stores separately.
     pub(super) fn head(&self) -> Self {
         Self {
             marks: self.marks.clone(),

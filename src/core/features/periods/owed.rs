@@ -35,7 +35,8 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
             (Cause::Queued, Some((index, cause))) if *index != entry.run.index => cause.clone(),
             (own, _) => own,
         };
-        // A child's run is queued once its parents are done, so the run's due time marks the end of that excused wait.
+        // Time spent waiting for parent tasks does not count towards the default overdue deadline. The run is queued
+        // once the parents are done, so its due time is the end of that wait.
         let has_waited = has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none();
         owed.push(Owed {
             excused_until_ms: if has_waited { entry.fire().due_ms } else { 0 },
@@ -109,8 +110,8 @@ fn unopened(
     owed
 }
 
-/// The cause for a date that became a workday afterwards. It is shown as in doubt, because a later period has covered
-/// its hours and an unchecked retry could repeat that work.
+/// Returns the overdue cause for a past day off that a calendar change has turned into a workday. The date is shown as
+/// in doubt, because a later period has covered its hours and an unchecked retry could repeat that work.
 fn late_workday(missed: Outcome) -> Cause {
     Cause::Failed(Outcome {
         has_reported_doubt: true,

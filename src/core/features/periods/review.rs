@@ -59,8 +59,8 @@ pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &Task
             }
         }
     }
-    // If the next due time has already come, leave the opening of periods to it. If a client has postponed it, open
-    // only the periods before its own.
+    // Open past periods here only if the next run is still in the future; a run that is already due opens them itself.
+    // If a client has postponed that run, open only the periods before its original due time.
     let starts = upkeep.starts_passed && state.pause.is_none() && state.next_due_ms > Some(now_ms);
     let until_ms = state
         .moved_from_ms

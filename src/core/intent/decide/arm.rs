@@ -77,7 +77,8 @@ impl<V: View> Decider<'_, V> {
     fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
         let definition = &without_hidden(definition, Some(&old.definition))?;
-        // An import turns a countdown into a fixed time, so a recorded series of restarts also identifies a countdown.
+        // Check for recorded restarts as well as for an `after` schedule, because an import turns a countdown's
+        // schedule into a fixed time.
         let was_countdown = matches!(old.definition.schedule, Schedule::After { .. })
             || state.lifecycle.series_since_ms(state.next_due_ms).is_some();
         // Treat a run that is about to be due as due: it would be sent before this restart is committed.
@@ -91,7 +92,8 @@ impl<V: View> Decider<'_, V> {
         let has_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
         let moves = is_waiting && (keeps_runs || !has_run);
         if moves || keeps_runs {
-            // Two fires for the same due time would have the same id.
+            // Make the new due time later than any already used, because two runs with the same due time would have the
+            // same id.
             let taken_ms = state.latest_due_ms().max(kept_ms);
             series.due_ms = series.due_ms.max(taken_ms.map_or(0, |taken_ms| taken_ms + 1));
         }

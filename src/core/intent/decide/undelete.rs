@@ -41,7 +41,7 @@ impl<V: View> Decider<'_, V> {
         };
         let has_ledger = tombstone.is_some_and(|state| state.any_ledger().is_some());
         if let Some(rule) = task.definition.period.as_mut().filter(|_| has_ledger) {
-            // The tombstone's ledger is newer than the exported one.
+            // Ignore the exported period ledger, because the deleted task's tombstone has a newer one.
             rule.initial.0 = None;
         }
         let timetable = self
@@ -246,7 +246,7 @@ impl Planner<'_> {
     /// Counts the due times after `next_ms` whose runs could start by `until_ms`. Returns the count and the latest due
     /// time reached.
     fn dues_after(&self, next_ms: u64, until_ms: u64) -> (u64, u64) {
-        // A run that was brought forward stands for the due time that it replaces.
+        // If a client moved the next run to an earlier time, count from its original due time, which that run uses up.
         let from_ms = next_ms.max(self.state.moved_from_ms);
         self.timetable.map_or((0, from_ms), |table| {
             let missed = table.missed(from_ms, until_ms.saturating_sub(self.state.delay_ms).max(from_ms));

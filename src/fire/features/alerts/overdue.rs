@@ -45,7 +45,7 @@ type Backlogs = BTreeMap<Target, i64>;
 struct Pass {
     /// Where the pass resumes in the index. `None` between passes.
     position: Option<IndexPosition>,
-    /// The step at which this pass has begun, or at which the next one begins.
+    /// The iteration of the search loop in which the current scan of the index began, or in which the next scan begins.
     first_step: u64,
     /// Start time of the pass. Runs due later are ignored, so that new runs cannot prolong the pass for ever.
     began_ms: u64,
@@ -203,8 +203,9 @@ impl Search<'_> {
         self.edit(|survey| survey.backlog_growth = growth.collect());
     }
 
-    /// Looks at tasks that a slow pass would reach too late. Recurring tasks always get a small share, because a run that waits for
-    /// a cancelled job to stop is in no other index.
+    /// Checks some tasks for overdue work ahead of the full index scan, which may reach them too late if it `is_slow`.
+    /// A few recurring tasks are checked on every call, because a run that waits for a cancelled job to stop is in no
+    /// other index.
     async fn look_ahead(&mut self, is_slow: bool, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
         let (store, limit) = (self.leader.group.store(), self.limit().div_ceil(4));
         let (mut keys, next) = with_facet(store, Facet::Label(periodic()), self.recurring.take(), limit)?;
@@ -345,7 +346,8 @@ pub(crate) async fn report_now(
             let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else {
                 continue;
             };
-            // Work that is owed now is still owed at the end of the jump, so most tasks need only this one assessment.
+            // Assess the task at the time to which the test clock will jump. That covers the work that is unfinished
+            // now too, so most tasks need no second assessment.
             let later = task.assess(&ahead);
             next_ms = next_ms.into_iter().chain(later.next_report_ms(now_ms)).min();
             if later.overdue_count() > 0 {

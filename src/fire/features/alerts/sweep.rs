@@ -37,7 +37,7 @@ type Step<P> = Result<(Vec<TaskKey>, Option<P>), StoreError>;
 struct Pass<P> {
     /// Where the scan resumes. `None` between passes.
     next: Option<P>,
-    /// When the latest step was made.
+    /// When the scan last read a page of the index. `None` before the first page.
     stepped_ms: Option<u64>,
 }
 
@@ -89,7 +89,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let rules = leader.rules()?;
         let limit = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
         let late_ms = rules.shortest_ms(|when| when.late_ms);
-        // A job that has started late is not in the overdue part of the due index.
+        // The `late` condition needs a scan of running jobs too, because a job that started late no longer has a past
+        // entry in the due index.
         let of_jobs_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
         let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
         let before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));

@@ -155,7 +155,8 @@ impl Tokens {
                 return Ok(token.clone());
             }
             let pause = state.next.saturating_sub(now);
-            // A long wait would use up the attempt's time, and hide the cause.
+            // If the backoff before the next token request is long, return the last failure now. Waiting would end in a
+            // timeout that hides the real cause.
             if let Some((_, failure)) = state
                 .failed
                 .as_ref()

@@ -20,7 +20,7 @@ pub(super) struct Permits(Mutex<State>);
 #[derive(Debug)]
 struct State {
     free: usize,
-    /// The number of the next lookup.
+    /// A counter that numbers the DNS lookups in their order of arrival.
     next: u64,
     /// Lookups per namespace. Namespaces without lookups are removed.
     shares: HashMap<Arc<str>, Share>,

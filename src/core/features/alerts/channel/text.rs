@@ -24,7 +24,8 @@ const EXCERPT_BYTES: usize = 1_200;
 const SHORT_EXCERPT_BYTES: usize = 200;
 /// Maximum size of an id or a target after escaping.
 const NAME_BYTES: usize = 300;
-/// Number of count lines that are kept for as long as possible when a message is shortened.
+/// Number of summary lines, such as "3 failed at example.com", that are kept for as long as possible when an alert is
+/// shortened.
 const FIRST_COUNTS: usize = 5;
 
 /// An alert message rendered as human-readable text.
@@ -42,7 +43,7 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
         // Slack asks for at most 4,000 characters.
         ChannelKind::Slack => 4_000,
         ChannelKind::Wecom => 2_048,
-        // Both limit the request to 20,000 bytes, and JSON may double the text.
+        // DingTalk and Feishu limit the request to 20,000 bytes, and JSON escaping may double the text's size.
         ChannelKind::Dingtalk | ChannelKind::Feishu => 9_000,
         ChannelKind::Webhook | ChannelKind::Email => 32 << 10,
     }
@@ -196,7 +197,8 @@ impl Writer<'_> {
         self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
-    /// Writes the largest counts, and the sum of the rest.
+    /// Writes one line, such as "3 failed at example.com", for each of the `most` largest event counts, and then the
+    /// sum of the remaining counts.
     fn counts(&mut self, most: usize) {
         let digest = &self.message.events;
         let mut counts: Vec<&EventCount> = digest.counts.iter().collect();

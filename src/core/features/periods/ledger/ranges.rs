@@ -119,8 +119,8 @@ type EntryMap = BTreeMap<u32, Entry>;
 #[serde(from = "EntryMap", into = "EntryMap")]
 pub(crate) struct Entries {
     front: EntryMap,
-    /// The packed entries, as steps from the last entry of `front`. That entry and all packed ones wait only for the
-    /// periods before them to start.
+    /// The remaining entries, run-length encoded as differences starting from the last entry of `front`. That entry and
+    /// all encoded ones wait only for the periods before them to start.
     backlog: Vec<(Step, u16)>,
     /// A cache of all entries in unpacked form, filled when a reader first needs the backlog.
     all: OnceLock<EntryMap>,
@@ -134,7 +134,8 @@ impl Entries {
             && steps.iter().all(|(step, _)| step.extra_ms >= -DAY_MS)
             && let Some((step, count)) = steps.first_mut()
         {
-            // One step is unpacked, so that the range's first period can start while the backlog stays packed.
+            // Also decode the range's second entry, so that its first period can start without decoding the rest of the
+            // backlog.
             *count -= 1;
             let unpacked = vec![(*step, 1)];
             backlog = std::mem::replace(steps, unpacked);
