@@ -8,8 +8,8 @@ use http::StatusCode;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// Fractions of the request's timeout. A run starts only if it is expected to finish within `WORK_SHARE`. At
-/// `RESPONSE_SHARE`, the response is sent even if handlers are still running.
+/// The fraction of a batch request's timeout in which its runs must be expected to finish, or they are not started. At
+/// the later fraction `RESPONSE_SHARE`, the response is sent even if handlers are still running.
 const WORK_SHARE: f64 = 0.8;
 const RESPONSE_SHARE: f64 = 0.9;
 /// The longest timeout that a callback can have. Assumed when an older node sends no `xcron-timeout` header.

@@ -216,8 +216,8 @@ impl Receiver {
         if timeout(CLAIM_WAIT, is_decided).await == Ok(true) {
             return response(StatusCode::ACCEPTED, "");
         }
-        // An unanswered claim keeps being retried, because it may already have won. If it has not, this 503 lets xcron
-        // try another receiver.
+        // No node has said yet whether this receiver may run the job. The claim is retried in the background, because
+        // it may have been granted already. If it was not, this 503 lets xcron try another receiver.
         response(
             StatusCode::SERVICE_UNAVAILABLE,
             "no node has accepted the claim; check the reporter's origins",
@@ -251,7 +251,8 @@ impl Receiver {
         let mut memory = locked(&self.memory);
         let memory = &mut *memory;
         let state = memory.runs.of(&run.id);
-        // The generation is not signed, so a replayed request must not raise it.
+        // Reject duplicates before recording the run's generation (its fencing token). That header is not signed, so a
+        // replayed request could otherwise raise it.
         if let Some(is_done) = *state {
             return Err(if is_done { StatusCode::OK } else { StatusCode::CONFLICT });
         }

@@ -18,7 +18,7 @@ pub enum SignatureError {
     Header(&'static str),
     #[error("no signature matches the secret")]
     Mismatch,
-    /// The callback may be a replay.
+    /// The callback's timestamp is more than five minutes from now, so the request may be a replay.
     #[error("the timestamp is more than five minutes from now")]
     Stale,
 }

@@ -29,7 +29,7 @@ use xcron_types::tasks::{
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::widened::Widened;
 
-/// Single tasks.
+/// Requests that act on a single task.
 impl Client {
     /// Creates a task. If an identical task has this id, the request succeeds with status 200 instead of 201.
     pub fn submit_task(&self, task: &TaskSpec) -> Request<TaskRevision> {
@@ -249,7 +249,7 @@ impl Request<TaskRevision> {
     }
 }
 
-/// Many tasks.
+/// Requests that list, count or change many tasks at once.
 impl Client {
     /// Lists the tasks that match. Await it for one page, or use [`items`](Request::items) for all.
     pub fn list_task_infos(&self, filter: &Filter) -> Request<TaskInfoPage> {
@@ -324,7 +324,7 @@ impl Client {
     }
 }
 
-/// The runs of all tasks.
+/// Requests about runs across all tasks: failures, the forecast and live events.
 impl Client {
     /// Lists the failed runs that can be redriven.
     pub fn list_failed(&self, filter: &FailedFilter) -> Request<FailedPage> {

@@ -39,10 +39,12 @@ pub enum TransportError {
 pub(crate) struct Http(reqwest::Client);
 
 impl Http {
-    /// `tls` applies to `https` endpoints. An attempt that has no connection after `connect_timeout` counts as not sent.
+    /// Creates the HTTP transport, with `tls` for `https` endpoints. An attempt that has no connection after
+    /// `connect_timeout` counts as not sent.
     pub(crate) fn new(tls: ClientConfig, connect_timeout: std::time::Duration) -> reqwest::Result<Self> {
         let builder = reqwest::Client::builder()
-            // Without this header, a node could mistake a replace for one from release 0.3.0's `xcron apply`, which removes `period`.
+            // Without a `User-Agent`, a node could mistake this client for release 0.3.0's `xcron apply`, and remove a
+            // task's `period` when a `PUT` omits it.
             .user_agent("xcron-rust")
             .connect_timeout(connect_timeout)
             // A redirect could turn a write into a GET, whose 200 would look like the write's success.

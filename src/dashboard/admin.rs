@@ -52,7 +52,7 @@ pub(crate) async fn change_token(v: Arc<Visit>) -> PageResult {
     };
     let page = Tokens {
         v: &v,
-        // The new token must be shown even if the list fails.
+        // Ignore a failure to list the tokens, because this page is the only chance to show the new token's secret.
         list: v.api.list_tokens().await.unwrap_or_default().tokens,
         created,
         secrets,
@@ -69,7 +69,7 @@ struct Namespaces<'a> {
     default: Option<Quota>,
 }
 
-/// The limits in the order of the table's columns.
+/// Returns a quota's limits in the column order of the namespaces table. `None` means that a limit is not set.
 fn columns(quota: &Quota) -> [Option<u64>; 5] {
     [
         quota.pending,

@@ -56,8 +56,8 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
     rows
 }
 
-/// The cause and reason by which findings about one-shot tasks are grouped into rows. `None` for a recurring task. A
-/// finding that only counts further tasks joins the row of the oldest named task.
+/// Returns the key by which health findings about one-shot tasks share a row on the overview: their cause and reason.
+/// `None` for a recurring task. A summary finding that names no task gets the key of the oldest named one.
 fn shared_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<[&'r Option<String>; 2]> {
     let mut timers = report
         .findings

@@ -34,7 +34,7 @@ pub(crate) const FILTERS: &[&str] = &[
     "due_after",
     "due_before",
 ];
-/// The filters that the tabs set.
+/// The query parameters that are set by clicking a tab above a task list.
 const TABS: &[&str] = &["status", "health", "failed"];
 const ROWS: usize = 30;
 /// The count on each tab of `/timers` stops at this number, because there may be millions of timers.

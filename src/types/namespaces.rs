@@ -7,7 +7,7 @@ use crate::json::Bounded;
 
 /// The highest limit on pending tasks.
 pub const PENDING_MAX: u64 = 1 << 40;
-/// The highest limit on creates, attempts and callbacks.
+/// The highest value that a quota may set for `creates_per_second`, `attempts_per_second` or `callbacks_in_flight`.
 pub const COUNT_MAX: u64 = 1_000_000;
 /// The highest limit on the size of a task.
 pub const TASK_BYTES_MAX: u64 = 1 << 30;

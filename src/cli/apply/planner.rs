@@ -493,8 +493,8 @@ impl Planner<'_> {
             return Ok(None);
         };
         let mut new = task.clone();
-        // Substitute the stored calendar. With no calendar, the node refuses `{{due-1bd}}`, and then only the schedule
-        // and the owner can be compared.
+        // The new calendar does not exist yet, so dry-run the task with its old one. If it had none, the node refuses
+        // business-day placeholders such as `{{due-1bd}}`, and only the schedule and the owner can be compared.
         new.schedule.calendar.clone_from(&old.definition.schedule.calendar);
         let put = put(self.client, id, &new, false, self.knows_periods)?;
         let [stored, wanted] = [

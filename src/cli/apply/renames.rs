@@ -158,7 +158,7 @@ fn harm(periods: &[PeriodStatus], first: Option<&str>, is_needed: bool) -> Optio
 /// because the task's calendar does not exist yet or the node runs release 0.3.0.
 async fn first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
     let mut alone = task.clone();
-    // Leave out `needs`, because the parent tasks may only be created by this apply.
+    // Leave `needs` out of the dry run, because the parent tasks may not exist until this apply creates them.
     alone.needs = None;
     let effect = match client
         .put_task(id, &alone)

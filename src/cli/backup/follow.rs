@@ -75,7 +75,8 @@ struct OpenSeries {
 struct Progress {
     /// The id of the cluster being backed up. Empty until `admit` has checked that it may write to the location.
     cluster: String,
-    /// The epoch and the position that the cluster's logs have reached, as in [`SeriesStart`].
+    /// How far the cluster's Raft logs have got: the number of times that their positions have gone backwards (the
+    /// epoch), and the sum of their positions. See [`SeriesStart`].
     reach: (u64, u64),
     /// The latest batch of log entries that was saved to all open series. The next read continues from it.
     last: Option<LogRead>,
@@ -320,7 +321,7 @@ impl Follower {
                 && read.release <= series.release
                 && key_id(series.location.key.as_ref()) == key_id(self.keys.first())
         };
-        // Wait for pruning to end, because it could delete a base that is finished meanwhile as surplus.
+        // Start no base snapshot while old ones are being pruned, because the pruning could delete the new one too.
         self.progress.forming.is_none()
             && self.progress.pruning.is_none()
             && !self.progress.restorable.as_ref().is_some_and(is_current)

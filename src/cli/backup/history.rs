@@ -25,10 +25,10 @@ pub(super) type Tip = (String, u64, u64);
 struct Summary {
     cluster: String,
     lineage: Lineage,
-    /// Whether runs were on hold when the latest base was taken.
+    /// Whether the cluster's runs were on hold (`--hold-firing`) when its latest base snapshot was taken.
     is_held: bool,
     tips: Vec<Tip>,
-    /// The number of tasks in the latest base, if there is a base.
+    /// The number of tasks in the cluster's latest base snapshot. `None` if there is no usable snapshot.
     tasks: Option<u64>,
     /// The time of the last write, by the cluster's clock if that can be read.
     ended_ms: u64,
@@ -78,8 +78,8 @@ impl Summary {
                     summary.is_held = directory.firing_held_ms.is_some();
                 }
                 Err(error) if error.is::<CliError>() => return Err(error),
-                // If the base is damaged or its key is retired, the lineage stays empty, so this history replaces no
-                // other.
+                // The base snapshot is damaged or cannot be decrypted, so it is unknown which cluster this one was
+                // restored from. Its backups then supersede no other cluster's.
                 Err(_) => {}
             }
         }
@@ -103,8 +103,9 @@ impl Summary {
         if seen.iter().any(|(cluster, ..)| *cluster == other.cluster) {
             return other.tips.iter().all(|tip| seen.contains(tip));
         }
-        // No end of `other` is recorded after a recovery, or a restore from a single backup or by release 0.3.0.
-        // Compare times instead, and require the clusters' clocks and the store's clock to agree on the order.
+        // This cluster has no record of where the backups of `other` ended. That happens after a recovery, a restore
+        // from a single backup, or a restore by release 0.3.0. Compare times instead: both the clusters' clocks and the
+        // backup store's clock must show that `other` stopped first.
         ancestors.contains(&other.cluster)
             && other.ended_ms <= *since_ms
             && other.last_stored_ms <= self.first_stored_ms
@@ -165,7 +166,7 @@ pub(super) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histo
     lineage
 }
 
-/// The histories that no other one replaces.
+/// Returns the clusters whose backups are not superseded by those of another cluster in `all`.
 fn remaining(all: &[Summary]) -> Vec<&Summary> {
     all.iter()
         .filter(|own| !all.iter().any(|other| other.replaces(own)))

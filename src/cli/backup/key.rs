@@ -94,8 +94,8 @@ fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
         };
         usage(format!("{}: {why}", path.display()))
     })?;
-    // Some tools print a description above the BEGIN line, which is just as guessable. Recognise it by its spaces,
-    // which generated keys never have.
+    // Each line of the file is a key, so flag the guessable lines of a PEM file as public. These include any
+    // description above the BEGIN line, which is recognised by its spaces: generated keys have none.
     Ok(lines
         .into_iter()
         .map(|line| BackupKey::of(line, has_public_key(line) || is_pem && line.contains(' ')))

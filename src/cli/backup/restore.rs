@@ -225,8 +225,8 @@ impl Restore {
     }
 }
 
-/// Replaces or inserts the row that stores the directory, which is the first of its group. Returns the amount to add,
-/// wrapping, to the group's digest.
+/// Writes the cluster's metadata (`directory`) as the first of these backup rows, replacing any old copy. Returns the
+/// change in the rows' checksum, which the caller must apply with a wrapping add.
 fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
     let (key, new) = (TaskKey([0; 16]), encode_directory(directory));
     let mut change = digest_of_row(key, &new);

@@ -24,11 +24,11 @@ pub(super) struct Series {
     pub location: Location,
     pub start: SeriesStart,
     pub evidence: Evidence,
-    /// When the store received the manifest. `None` while the base is unfinished.
+    /// When the backup store received the base snapshot's manifest. `None` while that snapshot is unfinished.
     pub finished_ms: Option<u64>,
     /// The manifest of the base snapshot. `None` if the snapshot is unfinished or the manifest is damaged.
     pub manifest: Option<Manifest>,
-    /// The number of log objects.
+    /// The number of log files that this backup series has, in addition to its base snapshot.
     pub length: u64,
     /// The position and time at which the series' log ends. `None` if the last log object cannot be decoded.
     pub end: Option<SeriesEnd>,
@@ -104,7 +104,8 @@ impl Series {
         })
     }
 
-    /// The epoch, and the furthest position that the series is known to reach.
+    /// Returns how far this backup series extends: its epoch (how often the cluster's log positions have gone
+    /// backwards), and its last known log position.
     pub(super) fn reach(&self) -> (u64, u64) {
         (
             self.start.epoch,

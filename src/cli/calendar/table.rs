@@ -239,7 +239,8 @@ impl Cells {
         };
         let entry = |(first, headed): (Date, Option<Mark>)| Entry {
             spans: vec![(first, if first == start { last } else { first })],
-            // For a single date, the heading "Holidays" proves nothing: such lists often include other kinds of days.
+            // If the row has only one date, a column heading such as "Holidays" does not make it a day off, because
+            // such lists often include other kinds of days.
             mark: if self.dates.len() == 1 {
                 stated.or(headed.filter(|mark| *mark != Mark::Off))
             } else {

@@ -11,7 +11,7 @@ use xcron_types::periods::{ExportedLedger, PeriodPolicy};
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
 
-/// The fields of an exported task that make up its ledger.
+/// The fields of an exported task that are needed to import its ledger, the record of its periods' states.
 #[derive(Debug, Deserialize)]
 pub(super) struct Ledger {
     id: String,
@@ -30,7 +30,8 @@ impl Ledger {
     }
 }
 
-/// Imports the ledgers with former holidays before their tasks are created, because a definition cannot carry those dates.
+/// Imports the period ledgers that list `former_holidays`, before their tasks are created. These need a request of
+/// their own, because the request that creates a task ignores that field.
 pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bool)]) -> anyhow::Result<()> {
     for (_, ledger, has_task) in ledgers {
         if *has_task && !ledger.content.former_holidays.is_empty() {

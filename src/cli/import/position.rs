@@ -52,7 +52,8 @@ pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Re
 
 async fn is_positioned(client: &Client, task: &PlannedTask) -> bool {
     let Some(position) = &task.position else { return true };
-    // Ignore errors: an older cluster lacks this route, but may have computed the right time anyway.
+    // Ignore errors: an older cluster cannot set a task's next due time, but may have computed the right one itself.
+    // The read below checks that.
     drop(within(task, client.position_task(&task.id, position)).await);
     let found = within(task, client.get_task(&task.id)).await;
     found.is_ok_and(|found| found.next_due_at == Some(position.next_due_at))

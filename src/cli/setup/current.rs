@@ -50,7 +50,7 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
         backup: read_variables(&directory.join("follow.env"))?,
         ..JoinFile::default()
     };
-    // Leave these two variables out of the join file, because each machine sets them for its own node.
+    // Leave `XCRON_API` and `XCRON_CA_FILE` out of the join file, because each machine sets them for its own node.
     file.backup
         .retain(|name, _| name != "XCRON_API" && name != "XCRON_CA_FILE");
     let cluster = RunningCluster::at(&file, &config.host())

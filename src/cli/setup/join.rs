@@ -54,7 +54,8 @@ pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&
     match &cluster {
         Some(cluster) if node.uses_systemd => wait_until_joined(&file, &own, cluster).await,
         None if node.uses_systemd => {
-            // Ask the local node: it may have joined anyway, if a firewall blocks the API port but not the peer port.
+            // No other host's API responded, so ask the new node whether it has joined. A firewall may block the API
+            // port but not the peer port.
             let api = file.connect_as_operator(&own.host)?;
             if until_available(async || Ok(api.sdk().cluster().await?)).await.is_ok() {
                 return wait_until_replicated(&api).await;
@@ -155,8 +156,8 @@ async fn take_settings(file: &mut JoinFile, own: &OwnNode, cluster: &RunningClus
             "warning: commands on this machine will use the join file's token, which has failed: {error}"
         ));
     }
-    // Keep the file's hosts if this machine is among them. They may be joining at the same time, and must find each
-    // other after a restore.
+    // If the join file lists this machine, also keep its hosts that are not cluster members yet. They may be joining at
+    // the same time, and must find each other after a restore.
     let mut listed = std::mem::take(&mut file.hosts);
     cluster.update(file);
     if listed.contains(&own.host) {

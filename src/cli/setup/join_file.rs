@@ -55,7 +55,8 @@ pub(super) struct JoinFile {
     #[serde(default)]
     pub first_zone: String,
     pub allow_targets: String,
-    /// The remaining cluster-wide settings that differ from their defaults, with each value as TOML text.
+    /// The cluster-wide settings that differ from their defaults and have no field of their own in the join file. Each
+    /// value is TOML text.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
     pub secret: String,

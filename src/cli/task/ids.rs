@@ -60,7 +60,8 @@ pub(super) async fn for_each(
     };
     let error = CliError::new(worst, format!("{} of {} tasks failed", exits.len(), ids.len()));
     Err(match worst {
-        // Each request had its own idempotency key, so repeating all of them would run the other tasks twice.
+        // Advise against repeating the whole command: it would use new idempotency keys, and so run the tasks that
+        // succeeded a second time.
         Exit::Unavailable => error.next("repeat the command for each failed id separately").into(),
         _ => error.into(),
     })

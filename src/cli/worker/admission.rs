@@ -62,7 +62,8 @@ impl Worker {
         };
         let text = match claimed.ok_or_else(|| unavailable(UNCONFIRMED))? {
             ClaimResult::Won { .. } => "started",
-            // Respond with 202 anyway: xcron granted the claim, and learns of the failure from the final report.
+            // Respond with 202 although the command has not started. xcron has already assigned the run to this worker,
+            // and learns of the failure from the final report.
             ClaimResult::Unsaved(why) => &format!("not started: {why}"),
             ClaimResult::Lost => "not started: another worker has the run, or it has ended",
             ClaimResult::Refused(cause) => {

@@ -180,8 +180,8 @@ impl Run {
     }
 
     async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<ClaimResult>) {
-        // Report a failure only after this delay. The retry then has a later `webhook-timestamp`, which distinguishes
-        // it from a replay.
+        // Wait at least a second before reporting a failure. xcron's retry then has a later `webhook-timestamp`, so the
+        // worker can tell it from a replay of this request.
         let next_second = sleep(TIMESTAMP_STEP);
         let (limit, never) = (
             request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN),

@@ -34,8 +34,8 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let scope = operation.scope;
     let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
     let has_entry = is_audited && audit.has_writes(scope);
-    // These operations can manually override a ledger, which is always audited. Their handlers signal an override by
-    // adding a `Change` to the response.
+    // These operations let a person override the recorded state of a period or a failure, which is always audited.
+    // Their handlers signal an override by adding a `Change` to the response.
     let may_override = [
         "runTask",
         "resolvePeriod",
@@ -51,7 +51,8 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
         trail::DRY_RUN
     } else if operation.path.starts_with("/v1/tasks") || operation.path.starts_with("/v1/fires") {
-        // These routes log each write separately, so the default result applies only if they wrote nothing.
+        // The task and run routes add an audit entry for each write. So this fallback result is logged only if the
+        // request wrote nothing.
         trail::NOTHING_DONE
     } else {
         trail::DONE

@@ -9,7 +9,7 @@ use xcron_core::target::bare_target;
 /// Placeholder for the origins of the cluster's nodes, in the `public_url` that is copied to new nodes.
 pub const NODE_ORIGINS: &str = "{nodes}";
 
-/// The settings that describe a machine. All others are shared, so that a new setting is copied unless it is listed here.
+/// The settings that are specific to one machine. Every setting that is not listed here is copied to joining nodes.
 const OF_MACHINE: [&str; 20] = [
     "allow_remote",
     "connections_max",

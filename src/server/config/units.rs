@@ -51,8 +51,8 @@ impl Config {
         let warnings = self.numbers().into_iter().filter_map(|number| {
             let (key, value) = (number.key, number.value);
             let (_, least, unit, meant) = PLAUSIBLE.iter().find(|(end, ..)| key.ends_with(end))?;
-            // Skip a value that is at its upper bound, because the setting that defines the bound gets the same
-            // warning.
+            // Do not warn about a small value that is already the highest allowed. Another setting caps it, and that
+            // setting gets the warning.
             ((1..*least).contains(&value) && value != *number.range.end())
                 .then(|| format!("{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{meant}"))
         });

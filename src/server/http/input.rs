@@ -222,7 +222,7 @@ struct NamespaceFilter {
     namespace: Option<Namespace>,
 }
 
-/// The namespace in the query string, for operations that cover all namespaces without it.
+/// Extracts the optional `namespace` query parameter, for operations that cover all namespaces when it is absent.
 impl Input for Option<Namespace> {
     fn describe(signature: &mut Signature) {
         signature.query::<NamespaceFilter>();

@@ -60,7 +60,7 @@ macro_rules! json_outputs {
 }
 
 json_outputs! {
-    /// JSON with status 200. As an argument: the parsed request body.
+    /// A JSON response with status 200. As a handler's argument, this type holds the parsed request body instead.
     Json OK;
     /// JSON with status 201.
     Created CREATED;

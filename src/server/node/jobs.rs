@@ -97,7 +97,8 @@ pub(super) struct MemberOrigins {
     /// `public_url` with a placeholder for the nodes' origins, from [`Config::shared_origins`].
     template: Vec<String>,
     view: watch::Receiver<Arc<ClusterView>>,
-    /// The origins by node and incarnation, because a node may restart on another host.
+    /// Each member's API origin, by node id and incarnation. The incarnation changes with a restart, after which the
+    /// node may be on another host.
     known: Mutex<BTreeMap<(NodeId, u64), String>>,
 }
 
@@ -158,7 +159,7 @@ impl MemberOrigins {
                 origins.push(origin.clone());
             }
         }
-        // Nodes of release 0.3.0 do not report their hosts, but the setting may list them.
+        // Add the configured `public_url` while any member's host is unknown: nodes of release 0.3.0 report none.
         if !self.knows_all(&view) {
             origins.extend_from_slice(&self.config.public_url.0);
         }

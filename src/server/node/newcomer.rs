@@ -23,8 +23,8 @@ const CHECKING: &str = "it is checking that no dead node still votes";
 /// The reason why a newly joined node is not ready yet, or `None` if it is not waiting.
 pub(super) type Awaited = Mutex<Option<String>>;
 
-/// Returns the initial state of the wait for dead voters. Marks a joining node on disk, so that the wait continues
-/// after a restart.
+/// Decides at startup whether this node is new, and so must stay unready until dead Raft voters have been replaced.
+/// Marks a joining node on disk, so that the wait continues after a restart.
 pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     let is_joining = world.identity.stage == Stage::Joining;
     if is_joining {

@@ -21,8 +21,8 @@ use xcron_types::id::TaskId;
 use xcron_types::language::Language;
 
 const MINUTE_MS: u64 = 60_000;
-/// Maximum number of bursts in a forecast. The next two constants limit the due index entries that are read per burst,
-/// for a forecast and for a note.
+/// Maximum number of bursts (runs that are due faster than they can be sent) in a forecast. `FORECAST_ROWS_MAX` and
+/// `NOTE_ROWS_MAX` limit the index entries read to measure one burst, for a forecast and for a write's response.
 const BURSTS_MAX: usize = 10;
 const FORECAST_ROWS_MAX: usize = 32_768;
 const NOTE_ROWS_MAX: usize = 2_048;
@@ -43,7 +43,8 @@ pub(super) struct Bursts {
     namespaces: Mutex<BTreeMap<String, NoteCache>>,
 }
 
-/// One namespace's rate limiter for burst estimates, and its cached note.
+/// Limits how often a namespace's writes check whether their task is due in a burst of runs, and caches the latest note
+/// about such a burst.
 #[derive(Default)]
 struct NoteCache {
     /// The monotonic time up to which the rate limit is used up. Each estimate adds `COUNT_INTERVAL`.

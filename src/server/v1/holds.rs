@@ -44,8 +44,8 @@ async fn freeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Js
             "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
         ));
     }
-    // The directory is marked first in a freeze and cleared last in an unfreeze, so that the status still shows a
-    // freeze if either is interrupted.
+    // Record the freeze in the cluster's directory before freezing the groups; an unfreeze clears that record last. The
+    // status then still shows a freeze if either request is interrupted.
     edit(&api, limit, Edit::frozen(Some(api.entropy.next_u64()))).await?;
     let mut status = FreezeStatus::default();
     (status.frozen, status.draining) = (

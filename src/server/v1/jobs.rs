@@ -192,7 +192,8 @@ async fn report(
 async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let (jobs, limit) = (&api.jobs, request.context.limit);
     let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
-    // A restore time of 0 accepts only the tokens that this cluster signed.
+    // First check whether this cluster signed the report URL itself. Passing a restore time of 0 rules out URLs of the
+    // cluster that it was restored from.
     let own = jobs.urls.open_restored(token, || 0);
     let ticket = own
         .or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms()))

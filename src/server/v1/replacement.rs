@@ -73,7 +73,8 @@ impl Replacement {
                     return Ok((definition, Some(note)));
                 }
                 Ok(_) | Err(Failed::Rejected(_)) => {}
-                // The client has asked for a write, so it gets the error that the write would give.
+                // Reading the stored task has failed. Word the error as a failed update, which is what the client asked
+                // for.
                 Err(failed) => return Err(words("updated").error(failed)),
             }
         }
@@ -83,7 +84,8 @@ impl Replacement {
     /// Whether the request neither sets nor removes `period`.
     fn leaves_period_open(&self) -> bool {
         JsonMembers::parse(&self.json.bytes).is_ok_and(|members| {
-            // Every response has `delivery`, so a client that writes back what it has read is never mistaken for a deploy.
+            // A body with `delivery` is not taken for release 0.3.0's deploy tools, which remove `period` by omitting
+            // it. Every task response has that field, so a client that writes back what it has read keeps `period`.
             let is_old_deploy = self.looks_like_old_deploy && members.get("delivery").is_none();
             members.get("period").is_none() && !is_old_deploy
         })

@@ -10,7 +10,8 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
 use xcron_types::tokens::{self, Scope};
 
-/// Computes the secrets for a namespace and a name. `None` if the node does not have the cluster's secret.
+/// Derives the secrets that sign callbacks, from a namespace and a `callback.sign_with` name. Returns `None` if the
+/// node does not have the cluster's secret.
 pub type SigningSecrets = Arc<dyn Fn(&str, &str) -> Option<Vec<String>> + Send + Sync>;
 
 #[inline]

@@ -149,8 +149,8 @@ async fn replace(
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
-    // An idempotency key distinguishes a retry from another client that sends an identical task. With `Unclaimed`, only
-    // the retry succeeds.
+    // In a create-only `PUT`, an idempotency key tells the creator's retry from another client's identical task.
+    // `Condition::Unclaimed` then lets only the retry succeed.
     let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
     let condition = if has_own_key && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed

@@ -39,7 +39,7 @@ use xcron_types::webhook;
 
 /// How long a test call waits for the receiver. Shorter than the default timeout of API clients.
 const TEST_TIME: Duration = Duration::from_secs(7);
-/// A permit is held for at least this long, which bounds the rate.
+/// Minimum time for which a test call holds its concurrency permit. This also limits the rate of test calls.
 const PERMIT_TIME: Duration = Duration::from_secs(1);
 
 /// The HTTP client and the rate limiter for test calls.
@@ -123,7 +123,8 @@ static TEST: Operation = Operation {
     ..Operation::post("/v1/callbacks:test")
 };
 
-/// Fills in the callback's placeholders, within the namespace's budget for searches.
+/// Fills in the callback's placeholders. Computing their dates can be slow, so it counts against the namespace's limits
+/// on schedule searches.
 async fn rendered(api: &ApiState, namespace: &Namespace, view: TaskView, fire: FireKey) -> Result<Callback, ApiError> {
     if !view.task.definition.callback.is_template() {
         return Ok(view.task.definition.callback);

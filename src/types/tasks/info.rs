@@ -75,7 +75,8 @@ pub struct UnfinishedWork {
 }
 
 impl UnfinishedWork {
-    /// The names of the fields, which a replace ignores like [`Task::READ_ONLY`].
+    /// The JSON names of this struct's fields. A request that replaces a task ignores them, as it does those in
+    /// [`Task::READ_ONLY`].
     pub const FIELDS: &[&str] = &["overdue", "open_failures"];
 }
 

@@ -24,8 +24,9 @@ impl Columns {
         is_name(word) && (self.is_account)(word) && !(self.is_program)(word)
     }
 
-    /// Detects a user column, and returns this layout with `has_users` set. Returns `None` unless the flags leave it
-    /// open, every line could have a user, and some line names an account that is not also a program.
+    /// Detects whether a crontab has a user column, as `/etc/crontab` does, and returns this layout with `has_users`
+    /// set. Every line must be able to hold a user name, and one must name an account that is not also a program.
+    /// Returns `None` otherwise, or if a flag has already set `has_users`.
     pub(super) fn recognise_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
         let words: Vec<_> = lines.map(|line| first_word(time_fields(line).1)).collect();
         let could_all = words

@@ -83,8 +83,8 @@ impl ResponseMemory {
         Ok(self.count(Account::Lists(tenant), handler.await).await)
     }
 
-    /// Runs the handler of a write, unless the tenant's share is already exceeded. A completed write cannot be
-    /// rejected, so its response is counted whatever its size.
+    /// Runs a write's handler, unless the tenant already exceeds its share of response memory. A completed write cannot
+    /// be rejected, so its response is charged to that share whatever its size.
     pub(crate) async fn write(
         &self,
         tenant: Tenant,

@@ -13,7 +13,7 @@ type Preference = (f32, u8);
 pub(super) fn format(headers: &HeaderMap) -> PageFormat {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let ranges: Vec<_> = values.flat_map(|value| split(value, ',')).collect();
-    // 0.0.1 is what Prometheus called the same format before 1.0.0.
+    // Accept version 0.0.1 too, which is what Prometheus called `OpenMetrics` before 1.0.0.
     let open = preference(&ranges, ("application", "openmetrics-text"), &["1.0.0", "0.0.1"]);
     let plain = preference(&ranges, ("text", "plain"), &["0.0.4"]);
     if plain.0 > 0.0 && plain > open {

@@ -4,22 +4,25 @@
 
 use std::collections::BTreeMap;
 
-/// Maximum number of shares whose dropped entries are counted separately. Further shares use one common counter.
+/// Maximum number of shares (per-caller partitions of the audit log) whose dropped entries are counted separately.
+/// Further shares use one common counter.
 const LOSS_COUNTERS_MAX: usize = 1_000;
 
 pub(super) struct Queue {
     bytes_max: usize,
     lines: String,
-    /// The number of buffered bytes for each share.
+    /// The bytes of queued entries for each share (per-caller partition) of the audit log.
     held: BTreeMap<String, usize>,
-    /// For each share that has overflowed: its latest entry, and how many entries were dropped before that one.
+    /// For each share (per-caller partition) of the audit log that has overflowed the queue: its latest entry, and how
+    /// many entries were dropped before that one.
     lost: BTreeMap<String, (String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
     Kept,
-    /// An entry was dropped, for the first time in this share since the queue was last drained.
+    /// An audit entry was dropped. It is the first that this caller's share of the log has lost since the queue was
+    /// last drained.
     FirstLost,
     Lost,
 }

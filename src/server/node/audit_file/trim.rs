@@ -26,7 +26,7 @@ pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
 }
 
 fn join(files: [&Path; 2], joined: &Path, bytes_max: u64) -> io::Result<()> {
-    // The bytes of each share that are yet to be read.
+    // The size in bytes of each share (per-caller partition) of the audit log. The second pass counts these down.
     let mut left = BTreeMap::<String, u64>::new();
     for_each_line(files, |line| {
         *left.entry(share_of(line).into_owned()).or_default() += line.len() as u64 + 1;
@@ -68,8 +68,8 @@ fn for_each_line(files: [&Path; 2], mut visit: impl FnMut(&[u8]) -> io::Result<(
     Ok(())
 }
 
-/// Returns the highest cap on each share's bytes at which the total fits into `room`. Returns `u64::MAX` if everything
-/// fits.
+/// Returns the highest cap that, applied to each of `sizes`, makes their sum fit into `room`. So only the largest
+/// shares of the audit log are trimmed. Returns `u64::MAX` if everything fits.
 fn level(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     sizes.sort_unstable();
     for (size, sharing) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {

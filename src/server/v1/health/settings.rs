@@ -62,7 +62,8 @@ fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFindi
         .iter()
         .filter_map(|(name, node)| Some((*name, node.keys_in(file).iter().position(|key| key.public)?)))
         .unzip();
-    // Every key of the cluster secret grants access, but only the first header key encrypts.
+    // Decide whether the publicly known key is still in use. Every key in the cluster secret's file grants access, but
+    // in a file of encryption keys only the first encrypts new data.
     let is_in_use = *lines.iter().min()? == 0 || file == NodeSettings::SECRET;
     let advice = if is_in_use {
         PEM_WARNING

@@ -27,7 +27,8 @@ impl Input for SizeLimits {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        // Only callers with cluster-wide access may use the header. Otherwise every team could lift its own limits.
+        // The import header lifts the size limits, so only callers with cluster-wide access may use it. Otherwise every
+        // team could lift its own limits.
         let is_import = request.parts.headers.get(IMPORT).is_some_and(|value| value == "true")
             && Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.namespace.is_none());
         Ok(Self { is_import })

@@ -54,7 +54,7 @@ pub(super) async fn undelete(
     if named.is_some_and(|named| named != id) {
         return Err(must_be("id", "the id in the path").into());
     }
-    // The upper bound leaves room for the task's later edits.
+    // Accept only the lower half of the `u32` range, so that later edits can raise the revision without overflow.
     if !(1..=u32::MAX / 2).contains(&query.revision) {
         return Err(must_be("revision", "the revision of the exported task").into());
     }

@@ -33,7 +33,7 @@ pub(crate) fn task(
         revision: state.revision,
         status: match state.life {
             Life::Pending => TaskStatus::Pending,
-            // A deleted task has no definition, so no read returns one.
+            // `Deleted` is listed only for completeness: reads never return a deleted task, which has no definition.
             Life::Finished | Life::Deleted => TaskStatus::Finished,
         },
         health: state.health(),
