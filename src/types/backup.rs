@@ -81,7 +81,7 @@ pub struct RestoreRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct RestoreProgress {
-    /// The new cluster, once it exists. Until then, repeat the last step.
+    /// The cluster that the restore has created. Null until it exists: repeat the last upload step to poll for it.
     pub founded: Option<crate::cluster::ClusterFounded>,
 }
 

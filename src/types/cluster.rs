@@ -38,7 +38,8 @@ pub struct ClusterFounded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct SetReplicas {
-    /// 1, 3, 5 or 7. Null means the highest `replicas` setting of any node.
+    /// The number of replicas that each group should have: 1, 3, 5 or 7. Null means the highest `replicas` setting of
+    /// any node.
     // Without `deserialize_with`, serde would read a missing field as null.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schemars(required, extend("type" = ["integer", "null"]), range(min = 1, max = crate::limits::REPLICAS_MAX))]
@@ -48,7 +49,7 @@ pub struct SetReplicas {
 /// The new number of replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Replicas {
-    /// Null means the highest `replicas` setting of any node.
+    /// The number of replicas that each group should have. Null means the highest `replicas` setting of any node.
     pub replicas: Option<u8>,
     /// A warning about the remaining fault tolerance, if the number of replicas was lowered.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -156,7 +156,7 @@ named_enum! {
 /// Selects failed runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedFilter {
-    /// Only failed runs can be listed across tasks, so this has no effect.
+    /// Has no effect: this list has only failed runs, and `failed` is the only accepted value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<FailedVerdict>,
     /// Only runs that failed at or after this time.

@@ -31,7 +31,8 @@ pub struct Forecast {
     pub busiest: Vec<BusyMinute>,
     /// The targets with the most runs.
     pub targets: Vec<TargetForecast>,
-    /// The largest bursts for the entries of `targets`, earliest first, with their expected ends.
+    /// The largest bursts, in which runs are due faster than they can be sent, earliest first. Each estimates when its
+    /// last run will start. Only the receivers and flows in `targets` are examined.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bursts: Vec<Burst>,
     /// The groups whose runs are not counted.

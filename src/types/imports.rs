@@ -28,7 +28,7 @@ impl TaskPosition {
     }
 }
 
-/// The result of raising the generations.
+/// The response to raising `xcron-generation`, the fencing token of callbacks, above that of any older cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct RaisedGenerations {

@@ -31,7 +31,7 @@ pub struct LedgerEffect {
     /// The last period that runs before `end_at`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last: Option<String>,
-    /// An `end_at` with which the period after `last` would run too.
+    /// A later `schedule.end_at` that would let the task run one more period: the one after `last`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub end_at_for_next: Option<Timestamp>,
 }

@@ -28,7 +28,7 @@ pub struct TestCallRequest {
 /// The result of a test call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TestCallResult {
-    /// Whether a run would have been delivered, or its long job accepted.
+    /// Whether the receiver's response would count as a success in a real run, or as accepting a long job.
     pub delivered: bool,
     /// How the attempt ended, such as `http_200` or `timeout`.
     pub reason: String,

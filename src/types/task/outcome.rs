@@ -12,11 +12,11 @@ named_enum! {
     pub enum Verdict {
         /// The target responded with a success status.
         Delivered = "delivered",
-        /// Every attempt failed, or the target refused further runs.
+        /// Every attempt failed, or the receiver refused further runs, as with a 410 response.
         Failed = "failed",
         /// There was no attempt, or its result is unknown. The reason says which.
         Skipped = "skipped",
-        /// The task was deleted, replaced or ended by its target before the run had another result.
+        /// The run was still unfinished when its task was deleted, replaced, or ended at the receiver's request.
         Cancelled = "cancelled",
     }
 }

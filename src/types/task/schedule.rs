@@ -37,7 +37,7 @@ object! {
         start_at: Option<ScheduleTime>,
         /// No runs at or after this time. Recurring schedules only.
         end_at: Option<ScheduleTime>,
-        /// Finish after this many runs. Only runs with an attempt count. Recurring schedules only.
+        /// Finish after this many runs. A run counts only if it made an attempt. Recurring schedules only.
         #[schemars(range(min = 1, max = u32::MAX))]
         max_runs: Option<u32>,
         /// Times at which the task does not run, up to 32 entries. Recurring schedules only.
