@@ -230,7 +230,7 @@ fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Perio
         given.end.map_or(0, Timestamp::as_millis),
         true,
     );
-    // Limit the due time of an early run to one year ahead, which bounds the number of periods put in doubt.
+    // Periods up to an early run's due time may already be done, so each needs an operator's decision. Cap that time at one year ahead.
     ledger.ahead_ms = given
         .touched
         .filter(|[at, _]| at.as_millis() <= now_ms)

@@ -129,7 +129,7 @@ impl Planner<'_> {
             .iter()
             .rposition(|run| run.fire.trigger == Trigger::Schedule);
         let next = next.map(|place| cleared.runs.remove(place));
-        // With `period`, a due time sends nothing by itself, and the ledger knows which periods are done or in doubt.
+        // Only a task without `period` needs its runs marked as possibly done. With `period`, the ledger already records that.
         let is_plain = definition.period.is_none();
         for run in cleared.runs.into_iter().filter(|_| is_plain) {
             self.put_in_doubt(run, 1);
