@@ -11,6 +11,7 @@ mod replays;
 mod results;
 mod runs;
 mod searches;
+mod stoppable_clock;
 mod update;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::*;
+use stoppable_clock::StoppableClock;
 use xcron_cluster::router::{CallResult, Consistency, Failed, Tasks};
 use xcron_core::intent::{Condition, Intent, Rejection, Request};
 use xcron_core::reason::NoAnswer;
@@ -106,27 +108,30 @@ async fn open(config: &Config) -> Result<World<tokio::net::TcpListener>, NodeErr
 }
 
 struct Fixture {
+    clock: Arc<StoppableClock>,
     directory: tempfile::TempDir,
     targets: Arc<Targets>,
 }
 
 impl Fixture {
     fn new() -> Self {
+        let clock = Arc::<StoppableClock>::default();
         let targets = Targets {
-            clock: Arc::new(SystemClock::default()),
+            clock: clock.clone(),
             attempts: Mutex::default(),
             hanging: Arc::default(),
             is_named: AtomicBool::new(false),
             progress: Notify::new(),
         };
         Self {
+            clock,
             directory: tempfile::tempdir().expect("a temporary directory"),
             targets: Arc::new(targets),
         }
     }
 
     async fn start(&self) -> (Node, Arc<Router>) {
-        self.start_at(Arc::new(SystemClock::default())).await
+        self.start_at(self.clock.clone()).await
     }
 
     async fn start_at(&self, clock: Arc<dyn Clock>) -> (Node, Arc<Router>) {
@@ -243,6 +248,7 @@ async fn a_deleted_task_is_not_fired_and_its_id_stays_taken() {
     let fixture = Fixture::new();
     let (node, router) = fixture.start().await;
     let delete = || Intent::Delete(Condition::None);
+    fixture.clock.stop();
     create(&router, "t", fixture.task("t", 300, "ok")).await;
     write(&router, "t", delete()).await.expect("deleted");
     assert_eq!(read(&router, "t").await, Err(Failed::Rejected(Rejection::NotFound)));
@@ -255,6 +261,7 @@ async fn a_deleted_task_is_not_fired_and_its_id_stays_taken() {
         panic!("{again:?}");
     };
     create(&router, "later", fixture.task("later", 400, "ok")).await;
+    fixture.clock.resume();
     fixture.wait_for_attempts(1).await;
     assert_eq!(fixture.targets.attempts.lock()[0].0.task_id.as_str(), "later");
     stop(node).await;

@@ -12,6 +12,7 @@ fn put(definition: Definition, revision: Option<u32>) -> Intent {
 async fn after_a_put_only_the_new_due_fires() {
     let fixture = Fixture::new();
     let (node, router) = fixture.start().await;
+    fixture.clock.stop();
     create(&router, "t", fixture.task("t", 300, "old")).await;
     let new = fixture.task("t", 700, "new");
     assert_eq!(write(&router, "t", put(new.clone(), Some(1))).await, Ok(2));
@@ -20,6 +21,7 @@ async fn after_a_put_only_the_new_due_fires() {
         Ok(2),
         "a repeated put changes nothing"
     );
+    fixture.clock.resume();
     let state = settled(&router, "t").await;
     assert_eq!(
         (
@@ -73,8 +75,10 @@ async fn a_finished_task_starts_again_after_a_put() {
     create(&router, "t", fixture.task("t", 0, "ok")).await;
     settled(&router, "t").await;
     let created_ms = read(&router, "t").await.expect("there").task.created_ms;
+    fixture.clock.stop();
     let again = fixture.task("t", 200, "ok");
     assert_eq!(write(&router, "t", put(again.clone(), None)).await, Ok(2));
+    fixture.clock.resume();
     fixture.wait_for_attempts(2).await;
     assert_eq!(settled(&router, "t").await.counts.delivered, 2);
     assert_eq!(
@@ -92,12 +96,14 @@ async fn a_finished_task_starts_again_after_a_put() {
 async fn a_paused_task_fires_only_manual_fires() {
     let fixture = Fixture::new();
     let (node, router) = fixture.start().await;
+    fixture.clock.stop();
     create(&router, "t", fixture.task("t", 400, "ok")).await;
     let pause = Intent::Pause {
         until_ms: None,
         note: String::new(),
     };
     write(&router, "t", pause).await.expect("paused");
+    fixture.clock.resume();
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(fixture.targets.attempts.lock().len(), 0, "it is held");
     write(&router, "t", Intent::Run).await.expect("run");
@@ -115,6 +121,7 @@ async fn a_paused_task_fires_only_manual_fires() {
 async fn a_pause_ends_by_itself() {
     let fixture = Fixture::new();
     let (node, router) = fixture.start().await;
+    fixture.clock.stop();
     create(&router, "t", fixture.task("t", 200, "ok")).await;
     let until_ms = fixture.now_ms() + 1_500;
     let pause = Intent::Pause {
@@ -122,6 +129,7 @@ async fn a_pause_ends_by_itself() {
         note: String::new(),
     };
     write(&router, "t", pause).await.expect("paused");
+    fixture.clock.resume();
     let state = settled(&router, "t").await;
     assert_eq!((state.counts.delivered, state.pause), (1, None));
     assert!(
@@ -135,12 +143,14 @@ async fn a_pause_ends_by_itself() {
 async fn a_touched_task_fires_only_at_its_new_due() {
     let fixture = Fixture::new();
     let (node, router) = fixture.start().await;
+    fixture.clock.stop();
     create(&router, "t", fixture.task("t", 400, "ok")).await;
     for after_ms in [3_000_000, 900] {
         let touch = Intent::Touch(When::After(after_ms));
         write(&router, "t", touch).await.expect("touched");
     }
     let touched_ms = fixture.now_ms();
+    fixture.clock.resume();
     let state = settled(&router, "t").await;
     assert_eq!((state.counts.delivered, state.dues_past), (1, 1));
     assert!(fixture.targets.attempts.lock()[0].1 >= touched_ms + 400);
