@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::raft::groups::Groups;
 use xcron_types::id::{GroupCount, GroupId};
 
 /// A heartbeat interval is busy if this many runs began in it, which is 1,000 a second.
@@ -97,19 +96,15 @@ impl BurstWatch {
         self.runs.fetch_add(1, Ordering::Relaxed);
     }
 
+    pub fn is_burst(&self) -> bool {
+        self.phase.lock().is_burst()
+    }
+
     /// Ends a heartbeat interval, and returns the new phase.
     pub fn tick(&self) -> Phase {
         let mut phase = self.phase.lock();
         *phase = phase.next(self.runs.swap(0, Ordering::Relaxed) >= BUSY_RUNS);
         *phase
-    }
-}
-
-impl Groups {
-    /// Whether this node is sending a burst of runs, so that background work should pause. True for at most 30 seconds in a row, and
-    /// for at most half of the time.
-    pub fn is_in_burst(&self) -> bool {
-        self.0.shared.burst.phase.lock().is_burst()
     }
 }
 

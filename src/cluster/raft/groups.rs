@@ -128,6 +128,12 @@ impl Groups {
         &self.0.inbox
     }
 
+    /// Whether this node is sending a burst of runs, so that background work should pause. True for at most 30 seconds in a row, and
+    /// for at most half of the time.
+    pub fn is_in_burst(&self) -> bool {
+        self.0.shared.burst.is_burst()
+    }
+
     /// The threads for long reads of the store.
     pub fn blocking(&self) -> &Arc<dyn Blocking> {
         &self.parts().blocking

@@ -15,9 +15,9 @@ pub(super) struct AttemptReport {
     /// The last outcome, which is not reported yet.
     pub(super) settle: Option<Settled>,
     pub(super) next_step: NextStep,
-    /// Held until the outcome is recorded.
+    /// The claim of an at-most-once run. It is held until the outcome is recorded, so that a stopping node waits for that.
     pub(super) claim: Option<FireGuard>,
-    /// The outcome may wait for the end of a burst.
+    /// Whether recording the outcome may wait for the end of a burst.
     pub(super) may_wait: bool,
 }
 
@@ -35,11 +35,11 @@ impl AttemptReport {
 pub(super) enum NextStep {
     #[default]
     Nothing,
-    /// It is not due yet: these are its entries in the index.
+    /// The task is not due yet, so these entries of the due index go back into the timer window.
     PutBack(Vec<(u64, DueEntry)>),
-    /// It has further due attempts.
+    /// The task has further attempts that are due, so it is queued again.
     Requeue,
-    /// It waits for an earlier fire, which has something to do at this instant.
+    /// The task waits for one of its earlier runs, whose next step is at this time, in milliseconds since the Unix epoch.
     Defer(u64),
 }
 
@@ -63,7 +63,7 @@ impl Blocked {
     }
 }
 
-/// The entries of the task in the index that are for the same work.
+/// Returns the step that restores the task's timers of the same kind as `fire`: those for runs, or those for result callbacks.
 pub(super) fn put_back(fire: Queued, state: &TaskState) -> NextStep {
     let is_its = |entry: &DueEntry| entry.kind != TimerKind::Job && fire.is_result == (entry.kind == TimerKind::Result);
     let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
