@@ -1,5 +1,7 @@
 //! Runs the commands of README.md, the guides and doc/troubleshooting.md against fresh nodes, and compares the output.
 
+mod pages;
+
 use std::path::Path;
 use std::process::Command;
 
