@@ -215,7 +215,7 @@ impl Dispatcher {
                     }
                     tokio::time::sleep(LOCAL_LIMIT_PAUSE).await;
                 }
-                // A delete may bar the task until its commit: do not reconnect in a tight loop.
+                // A delete may fence the task until its commit: do not reconnect in a tight loop.
                 Delivered::Withdrawn if task.at_most_once => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
                 Delivered::Withdrawn => {
                     let blocked = self.look(fire, attempt, || group.may_fire()).err();

@@ -53,7 +53,7 @@ pub(super) enum Blocked {
 }
 
 impl Blocked {
-    /// Returns the next step for an at-most-once run that cannot be claimed for sending: drop it, wait for its timer, or queue it again.
+    /// Returns the next step for a task whose attempt may not start now: drop the task, wait for its timer, or queue it again.
     pub(super) fn next_step(self, fire: Queued, state: &TaskState) -> NextStep {
         match self {
             Self::Ended => NextStep::Nothing,
