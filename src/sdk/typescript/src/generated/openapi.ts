@@ -3355,7 +3355,7 @@ export interface components {
         };
         /** @description The number of runs in each minute of the next 24 hours. */
         Forecast: {
-            /** @description The largest bursts for the entries of `targets`, earliest first, with their expected ends. */
+            /** @description The largest bursts, in which runs are due faster than they can be sent, earliest first. Each estimates when its last run will start. Only the receivers and flows in `targets` are examined. */
             bursts?: components["schemas"]["Burst"][];
             /** @description The minutes with the most runs, busiest first. */
             busiest: components["schemas"]["BusyMinute"][];
@@ -3523,7 +3523,7 @@ export interface components {
         LedgerEffect: {
             /**
              * Format: date-time
-             * @description An `end_at` with which the period after `last` would run too.
+             * @description A later `schedule.end_at` that would let the task run one more period: the one after `last`.
              */
             end_at_for_next?: string | null;
             /** @description The periods whose work may be done already. They run only if you request them by label. */
@@ -4275,7 +4275,7 @@ export interface components {
             /** @description The maximum size of a task, including its URL, headers and body. */
             task_bytes: number | null;
         };
-        /** @description The result of raising the generations. */
+        /** @description The response to raising `xcron-generation`, the fencing token of callbacks, above that of any older cluster. */
         RaisedGenerations: {
             /** @description Every callback from now on has at least this `xcron-generation`. */
             generation: number;
@@ -4368,7 +4368,7 @@ export interface components {
         ReplicaResult: "damaged" | "disputed" | "unknown";
         /** @description The new number of replicas. */
         Replicas: {
-            /** @description Null means the highest `replicas` setting of any node. */
+            /** @description The number of replicas that each group should have. Null means the highest `replicas` setting of any node. */
             replicas: number | null;
             /** @description A warning about the remaining fault tolerance, if the number of replicas was lowered. */
             warning?: string | null;
@@ -4482,7 +4482,7 @@ export interface components {
         ResolvedBy: "redrive" | "backfill" | "later_run" | "late_success" | "person";
         /** @description The response to one step of a restore. */
         RestoreProgress: {
-            /** @description The new cluster, once it exists. Until then, repeat the last step. */
+            /** @description The cluster that the restore has created. Null until it exists: repeat the last upload step to poll for it. */
             founded: components["schemas"]["ClusterFounded"] | null;
         };
         /** @description One step of `POST /v1/cluster/restore`. */
@@ -4865,7 +4865,7 @@ export interface components {
             jitter?: string | null;
             /** @description Run only when a client asks for it. */
             manual?: boolean;
-            /** @description Finish after this many runs. Only runs with an attempt count. Recurring schedules only. */
+            /** @description Finish after this many runs. A run counts only if it made an attempt. Recurring schedules only. */
             max_runs?: number | null;
             /**
              * Format: date-time
@@ -4933,7 +4933,7 @@ export interface components {
         };
         /** @description A request to change the number of replicas of every group. */
         SetReplicas: {
-            /** @description 1, 3, 5 or 7. Null means the highest `replicas` setting of any node. */
+            /** @description The number of replicas that each group should have: 1, 3, 5 or 7. Null means the highest `replicas` setting of any node. */
             replicas: number | null;
         };
         /** @description The secrets with which receivers verify the signatures of callbacks. */
@@ -5214,7 +5214,7 @@ export interface components {
         TestCallResult: {
             /** @description The details of a TLS, proxy or OAuth failure, or of a rejected response. */
             cause?: string | null;
-            /** @description Whether a run would have been delivered, or its long job accepted. */
+            /** @description Whether the receiver's response would count as a success in a real run, or as accepting a long job. */
             delivered: boolean;
             /** @description Why there was no response. */
             error?: components["schemas"]["AttemptError"] | null;
@@ -8272,7 +8272,7 @@ export interface operations {
                  * @example default
                  */
                 namespace?: string;
-                /** @description Only failed runs can be listed across tasks, so this has no effect. */
+                /** @description Has no effect: this list has only failed runs, and `failed` is the only accepted value. */
                 verdict?: components["schemas"]["FailedVerdict"];
                 /**
                  * @description Only runs that failed at or after this time.

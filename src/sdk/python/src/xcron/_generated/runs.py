@@ -86,7 +86,7 @@ class FailedQuery(TypedDict):
     """The parameters of `GET /v1/fires`."""
 
     verdict: NotRequired[FailedVerdict]
-    """Only failed runs can be listed across tasks, so this has no effect."""
+    """Has no effect: this list has only failed runs, and `failed` is the only accepted value."""
     since: NotRequired[str | datetime]
     """Only runs that failed at or after this time."""
     label: NotRequired[Sequence[str]]

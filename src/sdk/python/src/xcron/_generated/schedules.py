@@ -98,7 +98,7 @@ class Schedule(TypedDict):
     manual: NotRequired[bool]
     """Run only when a client asks for it."""
     max_runs: NotRequired[int | None]
-    """Finish after this many runs. Only runs with an attempt count. Recurring schedules only."""
+    """Finish after this many runs. A run counts only if it made an attempt. Recurring schedules only."""
     start_at: NotRequired[str | datetime | None]
     """No runs before this time. Recurring schedules only."""
     timezone: NotRequired[str | None]

@@ -111,7 +111,7 @@ class LedgerEffect(TypedDict):
     """How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty."""
 
     end_at_for_next: NotRequired[str | None]
-    """An `end_at` with which the period after `last` would run too."""
+    """A later `schedule.end_at` that would let the task run one more period: the one after `last`."""
     in_doubt: NotRequired[list[str]]
     """The periods whose work may be done already. They run only if you request them by label."""
     last: NotRequired[str | None]
