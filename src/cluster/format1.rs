@@ -27,7 +27,7 @@ use xcron_storage::identity::{
     DataDirectory, IDENTITY_FILE, IDENTITY_MIGRATED, IDENTITY_V1, Identity, IdentityStore, LOG_DIRECTORY,
     SPOOL_DIRECTORY, STATE_DIRECTORY, Stage,
 };
-use xcron_storage::store::fjall_kv::{self, FjallKv};
+use xcron_storage::store::fjall_kv::{self, FjallKv, StoreMemory};
 use xcron_storage::store::overlay::Overlay;
 use xcron_storage::store::{Kv, KvError};
 use xcron_storage::wal::{self, Wal, Writer};
@@ -174,7 +174,8 @@ fn switch(data: &Path, work: &Path) -> Result<(), MigrationError> {
 }
 
 fn open_state(data: &DataDirectory) -> Result<Arc<dyn Kv>, KvError> {
-    Ok(Arc::new(FjallKv::open(&data.state(), CACHE_BYTES, TABLES_OPEN_MAX)?))
+    let memory = StoreMemory::of_cache(CACHE_BYTES);
+    Ok(Arc::new(FjallKv::open_sized(&data.state(), memory, TABLES_OPEN_MAX)?))
 }
 
 /// Opens a write-ahead log of either format, since both use the same framing. Nothing is appended unless the caller

@@ -5,6 +5,7 @@
 
 mod business;
 mod calendar;
+mod compat;
 mod daily;
 mod days;
 mod dialect;
@@ -85,11 +86,7 @@ impl Cron {
         Self::of_line(&dialect::parse(expression, dialect, seed)?, timezone)
     }
 
-    /// Reads a crontab line whose times are excluded from a schedule. With five fields it covers whole minutes.
-    pub fn covering(expression: &str, timezone: &str, seed: Seed) -> Result<Self, CronError> {
-        Self::covering_in(expression, timezone, Dialect::Linux, seed)
-    }
-
+    /// Reads a crontab line whose times are excluded from a schedule. A line without a seconds field covers whole minutes.
     pub fn covering_in(expression: &str, timezone: &str, dialect: Dialect, seed: Seed) -> Result<Self, CronError> {
         let mut line = dialect::parse(expression, dialect, seed)?;
         if !line.has_seconds {

@@ -8,6 +8,7 @@ mod assemble;
 mod audit_file;
 mod bootstrap;
 mod certificate;
+mod compat;
 mod disk_monitor;
 mod error;
 mod flows;

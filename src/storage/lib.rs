@@ -1,5 +1,6 @@
 //! A node's data on disk: the write-ahead log, the state of its groups, and its identity.
 
+mod compat;
 pub mod header_keys;
 pub mod identity;
 pub mod store;

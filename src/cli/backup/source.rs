@@ -275,7 +275,9 @@ impl Source {
                 next_ms = Some(object.read.ended_ms);
                 break;
             }
-            replaying.replay(&object.read).map_err(|error| broken(error.into()))?;
+            replaying
+                .replay_with(&object.read, None)
+                .map_err(|error| broken(error.into()))?;
             applied += 1;
             for (position, slice) in positions.iter_mut().zip(&object.read.slices) {
                 *position = slice.last().max(*position);

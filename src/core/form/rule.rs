@@ -12,13 +12,12 @@ use xcron_types::limits::{
     ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, ALERT_DURATION_MS_MIN, RULE_CHANNELS_MAX, RULE_TASKS_MAX,
 };
 
+mod compat;
+
+pub use compat::read;
+
 const SECOND_MS: u64 = 1_000;
 const DIGEST_MS: u64 = 60_000;
-
-/// Like [`read_rule`], for the older API type that lacks the conditions `lost` and `overdue`.
-pub fn read(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
-    read_rule(given.convert(), now_ms)
-}
 
 /// Validates an alert rule and converts it to its stored form, with `now_ms` as its creation time.
 pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {

@@ -51,12 +51,7 @@ impl Replaying {
     }
 
     /// Applies the log entries that are not in the store yet, and verifies each group's digest against the one that its
-    /// leader recorded.
-    pub fn replay(&mut self, read: &LogRead) -> Result<(), RestoreError> {
-        self.replay_with(read, None)
-    }
-
-    /// Like [`Self::replay`], and passes each task that the entries delete to `on_delete`, as it was just before.
+    /// leader recorded. Passes each task that the entries delete to `on_delete`, as it was just before the deletion.
     pub fn replay_with(
         &mut self,
         read: &LogRead,

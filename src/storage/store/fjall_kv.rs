@@ -81,13 +81,8 @@ impl std::fmt::Debug for FjallKv {
 }
 
 impl FjallKv {
-    /// Opens or creates the database in `path`. At most `tables_open_max` table files are kept open. A memtable is as large as the
-    /// cache, up to 64 MiB.
-    pub fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Result<Self, KvError> {
-        Self::open_sized(path, StoreMemory::of_cache(cache_bytes), tables_open_max)
-    }
-
-    /// The same with memtables of any size.
+    /// Opens or creates the database in `path`, with the cache and memtable sizes in `memory`. At most `tables_open_max`
+    /// table files are kept open.
     pub fn open_sized(path: &Path, memory: StoreMemory, tables_open_max: u32) -> Result<Self, KvError> {
         Self::open_checking(path, memory, tables_open_max, verify::WHOLE_BYTES_MAX)
     }

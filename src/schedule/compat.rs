@@ -1,0 +1,11 @@
+//! Public functions of earlier releases that the product no longer calls.
+
+use crate::{Cron, CronError, Seed};
+use xcron_types::task::Dialect;
+
+impl Cron {
+    /// [`Self::covering_in`] for a line in the Linux dialect.
+    pub fn covering(expression: &str, timezone: &str, seed: Seed) -> Result<Self, CronError> {
+        Self::covering_in(expression, timezone, Dialect::Linux, seed)
+    }
+}
