@@ -3,7 +3,7 @@
 # scripts/check.sh, it is the gate that a change must pass. It never changes the working tree; scripts/fix.sh does. Runs from any directory.
 # With XCRON_TEST_OPTIMIZE=1, it uses the optimised build of scripts/check.sh, which saves time if you run both.
 #   scripts/test.sh quick   format, lints, unit tests and a few seeds: for each commit
-#   scripts/test.sh full    the gate with more rounds, rustdoc, 1,000 seeds and all mutations: before a release
+#   scripts/test.sh full    the gate with more rounds, rustdoc, the Rust SDK's compatibility, 1,000 seeds and all mutations: before a release
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -54,6 +54,7 @@ step 'doctests' tests --doc
 
 if [ "$mode" = full ]; then
     step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --exclude xcron-sim --all-features --no-deps
+    step 'Rust API against the latest release' scripts/semver.sh
     XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' tests --test it every_machine_is_replaced
     XCRON_TEST_STORE_STATUSES=2 step 'an error at each store call' tests --test it backup::s3::errors
     step 'operating drill' python3 -B tests/drill/drill.py "${CARGO_TARGET_DIR:-target}/debug/xcron"
