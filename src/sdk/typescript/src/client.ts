@@ -1,8 +1,9 @@
+import { WriteOrder } from "./order.js";
 import { type Alerts, Calendars, Channels, Collection, Flows } from "./resources.js";
 import { type ClientOptions, type Method, type RequestOptions, Sender } from "./sender.js";
 import { sharingMode } from "./sharing.js";
 import { Runs, Tasks } from "./tasks.js";
-import { env } from "./util.js";
+import { env, isEdgeRuntime } from "./util.js";
 
 /** A client for the `/v1` API. It holds no connection of its own, so there is nothing to close. */
 export class Xcron {
@@ -15,14 +16,16 @@ export class Xcron {
   readonly #sender: Sender;
 
   constructor(options: ClientOptions = {}) {
+    const namespace = options.namespace ?? env("XCRON_NAMESPACE");
     const sender = new Sender({
       ...options,
       endpoints: options.endpoints ?? env("XCRON_API") ?? "http://127.0.0.1:8000",
       token: options.token ?? env("XCRON_TOKEN"),
-      namespace: options.namespace ?? env("XCRON_NAMESPACE"),
+      namespace,
     });
     this.#sender = sender;
-    this.tasks = new Tasks(sender, sharingMode(options));
+    const isOrdered = options.shareRequests ?? !isEdgeRuntime();
+    this.tasks = new Tasks(sender, sharingMode(options), isOrdered ? new WriteOrder(namespace) : undefined);
     this.runs = new Runs(sender);
     this.calendars = new Calendars(sender, "calendars");
     this.flows = new Flows(sender, "flows");

@@ -29,6 +29,9 @@ export interface ClientOptions {
    * Whether concurrent calls are combined into batch requests. `true` batches deletes, and creates that have an id.
    * `false` never batches. By default, only such creates are batched, and only while many are in progress, unless the
    * client has its own `fetch`, a shorter timeout or no retries.
+   *
+   * `false` also makes all calls independent, so concurrent writes to one task can apply in any order. The same is the
+   * default in edge runtimes. Otherwise, the writes to a task are sent in the order of the calls.
    */
   shareRequests?: boolean | undefined;
   /** Replaces the global `fetch`, for example to use a proxy. It must not retry. */
@@ -79,7 +82,7 @@ export interface Failure {
   endpoint?: number;
 }
 
-/** The state that request batching hands to a call that sends its own request. */
+/** The state that write ordering or request batching hands to a call that sends its own request. */
 export interface CallState {
   /** Earlier writes to the same task, which must end first. The wait counts towards the timeout of each attempt. */
   earlier?: Promise<unknown> | undefined;

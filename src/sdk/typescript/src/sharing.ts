@@ -6,7 +6,7 @@
 import { NoResponseError, NotSentError, RejectedError, UnexpectedResponseError, UnknownOutcomeError, type XcronError } from "./errors.js";
 import { type CallOptions, type CallState, type ClientOptions, DEFAULT_TIMEOUT_MS, type Failure, type Sender, Serialized } from "./sender.js";
 import type { Schemas } from "./types.js";
-import { isRecord } from "./util.js";
+import { isEdgeRuntime, isRecord } from "./util.js";
 
 export type SharingMode = "automatic" | "explicit";
 type Result = Schemas["BatchResult"];
@@ -51,28 +51,23 @@ export function sharingMode({ shareRequests, fetch, timeoutMs, retries }: Client
   // Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item, and
   // after a failure each call needs a retry of its own.
   const isPatient = (timeoutMs ?? DEFAULT_TIMEOUT_MS) >= DEFAULT_TIMEOUT_MS && retries !== 0;
-  // Edge runtimes cancel an incoming request's I/O when it ends, so calls from different requests cannot share a batch.
-  const { navigator } = globalThis as { navigator?: { userAgent?: string } };
-  const isEdge = "EdgeRuntime" in globalThis || navigator?.userAgent === "Cloudflare-Workers";
   // A custom `fetch` may add credentials that depend on its caller, or expect certain routes.
-  return isPatient && !isEdge && !fetch ? "automatic" : undefined;
+  return isPatient && !isEdgeRuntime() && !fetch ? "automatic" : undefined;
 }
 
-export async function sendBatch(sender: Sender, body: unknown, options?: CallOptions): Promise<Result[]> {
+export async function sendBatch(sender: Sender, body: unknown, options?: CallOptions, state?: CallState): Promise<Result[]> {
   const afterDoubt = (response: Schemas["BatchResponse"]): Schemas["BatchResponse"] => {
     // A result describes only the latest attempt. An earlier attempt, whose response was lost, may have applied an item
     // that failed now.
     for (const { problem } of response.results) if (problem) problem.certainty = "unknown";
     return response;
   };
-  return (await sender.send("POST", ROUTE, { ...options, body, safety: "idempotent" }, { afterDoubt })).results;
+  return (await sender.send("POST", ROUTE, { ...options, body, safety: "idempotent" }, { ...state, afterDoubt })).results;
 }
 
 export class Sharing {
   readonly #sender: Sender;
   readonly #isExplicit: boolean;
-  /** By task id, the pending writes that a later write must wait for, so that it cannot overtake a batched write. */
-  readonly #earlierWrites = new Map<string, Promise<unknown>>();
   readonly #waiting: Waiting[] = [];
   #gatherTimer: ReturnType<typeof setTimeout> | undefined;
   #isFlushQueued = false;
@@ -86,17 +81,13 @@ export class Sharing {
     this.#isExplicit = mode === "explicit";
   }
 
-  /** Sends a write to a task as `item` in a batch, or as a separate request through `alone`. */
-  async write<T>(id: string, alone: (state: CallState) => Promise<T>, item?: Item<T>): Promise<T> {
-    const earlier = this.#earlierWrites.get(id);
-    const isShareable = item && !earlier && item.json.length <= ITEM_LENGTH_MAX && (this.#isExplicit || !item.isDelete);
+  /** Sends a write as `item` in a batch, or as a separate request through `alone`. */
+  async write<T>(item: Item<T>, alone: (state: CallState) => Promise<T>): Promise<T> {
+    const isShareable = item.json.length <= ITEM_LENGTH_MAX && (this.#isExplicit || !item.isDelete);
     if (isShareable) this.#shareableCalls++;
     try {
       const isShared = isShareable && (this.#isExplicit || this.#isWorthSharing());
-      const own = isShared ? this.#share(item, alone) : alone({ earlier });
-      // A write can give up while it waits, and later ones must then still wait for the earlier ones.
-      if (isShared || this.#isExplicit) this.#holdLaterWrites(id, earlier ? allEnded(earlier, own) : own);
-      return await own;
+      return await (isShared ? this.#share(item, alone) : alone({}));
     } finally {
       if (isShareable) this.#shareableCalls--;
     }
@@ -104,14 +95,6 @@ export class Sharing {
 
   #isWorthSharing(): boolean {
     return this.#shareableCalls > ALONE_MAX && performance.now() >= this.#blockedUntilMs;
-  }
-
-  #holdLaterWrites(id: string, until: Promise<unknown>): void {
-    this.#earlierWrites.set(id, until);
-    const release = (): void => {
-      if (this.#earlierWrites.get(id) === until) this.#earlierWrites.delete(id);
-    };
-    until.then(release, release);
   }
 
   #share<T>(item: Item<T>, alone: (state: CallState) => Promise<T>): Promise<T> {
@@ -223,9 +206,4 @@ function inDoubt(error: XcronError): Failure {
 
 function noResult(): XcronError {
   return new NoResponseError("the response to a batch has no result for this call");
-}
-
-/** Waits for all writes to settle. Drops their results, which a long chain of writes would otherwise keep in memory. */
-async function allEnded(...writes: Promise<unknown>[]): Promise<void> {
-  await Promise.allSettled(writes);
 }

@@ -1,8 +1,10 @@
 // The operations on tasks and their runs.
+import type { OrderOptions, WriteOrder } from "./order.js";
 import { type AnyPage, Pager } from "./pager.js";
 import { type CallOptions, type CallState, type Method, type RequestOptions, segment, type Sender, Serialized } from "./sender.js";
-import { sendBatch, Sharing, type SharingMode } from "./sharing.js";
+import { type Item, sendBatch, Sharing, type SharingMode } from "./sharing.js";
 import type { Definition, DefinitionPatch, NewTask, QueryOf, Schemas, Task, Written } from "./types.js";
+import { isRecord } from "./util.js";
 
 type Revision = Schemas["TaskRevision"];
 
@@ -45,10 +47,12 @@ type WriteOptions = PutOptions & DeleteOptions & Partial<DryRun>;
 export class Tasks {
   readonly #sender: Sender;
   readonly #sharing: Sharing | undefined;
+  readonly #order: WriteOrder | undefined;
 
-  constructor(sender: Sender, mode?: SharingMode) {
+  constructor(sender: Sender, mode?: SharingMode, order?: WriteOrder) {
     this.#sender = sender;
     this.#sharing = mode && new Sharing(sender, mode);
+    this.#order = order;
   }
 
   /** Creates a task. It also succeeds if an identical task has this id. */
@@ -61,7 +65,7 @@ export class Tasks {
       return this.#write(task.id, "POST", "/v1/tasks", task, options);
     }
     const json = JSON.stringify(task);
-    return this.#sharing.write(task.id, (state) => this.#send("POST", "/v1/tasks", new Serialized(json), {}, state), {
+    return this.#writeOrShare(task.id, (state) => this.#send("POST", "/v1/tasks", new Serialized(json), {}, state), {
       json,
       isDelete: false,
       response: ({ id, revision, notes }) => (notes ? { id, revision, notes } : { id, revision }),
@@ -89,7 +93,7 @@ export class Tasks {
   async delete(id: string, options?: DeleteOptions): Promise<Schemas["TaskDeleted"]> {
     const target = path(id);
     if (!this.#sharing || options) return this.#write(id, "DELETE", target, undefined, options);
-    return this.#sharing.write(id, (state) => this.#send("DELETE", target, undefined, {}, state), {
+    return this.#writeOrShare(id, (state) => this.#send("DELETE", target, undefined, {}, state), {
       json: JSON.stringify({ delete: id }),
       isDelete: true,
       response: ({ fired }) => ({ deleted: true, ...(fired && { fired }) }),
@@ -106,7 +110,8 @@ export class Tasks {
 
   /** Creates and deletes many tasks. Each item has its own result, and is not retried: check its `problem`. */
   async batch(items: readonly Schemas["BatchItem"][], options?: CallOptions): Promise<Schemas["BatchResult"][]> {
-    return sendBatch(this.#sender, items, options);
+    const send = (state: CallState): Promise<Schemas["BatchResult"][]> => sendBatch(this.#sender, items, options, state);
+    return this.#inOrder(writtenIds(items), { namespace: options?.namespace }, send);
   }
 
   async pause(id: string, pause: Schemas["PauseRequest"] = {}, options?: CallOptions): Promise<Revision> {
@@ -187,8 +192,22 @@ export class Tasks {
   }
 
   #write<T>(id: string | null | undefined, method: Method, target: string, body: unknown, options?: WriteOptions): Promise<T> {
-    const send = (state: CallState): Promise<T> => this.#send(method, target, body, options ?? {}, state);
-    return this.#sharing && id ? this.#sharing.write(id, send) : send({});
+    const given = options ?? {};
+    // Applications repeat touches, runs and restarts in bursts, faster than one round trip each. Identical ones
+    // therefore must not queue behind each other.
+    const isBursty = given.restart || (method === "POST" && /\/(touch|run)$/.test(target));
+    const fingerprint = isBursty ? JSON.stringify([target, body, { ...given, signal: undefined, idempotencyKey: undefined }]) : undefined;
+    const order = { namespace: given.namespace, isDryRun: given.dryRun, fingerprint };
+    return this.#inOrder(id ? [id] : [], order, (state) => this.#send(method, target, body, given, state));
+  }
+
+  /** Sends a write that may be batched. One that must wait is sent alone, so that it delays no other call. */
+  #writeOrShare<T>(id: string, alone: (state: CallState) => Promise<T>, item: Item<T>): Promise<T> {
+    return this.#inOrder([id], {}, (state) => (this.#sharing && !state.earlier ? this.#sharing.write(item, alone) : alone(state)));
+  }
+
+  #inOrder<T>(ids: readonly string[], options: OrderOptions, send: (state: CallState) => Promise<T>): Promise<T> {
+    return this.#order ? this.#order.start(ids, options, (earlier) => send({ earlier })) : send({});
   }
 
   /** Sends a write to a task. Every such write is safe to retry, because a task remembers idempotency keys. */
@@ -255,13 +274,19 @@ function path(id: string): string {
   return `/v1/tasks/${segment(id)}`;
 }
 
-function pager<Item, Page extends AnyPage>(
+/** Returns the ids that a batch creates or deletes. Malformed input is skipped here, and left for the node to reject. */
+function writtenIds(items: unknown): string[] {
+  const ids = Array.isArray(items) ? items.filter(isRecord).map((item) => item.delete ?? item.id) : [];
+  return ids.filter((id) => typeof id === "string");
+}
+
+function pager<Entry, Page extends AnyPage>(
   sender: Sender,
   target: string,
   query: RequestOptions["query"],
   options: CallOptions | undefined,
-  items: (page: Page) => Item[],
-): Pager<Item, Page> {
+  items: (page: Page) => Entry[],
+): Pager<Entry, Page> {
   return new Pager(
     (token) => sender.send<Page>("GET", target, { ...options, query: { ...query, page_token: token } }),
     items,

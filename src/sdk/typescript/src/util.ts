@@ -3,6 +3,15 @@ export function env(name: string): string | undefined {
   return (typeof process === "undefined" ? undefined : process.env[name]) || undefined;
 }
 
+/**
+ * Whether this is Cloudflare Workers or Vercel's edge runtime. These cancel an incoming request's I/O when the request
+ * ends, so a call must never depend on a promise of another call, which may belong to another request.
+ */
+export function isEdgeRuntime(): boolean {
+  const { navigator } = globalThis as { navigator?: { userAgent?: string } };
+  return "EdgeRuntime" in globalThis || navigator?.userAgent === "Cloudflare-Workers";
+}
+
 /** Resolves after `ms`, or as soon as `signal` aborts. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {

@@ -16,6 +16,7 @@ from . import _calls
 from ._calls import Pages
 from ._drivers import per_process, send, send_async, tls_context
 from ._exchange import Call, Settings, header_value, parse_endpoints
+from ._order import Earlier, WriteOrder
 from ._pool import TransportPool
 from ._process import PerProcess
 from ._sharing import Sharing
@@ -55,9 +56,7 @@ def _iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["Client", P],
 def _async_method(call: Callable[P, Call[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         made = call(*args, **kwargs)
-        if self._sharing:
-            return cast(T, await self._sharing.get().send(made))
-        return await send_async(self._transport, self._settings, made)
+        return await (self._order.get().run(made, self._send) if self._is_ordered else self._send(made, None))
 
     _describe(method, call)
     return method
@@ -196,7 +195,23 @@ class Client(_BaseClient[httpx.BaseTransport]):
 
 
 class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
-    """An asyncio client, with the methods of `Client`. Use it on one event loop."""
+    """An asyncio client, with the methods of `Client`. Use it on one event loop.
+
+    The writes to one task are sent in the order in which their coroutines start to run.
+    """
+
+    _is_ordered = True
+
+    @cached_property
+    def _order(self) -> PerProcess[WriteOrder]:
+        namespace = self._settings.namespace
+        return PerProcess(lambda: WriteOrder(namespace))
+
+    async def _send(self, call: Call[T], earlier: Earlier) -> T:
+        # A write that must wait is sent alone, so that it delays no other call.
+        if self._sharing and not earlier:
+            return cast(T, await self._sharing.get().send(call))
+        return await send_async(self._transport, self._settings, call, earlier=earlier)
 
     @cached_property
     def _sharing(self) -> PerProcess[Sharing] | None:
@@ -222,10 +237,12 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
     def with_shared_requests(self, enabled: bool = True) -> Self:
         """Returns a client that combines deletes, and creates that have an id, into batch requests.
 
-        With `enabled=False`, the new client never batches. Either way it shares this client's connections. By default,
-        only such creates are batched, and only while many are in progress.
+        By default, only such creates are batched, and only while many are in progress. With `enabled=False`, the new
+        client never batches and its calls are independent, so concurrent writes to one task can apply in any order.
+        Either way it shares this client's connections.
         """
         client = copy.copy(self)
+        client._order, client._is_ordered = self._order, enabled
         client._sharing = self._new_sharing(is_explicit=True) if enabled else None
         return client
 

@@ -9,7 +9,7 @@ import ssl
 import time
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, closing
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import httpx
 
@@ -77,7 +77,7 @@ async def send_async(
     settings: Settings,
     call: Call[T],
     *,
-    earlier: asyncio.Future[None] | None = None,
+    earlier: asyncio.Future[Any] | None = None,
     failed: FailedAttempt | None = None,
 ) -> T:
     """Sends a call with retries and failover.

@@ -10,14 +10,13 @@ import math
 import time
 from dataclasses import dataclass, replace
 from typing import Any
-from urllib.parse import unquote
 
 import httpx
 
 from . import _calls
 from ._drivers import attempt_async, send_async
 from ._errors import NoResponseError, NotSentError, RejectedError, UnexpectedResponseError, UnknownOutcomeError
-from ._exchange import Call, Effect, Encoded, Exchange, FailedAttempt, Settings, classify, encode
+from ._exchange import Call, Encoded, Exchange, FailedAttempt, Settings, classify, encode
 
 # Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency.
 ALONE_MAX = 8
@@ -46,8 +45,6 @@ Waiting = dict[asyncio.Future[Any], bytes]
 class Sharing:
     def __init__(self, transport: httpx.AsyncBaseTransport, settings: Settings, *, is_explicit: bool) -> None:
         self._transport, self._settings, self._is_explicit = transport, settings, is_explicit
-        # By task id, the pending writes that a later write must wait for, so that it cannot overtake a batched write.
-        self._earlier_writes: dict[str, asyncio.Future[None]] = {}
         self._waiting: Waiting = {}
         self._in_flight: set[asyncio.Task[None]] = set()
         self._shareable_calls = 0
@@ -55,34 +52,17 @@ class Sharing:
         self._blocked_until = -math.inf
 
     async def send(self, call: Call[Any]) -> Any:
-        if not isinstance(task_id := _written_id(call), str):
-            return await send_async(self._transport, self._settings, call)
-        earlier = self._earlier_writes.get(task_id)
-        is_shareable = bool(call.as_item) and not earlier and (self._is_explicit or call.method != "DELETE")
+        """Sends a call as an item of a batch, or as a separate request."""
+        is_shareable = bool(call.as_item) and (self._is_explicit or call.method != "DELETE")
         is_shared = is_shareable and (self._is_explicit or self._is_worth_sharing())
-        own = None
-        if is_shared or self._is_explicit:
-            own = self._earlier_writes[task_id] = asyncio.get_running_loop().create_future()
         self._shareable_calls += is_shareable
         try:
-            if is_shared:
-                return await self._share(call)
-            return await send_async(self._transport, self._settings, call, earlier=earlier)
+            return await (self._share(call) if is_shared else send_async(self._transport, self._settings, call))
         finally:
             self._shareable_calls -= is_shareable
-            if own and earlier and not earlier.done():
-                # This write gave up while it waited, and later ones must still wait for the earlier ones.
-                earlier.add_done_callback(lambda _: self._release(task_id, own))
-            elif own:
-                self._release(task_id, own)
 
     def _is_worth_sharing(self) -> bool:
         return self._shareable_calls >= ALONE_MAX and time.monotonic() >= self._blocked_until
-
-    def _release(self, task_id: str, write: asyncio.Future[None]) -> None:
-        write.set_result(None)
-        if self._earlier_writes.get(task_id) is write:
-            del self._earlier_writes[task_id]
 
     async def _share(self, call: Call[Any]) -> Any:
         # Encode before queueing, so that a value that cannot be serialized fails only this call, not the batch.
@@ -183,11 +163,3 @@ class Sharing:
         if may_be_applied or (isinstance(error, UnexpectedResponseError) and error.status < 300):
             return Alone(FailedAttempt(NoResponseError(str(error)), exchange.endpoint))
         return Alone()
-
-
-def _written_id(call: Call[Any]) -> object:
-    if call.effect is Effect.READ:
-        return None
-    if call.path == "/v1/tasks" and isinstance(call.body, dict):
-        return call.body.get("id")
-    return unquote(call.path.split("/")[3]) if call.path.startswith("/v1/tasks/") else None
