@@ -38,7 +38,12 @@ pub fn verify_callback(
     };
     let timestamp = header(webhook::TIMESTAMP)?;
     let sent_secs: u64 = (timestamp.parse()).map_err(|_| SignatureError::Header(webhook::TIMESTAMP))?;
-    if !secret.verify(header(webhook::ID)?, timestamp, body, header(webhook::SIGNATURE)?) {
+    let id = header(webhook::ID)?;
+    // Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
+    if id.contains('.') {
+        return Err(SignatureError::Header(webhook::ID));
+    }
+    if !secret.verify(id, timestamp, body, header(webhook::SIGNATURE)?) {
         return Err(SignatureError::Mismatch);
     }
     let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -91,6 +96,21 @@ mod tests {
     #[test]
     fn a_changed_body_is_refused() {
         assert_eq!(verify(Some(SIGNATURE), "{}", SENT_SECS), Err(SignatureError::Mismatch));
+    }
+
+    #[test]
+    fn a_signature_cannot_be_reused_by_moving_part_of_the_body_into_the_id() {
+        let secret = SigningSecret::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").expect("valid");
+        let signature = secret.sign("run1", "1000", b"note.2000.tail");
+        let mut headers = HeaderMap::new();
+        headers.insert("webhook-id", "run1.1000.note".parse().expect("valid"));
+        headers.insert("webhook-timestamp", "2000".parse().expect("valid"));
+        headers.insert("webhook-signature", signature.parse().expect("valid"));
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(2000);
+        assert_eq!(
+            verify_callback(&secret, &headers, b"tail", now),
+            Err(SignatureError::Header("webhook-id"))
+        );
     }
 
     #[test]

@@ -42,7 +42,10 @@ export class Verifier {
     if (!/^\d+$/.test(timestamp) || Math.abs(nowMs - Number(timestamp) * 1_000) > this.#toleranceMs) {
       throw new SignatureError("the timestamp is too far from now");
     }
-    const signed = concat([encode(`${header("webhook-id")}.${timestamp}.`), body]);
+    const id = header("webhook-id");
+    // Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
+    if (id.includes(".")) throw new SignatureError("the header webhook-id contains a dot");
+    const signed = concat([encode(`${id}.${timestamp}.`), body]);
     const entries = header("webhook-signature")
       .split(" ")
       .filter((entry) => entry.startsWith("v1,"));

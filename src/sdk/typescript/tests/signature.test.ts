@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { SignatureError, Verifier } from "xcron";
-import { SECRET } from "./support.js";
+import { callback, SECRET } from "./support.js";
 
 // The example of the Standard Webhooks specification.
 const EXAMPLE_SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
@@ -48,6 +48,12 @@ test.each<Change>([
   { now: SENT + 2, toleranceMs: 1_000 },
 ])("%j is refused", async (change) => {
   await expect(verify(change)).rejects.toThrow(SignatureError);
+});
+
+test("a signature cannot be reused by moving part of the body into the id", async () => {
+  const [headers] = callback({ "webhook-id": "run1", "webhook-timestamp": "1000" }, `note.${SENT}.tail`);
+  const forged = { secret: SECRET, id: "run1.1000.note", body: "tail", signature: headers.get("webhook-signature") ?? "" };
+  await expect(verify(forged)).rejects.toThrow(SignatureError);
 });
 
 test.each<Change>([{ secret: "" }, { secret: [] }, { secret: "whsec_" }, { secret: "shop" }, { toleranceMs: NaN }])(
