@@ -109,7 +109,8 @@ func isSigned(header http.Header, body []byte) bool {
 	timestamp := header.Get("webhook-timestamp")
 	sent, err := strconv.ParseInt(timestamp, 10, 64)
 	age := time.Since(time.Unix(sent, 0))
-	if err != nil || age.Abs() > 5*time.Minute {
+	// With a dot in the id, the signed text could be split into another id, timestamp and body.
+	if err != nil || age.Abs() > 5*time.Minute || strings.Contains(header.Get("webhook-id"), ".") {
 		return false
 	}
 	for _, secret := range secrets {

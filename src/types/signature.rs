@@ -35,7 +35,12 @@ impl SigningSecret {
     }
 
     /// Whether one of the space-separated `signatures` of the `webhook-signature` header is right. It compares in constant time.
+    ///
+    /// An `id` with a dot is never valid, because the signed text could then be split into another id, timestamp and body.
     pub fn verify(&self, id: &str, timestamp: &str, body: &[u8], signatures: &str) -> bool {
+        if id.contains('.') {
+            return false;
+        }
         let key = Key::new(HMAC_SHA256, &self.0);
         let message = [id.as_bytes(), b".", timestamp.as_bytes(), b".", body].concat();
         let mut tags =
