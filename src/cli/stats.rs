@@ -32,7 +32,7 @@ pub(super) struct Args {
     /// Count up to this time, or up to this duration ago [default: now]
     #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
     until: Option<Timestamp>,
-    /// Length of a step, in whole minutes [default: 1m for up to 3 hours, else 1h]
+    /// Time covered by each row, in whole minutes [default: 1m if the range is up to 3 hours, else 1h]
     #[arg(long, value_name = "DURATION")]
     step: Option<Duration>,
     #[command(flatten)]

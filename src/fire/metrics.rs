@@ -63,7 +63,7 @@ declare! {
         dues_corrected: Counter = "dues_corrected";
         /// Tasks with failed runs that can be redriven.
         tasks_failed: Gauge = "tasks_failed";
-        /// Tasks that are due within this time; the count stops at some thousand.
+        /// Tasks that are due within the time in the label `within`. A node reads at most 8,192 timers for this count.
         due_soon: Gauges = "tasks_due_soon", "within";
         /// Unresponsive targets with queued or in-flight runs.
         breakers_open: Gauge = "breakers_open";

@@ -125,7 +125,8 @@ async fn gap(client: &Client, old_id: &str, first: Option<&str>) -> Result<Optio
     Ok(gap.map(|(next, first)| format!("no task would run the periods from {next} until before {first}")))
 }
 
-/// Whether two tasks, each given with its id, have the same period unit and call the same path. The path may contain the id.
+/// Whether two tasks, each given with its id, have the same period unit and call the same path. Paths that differ
+/// only in the task's own id count as the same.
 fn is_alike((old_id, old): (&str, &TaskSpec), (new_id, new): (&str, &TaskSpec)) -> bool {
     let [old_unit, new_unit] = [old, new].map(|task| task.period.as_ref().map(|period| period.unit));
     let [old_path, new_path] = [old, new].map(|task| {

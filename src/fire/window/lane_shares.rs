@@ -72,7 +72,8 @@ impl LaneShares {
         Some(most.saturating_sub(has)).filter(|room| *room >= most / 4)
     }
 
-    /// The first position at which a dropped fire may be.
+    /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
+    /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
         let of = |dropped: &Dropped| dropped.mark.into_iter().chain(dropped.pass.map(|(at, _)| at));
         self.dropped.values().flat_map(of).min()

@@ -1,4 +1,4 @@
-//! A backup follower as a child process, and a single node to follow.
+//! Test fixture for continuous backups: starts one node, and `xcron backup follow` as a child process that backs it up.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

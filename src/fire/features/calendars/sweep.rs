@@ -89,7 +89,8 @@ async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Op
         leader.group.commit(op).await;
     }
     let expire_ms = parts.trusted_clock.best_ms() + task.definition.retention_ms.unwrap_or(parts.retention_ms);
-    // A schedule that this release cannot read is reported when it is due.
+    // Skip a task whose schedule this release cannot parse. The dispatcher reports that error at the task's stored due
+    // time.
     let compute = move |task: &Task, state: &TaskState| catch_up(key, &task.timetable().ok()??, state, expire_ms);
     Ok(parts
         .searches

@@ -247,8 +247,8 @@ export class Timers<Tx> {
         await this.#deleteObsolete();
         isFailing = false;
       } catch (error) {
-        // After a permanent rejection, no timer would ever run. Stop treating xcron as down, so that scheduling a timer
-        // contacts xcron and the application sees the error.
+        // If xcron refuses this request for good, as with a wrong token, waiting for it to recover would leave every
+        // timer unsent. Clear the flag, so that scheduling a timer contacts xcron and the application sees the error.
         if (isFinal(error)) this.#isDown = false;
         if (!isFailing) this.#onError(error);
         isFailing = true;

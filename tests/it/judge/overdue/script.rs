@@ -34,9 +34,9 @@ pub enum Task {
     Statement,
     /// A nightly task without periods.
     Report,
-    /// A one-shot in the first night.
+    /// An order's timeout: a one-shot task that is due in the first of the simulated nights.
     Order,
-    /// A one-shot in the second night.
+    /// A price change: a one-shot task that is due in the second of the simulated nights.
     Price,
 }
 
