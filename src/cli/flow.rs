@@ -59,12 +59,15 @@ fn activity(flow: &Flow, cell: fn(&FlowActivity) -> String) -> String {
     optional(flow.activity.as_ref().map(cell))
 }
 
+/// The flow's adaptive limit, unless a `concurrency` replaces it.
+fn adaptive_limit(flow: &MeasuredFlow) -> Option<usize> {
+    Some(flow.learned.filter(|_| flow.concurrency.is_none())?.connect_limit)
+}
+
 const LEARNED: Table<MeasuredFlow> = Table {
     columns: &[
         Column::id("learned of", |flow: &MeasuredFlow| flow.name.clone()),
-        Column::text("connect limit", |flow: &MeasuredFlow| {
-            optional(flow.learned.map(|learned| learned.connect_limit))
-        }),
+        Column::text("connect limit", |flow: &MeasuredFlow| optional(adaptive_limit(flow))),
         Column::text("batch bytes", |flow: &MeasuredFlow| {
             optional(flow.learned.and_then(|learned| learned.batch_bytes))
         }),
@@ -112,7 +115,11 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.list_flows().query(&query).raw().await?;
             show.table(&rows(&response.body, "flows")?, &FLOWS)?;
             let MeasuredFlows { mut flows } = serde_json::from_slice(&response.body)?;
-            flows.retain(|flow| flow.learned.is_some());
+            flows.retain(|flow| {
+                adaptive_limit(flow)
+                    .or(flow.learned.and_then(|it| it.batch_bytes))
+                    .is_some()
+            });
             if show.is_for_people() && !flows.is_empty() {
                 crate::print(&LEARNED.render(flows, false))?;
             }

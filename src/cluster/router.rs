@@ -186,6 +186,12 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
+    /// The adaptive limit for which runs of this flow are waiting on the task's leader. `None` means that no run is
+    /// waiting for it, or that the leader did not respond.
+    fn binding_limit(&self, _id: TaskId, _flow: Target) -> BoxFuture<'_, Option<usize>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// `None` unless the task is deleted.
     fn deletion(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
         Box::pin(std::future::ready(Ok(None)))

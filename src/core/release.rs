@@ -93,6 +93,8 @@ features! {
     Zones since FOURTH,
     /// Undoing a delete, and the state that a tombstone keeps for it.
     Undeletes since FOURTH,
+    /// The request that asks a leader whether its adaptive limit is holding back a flow.
+    AdaptiveLimit since FOURTH,
 }
 
 impl Feature {

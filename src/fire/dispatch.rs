@@ -399,10 +399,13 @@ impl Dispatcher {
         self.0.speeds.lock().unreachable(flow, now_ms)
     }
 
-    /// Number of queued fires, and of fires in flight.
+    /// Number of queued fires, and of fires in flight. A fire that waits for its target's adaptive limit counts as
+    /// queued, although it holds a permit.
     pub fn load(&self) -> (usize, usize) {
+        let held = self.0.parts.deliver.held_attempts();
         let queues = self.0.queues.lock();
-        (queues.waiting(), queues.in_flight())
+        let held = queues.in_flight().min(held.values().map(|held| held.count).sum());
+        (queues.waiting() + held, queues.in_flight() - held)
     }
 
     /// The firing's part of this node's activity. `limited` are the keys of the flows with limits: a paused one makes no attempt, by
@@ -417,8 +420,14 @@ impl Dispatcher {
                 .entry(target_of_flow(key))
                 .or_insert_with(|| (key.clone(), FlowActivity::default()));
         }
+        let held = self.0.parts.deliver.held_attempts();
         let flow = |(target, (key, recorded))| {
             let mut activity = self.0.queues.lock().activity(target);
+            let held = activity
+                .in_flight
+                .min(held.get(&target).map_or(0, |held| held.count as u64));
+            activity.waiting += held;
+            activity.in_flight -= held;
             activity.add(recorded);
             (key, activity)
         };

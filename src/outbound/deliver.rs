@@ -4,11 +4,13 @@
 //! decide what a response means (`core::retry`), what is sent when (`queues`), or whether a target may be called.
 //! The dispatcher calls it through [`Deliver`]; the simulation has its own implementation.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,6 +22,7 @@ use self::report::Reports;
 use self::sender::Sender;
 use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
 use xcron_core::retry::TargetAnswer;
+use xcron_core::target::Target;
 use xcron_core::task::{self, Captured, Trigger};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
@@ -127,6 +130,17 @@ pub struct Learned {
     pub was_stale: bool,
     /// The adaptive limit on requests in flight, each of which needs a connection.
     pub connect_limit: Option<usize>,
+    /// How long the attempt waited for the adaptive limit. That time makes the run late, and is no part of the request.
+    pub waited: Duration,
+}
+
+/// The attempts of one flow that wait for their target's adaptive limit, and have therefore sent nothing yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldAttempts {
+    pub count: usize,
+    /// The number of requests that the target may currently have in flight.
+    pub limit: usize,
 }
 
 /// How the adaptive limit of its target applies to an attempt.
@@ -136,11 +150,17 @@ pub struct Pacing {
     pub precedence: Precedence,
     /// About how many nodes share a burst. 0 counts as 1.
     pub nodes: usize,
+    /// The flow under which [`Deliver::held_attempts`] counts the attempt while it waits.
+    pub flow: Target,
 }
 
 impl Pacing {
     pub fn new(precedence: Precedence, nodes: usize) -> Self {
-        Self { precedence, nodes }
+        Self {
+            precedence,
+            nodes,
+            flow: Target::default(),
+        }
     }
 }
 
@@ -245,6 +265,11 @@ pub trait Deliver: Debug + Send + Sync {
     /// Like [`Self::attempt`], with the attempt's place under the adaptive limit. The default has no such limit.
     fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, _pacing: Pacing) -> Attempting {
         self.attempt(attempt, extras, may_send)
+    }
+
+    /// The attempts that are waiting for an adaptive limit right now, by flow. The default has no such limit.
+    fn held_attempts(&self) -> BTreeMap<Target, HeldAttempts> {
+        BTreeMap::new()
     }
 
     /// Has connections open when these attempts begin. It sends no request. The default does nothing.
@@ -458,6 +483,10 @@ impl Deliver for HttpDeliver {
 
     fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
         Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send, pacing))
+    }
+
+    fn held_attempts(&self) -> BTreeMap<Target, HeldAttempts> {
+        self.0.clients.pool().held_attempts()
     }
 
     fn connect_ahead(&self, expected: Expected) -> Connecting {

@@ -123,7 +123,7 @@ async fn the_limits_of_a_flow_hold_in_the_whole_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_keeps_the_ledger_itself_sends_every_callback() {
+async fn a_node_that_coordinates_the_flow_itself_sends_every_callback() {
     let (sink, place) = (Sink::start().await, Place::new());
     let node = place.node().start().await;
     call(

@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "what a failing test has to tell")]
 
 mod access;
+mod adaptive_limit;
 mod alerts;
 mod apply;
 mod backup;

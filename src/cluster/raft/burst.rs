@@ -147,6 +147,17 @@ mod tests {
     }
 
     #[test]
+    fn all_groups_together_defer_at_most_the_nodes_limit() {
+        let burst = Phase::Burst { age: 1, idle: 0 };
+        for count in (1..=10_240).filter_map(GroupCount::new) {
+            let limits = count
+                .with_directory()
+                .map(|group| burst.deferred_bytes_max(group, count));
+            assert!((1..=DEFERRED_BYTES_MAX).contains(&limits.sum()), "{count:?}");
+        }
+    }
+
+    #[test]
     fn followers_resume_in_waves_after_a_burst() {
         let count = GroupCount::new(64).expect("valid");
         let deferring = |phase: &Phase| {

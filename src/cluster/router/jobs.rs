@@ -63,6 +63,11 @@ pub trait JobHost: Send + Sync + 'static {
     fn unreachable(&self, _flow: Target) -> Option<(u64, Reason)> {
         None
     }
+
+    /// Returns the adaptive limit on requests in flight to the flow's target, if runs of the flow are waiting for it.
+    fn binding_limit(&self, _flow: Target) -> Option<usize> {
+        None
+    }
 }
 
 /// A stub for testing replicas without the task-running layer.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::peer::BoxFuture;
 use crate::router::call::{NOT_FOUND, Router, unavailable};
-use crate::router::details::requests::{ReadDeletion, ReadUnreachable};
+use crate::router::details::requests::{ReadBindingLimit, ReadDeletion, ReadUnreachable};
 use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
@@ -154,6 +154,10 @@ impl Tasks for Router {
 
     fn unreachable(&self, id: TaskId, flow: Target) -> BoxFuture<'_, Option<(u64, Reason)>> {
         Box::pin(async move { self.call(ReadUnreachable(id, flow)).await.ok()? })
+    }
+
+    fn binding_limit(&self, id: TaskId, flow: Target) -> BoxFuture<'_, Option<usize>> {
+        Box::pin(async move { self.call(ReadBindingLimit(id, flow)).await.ok()? })
     }
 
     fn deletion(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {

@@ -25,7 +25,11 @@ impl Dispatcher {
     ) -> Ended {
         // Not from the wall clock: it may have jumped since.
         let took = self.0.parts.clock.monotonic().saturating_sub(began);
-        self.0.parts.metrics.callback.observe(took);
+        self.0
+            .parts
+            .metrics
+            .callback
+            .observe(took.saturating_sub(learned.waited));
         let mut queues = self.0.queues.lock();
         if let Some(reaction) = reaction(&answer, attempt.attempt) {
             queues.record_reaction(target, reaction, began);
@@ -49,13 +53,14 @@ impl Dispatcher {
         }
         // No time passes on the test clock, or retries would come at other times in each test.
         let took = self.0.parts.clock.frozen().map_or(took, |_| Duration::ZERO);
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Ended {
             answer,
             is_sent,
             was_stale: learned.was_stale,
-            at_ms: began_ms + took_ms,
-            took_ms,
+            at_ms: began_ms + millis(took),
+            // Leaving out the wait for the adaptive limit moves the attempt's start, so the wait counts as lateness.
+            took_ms: millis(took.saturating_sub(learned.waited)),
         }
     }
 

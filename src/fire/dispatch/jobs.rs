@@ -126,6 +126,10 @@ impl JobHost for Dispatcher {
         self.unreachable(flow)
     }
 
+    fn binding_limit(&self, flow: Target) -> Option<usize> {
+        Some(self.0.parts.deliver.held_attempts().get(&flow)?.limit)
+    }
+
     fn recorded(&self, group: &Group, op: &JobOp) {
         let tell = |of: (TaskKey, FireKey), expected_ms, when| {
             if self.0.events.is_heard() {

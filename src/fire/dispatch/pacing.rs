@@ -38,6 +38,8 @@ impl Dispatcher {
         } else {
             Precedence::Normal
         };
-        Pacing::new(precedence, self.0.sending_nodes.load(Ordering::Relaxed))
+        let mut pacing = Pacing::new(precedence, self.0.sending_nodes.load(Ordering::Relaxed));
+        pacing.flow = flow;
+        pacing
     }
 }

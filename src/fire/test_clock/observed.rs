@@ -1,13 +1,15 @@
 //! Sends callbacks for a node on the test clock. Signatures use real time, and each attempt is recorded for the
 //! advance's output.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use xcron_core::retry::TargetAnswer;
+use xcron_core::target::Target;
 use xcron_outbound::deliver::{
-    Attempt, Attempting, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Pacing, Ready,
+    Attempt, Attempting, Deliver, Delivered, Delivering, Exchanging, Extras, HeldAttempts, MaySend, Pacing, Ready,
 };
 use xcron_runtime::clock::Clock;
 use xcron_types::clock::ClockAttempt;
@@ -64,6 +66,10 @@ impl Deliver for ObservedDeliver {
 
     fn credentials_for(&self, task: &TaskId, url: &str) -> Vec<(String, String)> {
         self.deliver.credentials_for(task, url)
+    }
+
+    fn held_attempts(&self) -> BTreeMap<Target, HeldAttempts> {
+        self.deliver.held_attempts()
     }
 
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {

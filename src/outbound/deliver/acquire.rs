@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use xcron_core::reason::NoAnswer;
+use xcron_core::target::Target;
 use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 
 use crate::deliver::clients::Clients;
@@ -28,6 +29,7 @@ pub(super) struct Acquiring<'a> {
     pub(super) clients: &'a Clients,
     pub(super) endpoint: &'a Arc<Endpoint>,
     pub(super) site: &'a Site,
+    pub(super) flow: Target,
     pub(super) demand: Demand,
     pub(super) needs_new: bool,
     /// The attempt's deadline. Extended by the time spent queueing, which should not count against the receiver.
@@ -47,7 +49,7 @@ impl Acquiring<'_> {
                 tokio::select! {
                     biased;
                     () = &mut patience => return Ok(None),
-                    slot = self.endpoint.wait_for_slot(self.demand, self.needs_new) => slot,
+                    slot = self.endpoint.wait_for_slot(self.flow, self.demand, self.needs_new) => slot,
                 }
             };
             if matches!(&slot, RequestSlot::Send(link, _) if link.is_on_trial) {

@@ -132,7 +132,8 @@ async fn no_connection_is_opened_to_a_blocked_address() {
 async fn later_attempts_leave_room_for_those_whose_connections_are_coming() {
     let endpoint = Arc::new(Endpoint::new(true, 64, Arc::new(MovedClock::default())));
     let coming = endpoint.lacking(32, Duration::ZERO);
-    let mut first = select_all((0..40).map(|_| Box::pin(endpoint.wait_for_slot(Demand::ORDINARY, false))));
+    let flow = xcron_core::target::Target::default();
+    let mut first = select_all((0..40).map(|_| Box::pin(endpoint.wait_for_slot(flow, Demand::ORDINARY, false))));
     assert!((&mut first).now_or_never().is_none());
     drop(coming);
     assert!(first.now_or_never().is_some());

@@ -1,18 +1,20 @@
 //! The sender's state for one target: open connections, attempts waiting for a connection, and the target's observed
 //! behaviour.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
+use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
+use crate::deliver::HeldAttempts;
 use crate::deliver::connection::Connection;
-use crate::deliver::limiter::{Demand, Limiter, Outcome, PROBE_INTERVAL, Ticket};
+use crate::deliver::limiter::{Demand, Limiter, Outcome, PROBE_INTERVAL, Precedence, Ticket};
 
 const IDLE: Duration = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
 /// A target that has responded within this time is taken to be reachable.
@@ -60,6 +62,7 @@ enum Reuse {
 }
 
 struct Waiter {
+    flow: Target,
     demand: Demand,
     needs_new: bool,
     slot: oneshot::Sender<RequestSlot>,
@@ -217,6 +220,17 @@ impl Endpoint {
         self.limits(Demand::ORDINARY)[0]
     }
 
+    /// Adds the attempts that wait for this target's adaptive limit to the counts of their flows.
+    pub(super) fn count_held(&self, held: &mut BTreeMap<Target, HeldAttempts>) {
+        let state = self.state.lock();
+        let is_held = |waiter: &&Waiter| waiter.demand.precedence != Precedence::Exempt && !waiter.slot.is_closed();
+        for waiter in state.waiting.iter().filter(is_held) {
+            let flow = held.entry(waiter.flow).or_default();
+            flow.count += 1;
+            flow.limit = flow.limit.max(state.limiter.limits(waiter.demand)[0]);
+        }
+    }
+
     /// Returns how many idle connections can be held open without blocking the target, as observed so far.
     pub(super) fn may_hold(&self) -> usize {
         self.state.lock().held
@@ -276,7 +290,7 @@ impl Endpoint {
     }
 
     /// Waits in the queue, which is ordered by precedence and then by age.
-    pub(super) async fn wait_for_slot(self: &Arc<Self>, demand: Demand, needs_new: bool) -> RequestSlot {
+    pub(super) async fn wait_for_slot(self: &Arc<Self>, flow: Target, demand: Demand, needs_new: bool) -> RequestSlot {
         let (slot, mut given) = oneshot::channel();
         {
             let mut state = self.state.lock();
@@ -286,6 +300,7 @@ impl Endpoint {
             state.waiting.insert(
                 index,
                 Waiter {
+                    flow,
                     demand,
                     needs_new,
                     slot,

@@ -1,6 +1,7 @@
 //! The connection pool: state for each target that the node has called, and a global limit on connections kept between
 //! attempts.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -8,11 +9,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::limits::{KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN, WATCHED_FLOWS_MAX};
 
+use crate::deliver::HeldAttempts;
 use crate::deliver::endpoint::Endpoint;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,6 +80,15 @@ impl Pool {
         }
         let new = Endpoint::new(key.1.starts_with("https:"), self.idle_per_target, self.clock.clone());
         endpoints.entry(key).or_insert(Arc::new(new)).clone()
+    }
+
+    /// Counts the attempts that wait for an adaptive limit, by flow.
+    pub(super) fn held_attempts(&self) -> BTreeMap<Target, HeldAttempts> {
+        let mut held = BTreeMap::new();
+        for endpoint in self.endpoints.lock().values() {
+            endpoint.count_held(&mut held);
+        }
+        held
     }
 
     /// Reserves pool capacity for a new connection. Returns the permit and the time at which the connection is retired

@@ -28,6 +28,7 @@ use crate::deliver::site::{Site, path_of};
 use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Pacing};
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
+use xcron_core::target::Target;
 use xcron_core::task::{self, Captured};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::CAPTURED_BYTES_MAX;
@@ -57,6 +58,7 @@ struct Sending<'a> {
     credential: Option<&'a Credential>,
     token: Option<Arc<Token>>,
     secret: &'a ClusterSecret,
+    flow: Target,
     demand: Demand,
     /// Deadline for the whole attempt, including reading the response.
     deadline: Instant,
@@ -197,12 +199,15 @@ impl Sender {
             credential: credential.as_deref(),
             token,
             secret: &self.secret,
+            flow: pacing.flow,
             demand: Demand::new(time, pacing.nodes, pacing.precedence),
             deadline,
         };
         let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
         let answered = sending.exchange(&endpoint, &site, &headers, progress).await;
         progress.learned.connect_limit = Some(endpoint.limits(sending.demand)[0]);
+        // The deadline was extended by exactly the time that the attempt spent in the target's queue.
+        progress.learned.waited = sending.deadline - deadline;
         answered
     }
 }
@@ -248,6 +253,7 @@ impl Sending<'_> {
                         clients,
                         endpoint,
                         site,
+                        flow: self.flow,
                         demand,
                         needs_new,
                         deadline,

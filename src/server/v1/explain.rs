@@ -20,7 +20,9 @@ use xcron_core::flow::{flow_key_of, parts_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::reason::Reason;
-use xcron_core::task::{AttemptRecord, Bounds, Definition, Life, Outcome, Schedule, TaskView, Trigger};
+use xcron_core::task::{
+    AttemptRecord, Bounds, Definition, Life, LiveFire, Outcome, Phase, Schedule, TaskView, Trigger,
+};
 use xcron_schedule::{Cron, CronError, Seed, Timetable, steps};
 use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, PreviewRequest, ScheduledRun};
 use xcron_types::id::{Namespace, NodeHex, TaskId};
@@ -79,6 +81,8 @@ async fn explain_task(
             String::from(told.with(rfc3339_ms(at_ms)).with(reason.with_cause()))
         };
         explained.text.extend(within(limit, asked).await.flatten().map(told));
+        let held = within(limit, adaptive_limit(&api, &view, language)).await;
+        explained.text.extend(held.flatten());
         explained.text.extend(
             api.foresight
                 .blocked_host(&view.task)
@@ -208,6 +212,22 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
         .into_iter()
         .chain(of_quota)
         .reduce(|flow, quota| format!("{flow} {quota}"))
+}
+
+/// Names the adaptive limit, if the task has a run that is due and the limit is holding back runs of its flow.
+async fn adaptive_limit(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
+    let state = &view.state;
+    let waiting = (state.live.iter()).filter(|live| !matches!(live.phase, Phase::Running { .. }));
+    let start_ms = waiting.map(LiveFire::at_ms).chain(state.next_start_ms()).min()?;
+    if start_ms > api.clock.wall_ms() {
+        return None;
+    }
+    let (id, flow) = (view.task.id.clone(), state.lane(Trigger::Schedule));
+    let most = api.tasks.binding_limit(id, flow).await?;
+    let told = language.t(
+        "Runs of its flow are waiting for the adaptive limit: the task's node sends this target {} requests at a time. A `concurrency` on the flow replaces that limit.",
+    );
+    Some(told.with(most).into())
 }
 
 /// Names the alert rules that match the task.

@@ -33,6 +33,12 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: group.store().state(id.key())?.and_then(|state| deletion(&state, replicas.0.retention_ms)),
     }
+    /// Asks the task's leader for the adaptive limit that is holding back runs of the flow, if one is.
+    ReadBindingLimit(id: TaskId, flow: Target) -> Option<usize> {
+        wire: ([25, 3], [15, 3], Feature::AdaptiveLimit),
+        to: (Route::Leader, id.key()),
+        serve: replicas.0.jobs.binding_limit(*flow),
+    }
 }
 
 fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {

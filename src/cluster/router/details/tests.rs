@@ -1,6 +1,6 @@
 //! How details are matched to attempts, where a page ends, and the bytes of the call.
 
-use super::requests::{ReadHistory, ReadUnreachable};
+use super::requests::{ReadBindingLimit, ReadHistory, ReadUnreachable};
 use super::*;
 use crate::router::EndedFire;
 use crate::router::rpc::GroupRequest;
@@ -189,4 +189,11 @@ fn the_bytes_of_the_question_about_a_target_are_frozen() {
     assert_eq!(call.encode(), [&[1, 25, 1, 1, b'a'][..], &[7; 16]].concat());
     let reply = ReadUnreachable::codec().encode(&Some((9, Reason::Http(202))));
     assert_eq!(reply, vec![1, 15, 1, 1, 9, 0, 0xca, 1]);
+}
+
+#[test]
+fn the_bytes_of_the_question_about_a_limit_are_frozen() {
+    let call = ReadBindingLimit(TaskId::parse("a").expect("valid"), Target([7; 16]));
+    assert_eq!(call.encode(), [&[1, 25, 3, 1, b'a'][..], &[7; 16]].concat());
+    assert_eq!(ReadBindingLimit::codec().encode(&Some(32)), vec![1, 15, 3, 1, 32]);
 }
