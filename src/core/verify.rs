@@ -23,7 +23,7 @@ pub struct Digest {
 pub struct Checked {
     /// The index of the last log entry that was applied to the checked rows.
     pub index: u64,
-    /// The release that has applied the log.
+    /// The release number of the xcron version that applied the log on this replica.
     pub release: u16,
     pub digest: Digest,
     /// A description of an inconsistency among the replica's own rows. `None` if they are consistent.

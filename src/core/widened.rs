@@ -1,4 +1,5 @@
-//! Adds a number to a frozen record without changing its bytes while that number is 0.
+//! Adds a number to a stored record whose encoding must not change. The record's bytes stay the same as long as the new
+//! number is 0.
 //!
 //! Postcard writes integers of every width as the same varint, so the new number takes the upper half of a widened `u32`.
 

@@ -18,7 +18,8 @@ const ROWS_MAX: usize = 5;
 /// Builds the overview's rows from a health report. `runs` are recent runs in the visitor's namespace, from which the
 /// receivers' responses are quoted.
 pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<Finding> {
-    // A failed period is both an open failure and overdue, but needs only one row.
+    // The health report lists a failed period both as an open failure and as overdue, but the period needs only one
+    // row.
     let is_repeated = |own: &HealthFinding| {
         own.kind == FindingKind::Overdue
             && !own.periods.is_empty()

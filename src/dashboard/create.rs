@@ -20,8 +20,8 @@ use xcron_types::tasks::{Filter, TaskInfo};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::tokens::Scope;
 
-/// The preview warns if this many tasks are due in the same second, because the last of them starts some milliseconds
-/// late.
+/// The preview warns if this many tasks are due in the same second as the schedule's first run, because the last of so
+/// many tasks starts some milliseconds late.
 const CROWD: usize = 100;
 
 #[derive(Template)]

@@ -1,4 +1,5 @@
-//! `/flows`: targets and flows, with their activity, limits and pauses.
+//! `/flows`: lists the flows (sets of tasks that share a queue and rate limits, by default one per callback host), with
+//! their activity, limits and pauses.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

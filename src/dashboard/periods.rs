@@ -22,7 +22,8 @@ pub(crate) struct Periods {
     pub(crate) unclosed: Vec<PeriodStatus>,
     /// The first day of the month that is shown.
     pub(crate) month: Date,
-    /// One row per task in the pipeline, with each task after those that it needs.
+    /// One row for the page's task and for each task connected to it through `needs`, with each task after those that
+    /// it needs.
     pub(crate) rows: Vec<PeriodRow>,
 }
 

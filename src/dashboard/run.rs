@@ -211,7 +211,7 @@ impl RunPage<'_> {
         self.outcome().is_some_and(|outcome| outcome.verdict == Verdict::Failed)
     }
 
-    /// Whether several executions have reported success.
+    /// Whether this run's long job was reported as succeeded more than once, meaning that its work was done twice.
     fn was_done_twice(&self) -> bool {
         let reports = self
             .found

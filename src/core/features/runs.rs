@@ -1,7 +1,8 @@
-//! The stored lists and counts of finished runs. These auxiliary rows are kept independently of their tasks.
+//! The stored lists and counts of finished runs. These replicated rows are kept independently of their tasks.
 //!
-//! A group has one list for each namespace and verdict, so that frequent successes never push out a failure.
-//! `runs/apply.rs` writes the rows. These types are stored, so their encoding is frozen. See doc/design/alerts.md#the-list-of-runs.
+//! A Raft group has one list for each namespace and verdict (delivered, failed, skipped or cancelled), so that frequent
+//! successes never push out a failure. `runs/apply.rs` writes the rows. These types are stored, so their encoding is
+//! frozen. See doc/design/alerts.md#the-list-of-runs.
 
 pub(crate) mod apply;
 mod details;
@@ -24,7 +25,7 @@ use xcron_types::limits::RUN_EXCERPT_BYTES_MAX;
 pub const MINUTE_MS: u64 = 60_000;
 pub const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-/// A number for each verdict, in the order of [`Verdict::ALL`].
+/// A count for each way in which a run can end, in the order of [`Verdict::ALL`].
 pub type ByVerdict = [u64; Verdict::ALL.len()];
 
 /// The sort-key prefix of all rows of a namespace. A zero byte ends it, because no name contains one.
@@ -47,9 +48,9 @@ pub struct RunSummary {
     pub target: Target,
     /// Scheme, host and port of the callback. `None` if the task is deleted.
     pub origin: Option<String>,
-    /// The hashes of [`crate::task::Extract::labels`].
+    /// The hashes by which list filters find the task, copied from [`crate::task::Extract::labels`].
     pub labels: Vec<u64>,
-    /// The start of [`AttemptDetail::summary`].
+    /// The beginning of the last attempt's job report, response or error, as given by [`AttemptDetail::summary`].
     pub excerpt: String,
 }
 
@@ -211,12 +212,14 @@ impl RunUsage {
     }
 }
 
-/// The size of one list. All instants are in milliseconds since the Unix epoch.
+/// The size of the list of finished runs for one namespace and verdict. All instants are in milliseconds since the Unix
+/// epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListUsage {
     pub runs: u64,
     pub bytes: u64,
-    /// A lower bound on the end times of the listed runs. Scans stop here to avoid the tombstones of removed runs.
+    /// A lower bound on the end times of the listed runs. Scans stop here to avoid reading the deletion markers that
+    /// removed runs leave in the storage engine.
     pub oldest_ms: u64,
     /// The earliest end time among runs added since the last removal. The leader's scan for the next removal may have
     /// missed these runs, so `oldest_ms` must not advance past them.

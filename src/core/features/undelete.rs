@@ -88,8 +88,8 @@ pub fn check(
     }
 }
 
-/// Whether the tombstone evidently belongs to a different task than `definition`. Equal revisions prove nothing,
-/// because revisions restart once an id has expired.
+/// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
+/// prove nothing, because revisions restart once an id has expired.
 fn is_other_task(definition: &Definition, state: &TaskState, runs: &[Outcome]) -> bool {
     let mut units = definition.period.iter().zip(state.any_ledger());
     // Compare the due time only for a run without attempts, because only then does the state show whether a client
@@ -101,13 +101,15 @@ fn is_other_task(definition: &Definition, state: &TaskState, runs: &[Outcome]) -
         || matches!(definition.schedule, Schedule::Once { at_ms } if unmoved.is_some_and(|run| run.fire.due_ms != at_ms))
 }
 
-/// Whether a delete has cancelled this run. Runs of periods do not count, because the retired ledger keeps track of them.
+/// Whether a delete has cancelled this run. Runs of periods do not count, because the task's period ledger outlives the
+/// delete and keeps track of them.
 pub(crate) fn is_cancelled_by_delete(outcome: &Outcome) -> bool {
     outcome.reason == Reason::Deleted && outcome.fire.trigger.period().is_none()
 }
 
-/// The state that the delete cleared. The tombstone of a plain timer, or one written by an older release, has no copy
-/// of it, so it is rebuilt from the last outcomes.
+/// The state that the delete cleared, such as the task's unfinished runs and its pause. The tombstone (the record of a
+/// deleted task) has no copy of that state for a plain timer, or if an older release wrote it. In those cases the state
+/// is rebuilt from the last outcomes.
 pub(crate) fn cleared_state(tombstone: &TaskState) -> ClearedState {
     let mut cleared = tombstone.lifecycle.cleared().cloned().unwrap_or_else(|| {
         let last = tombstone

@@ -1,5 +1,6 @@
-//! Stores the latest rate-limit slot of each slow flow, in the flow's home group. Without this record a new leader
-//! would have to wait a whole interval, which can be an hour or more.
+//! Stores when each flow (a set of tasks that share rate limits) with a very low rate was last allowed to send a
+//! callback, in the Raft group responsible for the flow. Without this record a new leader would have to wait a whole
+//! rate-limit interval before sending, which can be an hour or more.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,8 +9,8 @@ use crate::target::Target;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FLOWS_MAX;
 
-/// A rate-limit slot that a flow used at `at_ms`. Stored in the log, so the encoding is frozen. Times are in
-/// milliseconds since the Unix epoch.
+/// Records that the rate limit of a flow (a set of tasks that share limits) allowed one callback at `at_ms`. Stored in
+/// the log, so the encoding is frozen. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimitSlot {
     pub flow: Target,
@@ -18,7 +19,8 @@ pub struct RateLimitSlot {
     pub until_ms: u64,
 }
 
-/// The latest rate-limit slot of each slow flow, oldest first. Stored, so the encoding is frozen.
+/// For each flow with a very low rate limit, when the limit last allowed a callback; oldest first. Stored, so the
+/// encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimitSlots(Vec<RateLimitSlot>);
 

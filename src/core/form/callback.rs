@@ -108,7 +108,7 @@ pub fn check_body_size(bytes: usize) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Checks an id, or a name that follows the same rules.
+/// Checks that `name` follows the syntax rules of a task id. `field` is the field name for errors.
 pub fn check_name(field: &str, name: &str) -> Result<TaskId, Invalid> {
     TaskId::parse(name).map_err(|error| malformed(format!("`{field}` {error}")))
 }
@@ -194,8 +194,8 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
 
 /// Replaces each `***` with the secret stored in the `old` callback.
 ///
-/// The target must be unchanged, so that a client cannot send a secret that it may not read to another host. Fails if
-/// there is no such stored value, or if the callback becomes too large.
+/// The URL's scheme, host and port must be unchanged, so that a client cannot send a secret that it may not read to
+/// another host. Fails if there is no such stored value, or if the callback becomes too large.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
     let missing = |field: &str, name: &str, hint: &str| {
         malformed(format!(

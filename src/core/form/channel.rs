@@ -17,8 +17,8 @@ const LOCAL_PART_BYTES_MAX: usize = 64;
 /// Validates a channel and converts it to its stored form. Where the request has `***`, the possibly encrypted secret
 /// of `old` is kept.
 ///
-/// A secret is kept only for the same kind and target, so that a client cannot send a secret that it may not read to
-/// another host. No error message quotes a secret.
+/// A secret is kept only if the channel's kind and its URL's scheme, host and port are unchanged, so that a client
+/// cannot send a secret that it may not read to another host. No error message quotes a secret.
 pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
     refuse_foreign_fields(&given)?;
     let kind = given.kind;

@@ -1,4 +1,4 @@
-//! Checks `paused` and `progress` of a new task.
+//! Validates the request fields `paused` and `progress`, which set the initial state of a new task.
 
 use crate::task::{Definition, InitialState};
 use xcron_types::json::{Invalid, RawJson, Timestamp, must_be, parse};

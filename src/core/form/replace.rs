@@ -1,4 +1,5 @@
-//! Keeps `period` and `needs` through a replace that omits `period`, because its client may not know these fields.
+//! Keeps a task's `period` and `needs` when a request replaces its whole definition but omits `period`, because the
+//! client may not know these fields.
 
 use crate::features::periods::form::period_fields;
 use crate::form::read;
@@ -7,7 +8,8 @@ use crate::template::uses_last_success;
 use xcron_types::json::merge::merge;
 use xcron_types::json::{Invalid, JsonMembers};
 
-/// Whether the definition has a field that cannot be combined with `period`. Such a replace removes `period` on purpose.
+/// Whether the definition has a field that cannot be combined with `period`. A request that replaces a task with such a
+/// definition is taken to remove `period` on purpose.
 pub fn excludes_period(definition: &Definition) -> bool {
     let callback = &definition.callback;
     !definition.schedule.is_periodic()

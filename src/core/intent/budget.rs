@@ -1,4 +1,4 @@
-//! Refuses schedules and requests whose searches take too many steps.
+//! Refuses schedules and requests for which finding the due times takes too many search steps.
 
 use crate::form::schedule::first_due;
 use crate::task::{Bounds, Task};

@@ -5,17 +5,18 @@ use crate::directory::Directory;
 use crate::intent::{Decision, Moment, Rejection, Request, Undecided, decide_with, rehearse_over};
 use crate::task::TaskView;
 
-/// The decision in a cluster that must stay readable for release 0.1.0: a delete has no verdict.
+/// Turns a request into an operation or a rejection, for a cluster whose log must stay readable by release 0.1.0. In
+/// such a cluster, a delete does not record whether the task's callback was already sent.
 pub fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Result<Decision, Undecided<V::Error>> {
     decide_with(request, view, at, None)
 }
 
-/// The task as it would be after the request. `None`: there would be none.
+/// Returns the task as it would be after the request, without storing anything. `None` if the task would not exist.
 pub fn rehearse(request: &Request, stored: Option<TaskView>, now_ms: u64) -> Result<Option<TaskView>, Rejection> {
     rehearse_with(request, stored, &Directory::default(), now_ms)
 }
 
-/// Like [`rehearse()`], but with the calendars of this directory.
+/// Like [`rehearse()`], but looks up the task's calendar in `directory` (the replicated cluster settings).
 pub fn rehearse_with(
     request: &Request,
     stored: Option<TaskView>,

@@ -19,21 +19,26 @@ use xcron_types::id::{FireId, TaskKey};
 /// since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlertOp {
-    /// Replaces the group's copy of the rules, if `rules` has a higher version or the copy's version equals `replaces`.
+    /// Replaces the alert rules that this Raft group has copied from the cluster settings, if `rules` has a higher
+    /// version or the copy's version equals `replaces`.
     SetRules {
         rules: RuleSet,
         replaces: Option<u64>,
     },
-    /// Raises the events of the time-based conditions that a task meets.
+    /// Raises an alert event for each time-based rule condition that the task meets, such as being late or running too
+    /// long.
     Inspect(TaskKey, Look),
-    /// Turns an outbox's new events into a numbered batch, unless an earlier batch is still unacknowledged.
+    /// Turns the new events in an outbox (this Raft group's queue of events for one alert rule) into a numbered batch,
+    /// unless an earlier batch is still unacknowledged.
     Seal(OutboxId),
-    /// Adds a batch to its rule's mailboxes, ignoring duplicates. Applied only in the home group of the rule's
-    /// namespace.
+    /// Adds a batch of alert events to its rule's mailboxes (one queue per channel), ignoring duplicates. Applied only
+    /// in the home group of the rule's namespace, the Raft group that holds those mailboxes.
     Collect(OutboxId, EventBatch),
-    /// Removes a batch from its outbox after the home group has collected it.
+    /// Removes a batch of alert events from the Raft group that raised them, after the group that sends the namespace's
+    /// alerts has collected the batch.
     Acknowledge(OutboxId, BatchNumber),
-    /// Turns a mailbox's pending events into a message, if a message is due.
+    /// Turns the pending events in a mailbox (one alert rule's queue for one channel) into a message, if a message is
+    /// due.
     Compose {
         mailbox: MailboxId,
         at_ms: u64,
@@ -61,8 +66,8 @@ pub enum AlertOp {
         changed: RuleSet,
         removed: Vec<RuleId>,
     },
-    /// Removes a message that was not fully delivered from its mailbox. If `message` is `None`, clears the failure that
-    /// such a message left behind.
+    /// Removes a message that was not fully delivered from its mailbox (one alert rule's queue for one channel). If
+    /// `message` is `None`, clears the failure that such a message left behind.
     Close {
         mailbox: MailboxId,
         message: Option<FireId>,
@@ -74,7 +79,8 @@ pub enum AlertOp {
     ResolveExpired(AuxKey, u64),
 }
 
-/// The overdue work of many tasks. One digest for each rule keeps the log entry small when a receiver with a million timers is down.
+/// A report of the overdue runs and periods of many tasks. Its events are combined into one digest per alert rule,
+/// which keeps the log entry small when a receiver with a million timers is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverdueReport {
     /// Each task's updated record of reported work, carrying the version that the leader read.
@@ -94,7 +100,8 @@ impl OverdueReport {
 }
 
 impl AlertOp {
-    /// The operation that turns `copy` into `rules`.
+    /// Builds the operation that updates a Raft group's `copy` of the alert rules to `rules`, carrying only the
+    /// differences.
     pub fn edit(copy: &RuleSet, rules: &RuleSet) -> Self {
         let changed = rules.rules.iter().filter(|rule| copy.get(rule.id) != Some(rule));
         Self::EditRules {

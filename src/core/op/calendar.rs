@@ -1,5 +1,5 @@
-//! The operations on a group's calendars. These types are stored in the log, so they may only gain variants at the end.
-//! Times are in milliseconds since the Unix epoch.
+//! The operations on the calendars that a Raft group has copied from the cluster settings. These types are stored in
+//! the log, so they may only gain variants at the end. Times are in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,14 +10,14 @@ use xcron_types::id::TaskKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CalendarOp {
-    /// Updates the group's copy of a calendar, effective for runs after `at_ms`. Ignored if the copy already has this
-    /// version or a higher one.
+    /// Updates this Raft group's copy of a calendar from the cluster settings, effective for runs after `at_ms`.
+    /// Ignored if the copy already has this version or a higher one.
     Set { update: CalendarUpdate, at_ms: u64 },
-    /// Removes the group's copy of a deleted calendar that no task uses any more.
+    /// Removes this Raft group's copy of a deleted calendar that no task uses any more.
     Remove { id: CalendarId, version: u64 },
     /// Updates tasks' next due times after a calendar change. Ignored if the calendar has changed again.
     Move { seen: SeenCalendar, moves: Vec<Move> },
-    /// Tells each alert rule that matches one of these tasks that the calendar expires.
+    /// Raises a "calendar expires" event for each alert rule that matches one of `tasks`.
     Warn {
         seen: SeenCalendar,
         tasks: Vec<TaskKey>,
@@ -31,7 +31,7 @@ pub enum CalendarOp {
     },
 }
 
-/// A version of a calendar in the directory.
+/// One version of a calendar, as stored in the directory (the replicated cluster settings).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarUpdate {
     pub key: String,

@@ -20,23 +20,27 @@ pub struct LedgerOp {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Action {
-    /// Upgrades a ledger of release 0.3.0, as any other operation on its task would.
+    /// Converts the task's period ledger from the format of release 0.3.0, as any other operation on its task would.
     Upgrade,
-    /// Brings the next attempt of a run forward, unless the run has changed.
+    /// Makes the next attempt of a run that waits for a retry due now, unless the run has changed since the leader read
+    /// it.
     RetryNow(LiveFire),
-    /// Resolves a run that has no period and is waiting for a retry, unless the run has changed.
+    /// Ends a run that has no period and is waiting for a retry, because a user has marked it as resolved. Does nothing
+    /// if the run has changed since the leader read it.
     ResolveWaiting {
         run: LiveFire,
         note: String,
         expire_ms: u64,
     },
-    /// Closes a period of a retired ledger, with a note.
+    /// Marks the period with this index as resolved, with the user's note, after its task was deleted or has lost its
+    /// `period`.
     ResolveRetired(u32, String),
-    /// Records the result of a job that was running when its ledger was retired.
+    /// Records the result of a job that was running when its task was deleted or lost its `period`.
     Report { fire: FireKey, has_succeeded: bool },
-    /// Imports a ledger into the task's unused one. If the id has no ledger, stores the import as a retired ledger.
+    /// Imports a period ledger into the task's own, which must not record any period yet. If the id has no ledger,
+    /// stores the import as a retired ledger, which starts no runs until a task with `period` takes it into use.
     Import(TaskId, Box<PackedLedger>),
-    /// Removes a retired ledger.
+    /// Removes the period ledger that was kept when its task was deleted or lost its `period`.
     Purge,
 }
 
@@ -51,7 +55,8 @@ impl Action {
 }
 
 impl LedgerOp {
-    /// The operation that only writes the group's `LedgersKept` marker, which enables ledger upgrades.
+    /// The operation that only writes the group's `LedgersKept` marker, which allows period ledgers to be converted
+    /// from the format of release 0.3.0.
     pub fn start() -> Op<'static> {
         Op::Ledger(Box::new(Self {
             key: None,
@@ -60,7 +65,7 @@ impl LedgerOp {
         }))
     }
 
-    /// Upgrades the ledger of one task.
+    /// The operation that converts one task's period ledger from the format of release 0.3.0.
     pub fn upgrade(key: TaskKey, at_ms: u64) -> Op<'static> {
         Action::Upgrade.on(key, Stamp { request: 0, at_ms })
     }

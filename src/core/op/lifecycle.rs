@@ -22,8 +22,9 @@ pub enum LifecycleOp<'a> {
         /// The idempotency key of the delete request.
         request: u128,
         fired: Fired,
-        /// The generation of the leader that fenced the task's sends. Under any other leader `fired` proves nothing, so
-        /// the operation is rejected.
+        /// The generation of the leader that blocked the task's further sends and then decided whether its callback was
+        /// sent (`fired`). Another leader may have sent the callback since, so the operation is rejected under any
+        /// other generation.
         generation: u64,
     },
     /// Records a delete of an already deleted task, so that a retry of that request cannot delete a re-created task.
@@ -32,7 +33,8 @@ pub enum LifecycleOp<'a> {
     Confirm { key: TaskKey, revision: u32, stamp: Stamp },
     #[serde(borrow)]
     Start(Start<'a>),
-    /// Moves the due time of a countdown that has not run out.
+    /// Moves the due time of a countdown (a one-shot task with `schedule.after`) that a client restarted before it ran
+    /// out.
     Postpone {
         key: TaskKey,
         /// The task revision that the leader saw. The operation is rejected if the revision has changed.
@@ -91,18 +93,20 @@ pub struct Start<'a> {
     pub series: Option<Restarts>,
 }
 
-/// Restarts a countdown with a new revision.
+/// Restarts a countdown (a one-shot task with `schedule.after`), and stores its definition as a new revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rearm<'a> {
-    /// The new definition and due time. If its `seen` is set, unfinished runs continue and the next due time is moved.
-    /// Otherwise all are cancelled.
+    /// The new definition and due time. If `replace.seen` (the task state that the leader read) is set, unfinished runs
+    /// continue and the next due time is moved. Otherwise the unfinished runs and the old next due time are all
+    /// cancelled.
     #[serde(borrow)]
     pub replace: Replace<'a>,
     /// The task's jitter: how long after their due times its runs start, in milliseconds.
     pub delay_ms: u64,
     /// Whether the old next due time still gets its run, instead of being moved.
     pub keeps_due: bool,
-    /// When the series of restarts began, in milliseconds since the Unix epoch.
+    /// The time of the first of the consecutive restarts with no run in between, in milliseconds since the Unix epoch.
+    /// `max_wait` counts from then.
     pub since_ms: u64,
 }
 

@@ -18,21 +18,23 @@ pub struct PeriodOp {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
-    /// Opens periods, or marks them as missed, because due times have come or the calendar has changed.
+    /// Creates runs for periods, or marks them as missed, because due times have come or the calendar has changed.
     Open(Opened, Option<Tick>),
-    /// Puts these periods and all unfinished ones in doubt, after a restore or an import.
+    /// Marks these periods and all unfinished ones as in doubt after a restore or an import, because the old cluster
+    /// may have run them.
     Doubt(Opened),
     /// Starts periods because a client asked.
     Start(Vec<Entry>),
     Resolve(u32, String),
     /// Updates the status of the parent tasks for each listed period index.
     Parents(Vec<(u32, Parents)>),
-    /// Like [`Self::Open`], with the entries packed.
+    /// Like [`Self::Open`], with the new periods run-length encoded, to keep a long catch-up small in the log.
     OpenRanges(Ranges, Opened, Option<Tick>),
     Review(Review),
 }
 
-/// The changes to an upgraded ledger after an edit, a resume, a calendar change or the end of the schedule.
+/// The changes that the leader has computed for a task's period ledger after an edit, a resume, a calendar change or
+/// the end of the schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Review {
     /// The periods to mark as resolved because a later `period.first` skips them.
@@ -55,11 +57,12 @@ pub(crate) struct Opened {
     pub(crate) reached: Option<(u32, u64)>,
 }
 
-/// The due times, starting with `due_ms`, that are consumed when periods are opened.
+/// The schedule's due times, starting with `due_ms`, that an operation uses up when it creates the runs for their
+/// periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tick {
     pub(crate) due_ms: u64,
     /// The number of due times consumed, and the schedule's next due time. `None` if a pause or an edit has already
-    /// turned `due_ms` into a live fire.
+    /// turned `due_ms` into a stored, unfinished run.
     pub(crate) advance: Option<(u64, Option<u64>)>,
 }

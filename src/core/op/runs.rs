@@ -18,7 +18,7 @@ pub enum RunsOp {
     DropOutput(Vec<(TaskKey, AttemptKey)>),
 }
 
-/// Removes the oldest runs of one list.
+/// Removes the oldest runs from the list of finished runs for one namespace and verdict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveRuns {
     pub namespace: String,

@@ -12,7 +12,7 @@ use xcron_types::id::TaskKey;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TrackingOp {
-    /// Turns on run tracking in the group, and does nothing else.
+    /// Turns on run tracking (the per-task state in `task/tracking.rs`) in the Raft group, and does nothing else.
     Start,
     Report(Box<RuledReport>),
     /// Stops silent workers from blocking the task's other runs, if their next report is overdue at `at_ms`. No worker
@@ -22,7 +22,7 @@ pub enum TrackingOp {
         at_ms: u64,
         not_before_ms: u64,
     },
-    /// Closes an open failure, as a person asked.
+    /// Marks a failed run as resolved at a user's request, so that it no longer needs attention. Nothing is sent.
     Resolve {
         key: TaskKey,
         run: RunRef,
@@ -34,8 +34,8 @@ pub enum TrackingOp {
         key: TaskKey,
         revision: u32,
     },
-    /// Sets a lower bound on the next leader's generation, because receivers of imported tasks may have seen higher
-    /// generations from the old cluster.
+    /// Sets a lower bound on the next leader's generation (a counter that rises with each new leader), because
+    /// receivers of imported tasks may have seen higher generations from the old cluster.
     RaiseGeneration(u64),
     /// Sets an imported task's next due time and restart state to the exported values, unless its next due time is no
     /// longer `expected_ms`.
@@ -89,8 +89,8 @@ pub(crate) enum Ruling {
     Claim,
     /// The report is for a job that the old cluster started after the backup. The restored cluster takes the job over.
     Adopted,
-    /// The report is for a job that has ended. If the execution is known, holds its index in `executions` and its new
-    /// status.
+    /// The report is for a job that has ended. If the task still has a record of that worker's execution of the job,
+    /// holds the record's index in `Tracked::executions` and its new status.
     Late(Option<(usize, ExecutionStatus)>),
     /// The report comes from a worker that did not get the claim, and is ignored.
     Refused,

@@ -1,8 +1,8 @@
 //! Divides the replicas among zones of unequal size, so that no zone needs a majority of any group.
 //!
-//! For example, 64 groups have 192 replicas. Even shares for zones of 2, 1 and 1 nodes would put 96 into the first zone, and so two
-//! replicas of 32 groups. Instead each zone gets 64. The plan always spreads a group as widely as the nodes' caps allow, so the right
-//! caps are all that it needs.
+//! For example, 64 groups have 192 replicas. Even shares for zones of 2, 1 and 1 nodes would put 96 into the first
+//! zone, and so two replicas of 32 groups. Instead each zone gets 64. The placement plan always spreads a group as
+//! widely as each node's cap (its maximum number of replicas) allows, so this module only has to compute the caps.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,8 +14,8 @@ use xcron_types::id::NodeId;
 /// group's replicas.
 pub const ZONES_MIN: usize = 3;
 
-/// The maximum number of replicas for each node, in order of node id, such that no zone needs a group's majority.
-/// `None` if even shares already achieve this, or if no shares can.
+/// The maximum number of replicas for each node, in order of node id, such that no zone has to hold a majority of any
+/// Raft group's replicas. `None` if even shares already achieve this, or if no shares can.
 pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> Option<Vec<usize>> {
     let zone_of: BTreeMap<NodeId, &str> = candidates.iter().map(|one| (one.node, one.zone.as_str())).collect();
     let mut sizes = BTreeMap::<&str, usize>::new();

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Nodes 0 to 11 lie in four zones.
+/// The zone of a test node. Nodes 0 to 11 are spread evenly over four zones.
 fn zone(node: NodeId) -> &'static str {
     ["a", "b", "c", "d"][usize::try_from(node % 4).expect("small")]
 }

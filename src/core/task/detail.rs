@@ -1,8 +1,8 @@
 //! The details kept for a task's newest attempts in addition to their [`crate::task::AttemptRecord`]: the response or
 //! error, and the reports of a long job.
 //!
-//! Each detail is an auxiliary row, so that a task's state stays small. These types are stored, so their encoding is
-//! frozen.
+//! Each detail is stored in a separate replicated row, so that a task's state stays small. These types are stored, so
+//! their encoding is frozen.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -9,12 +9,14 @@ use xcron_types::limits::FAILED_KEPT;
 use xcron_types::task::Verdict;
 
 impl TaskState {
-    /// The task's open failures: first those that can be redriven or resolved, then those whose redrive is under way.
+    /// The task's open failures: first those that a user can still retry or mark as resolved, then those whose manual
+    /// retry (redrive) is under way.
     pub fn listed_failures(&self) -> impl Iterator<Item = &Outcome> {
         self.failed.iter().chain(&self.tracking.redriven)
     }
 
-    /// Like [`Self::listed_failures`], but with every missed period of the ledger.
+    /// Like [`Self::listed_failures`], but lists every missed period of a task with `period`, where that method may
+    /// list only the oldest.
     pub fn all_failures(&self) -> impl Iterator<Item = Outcome> {
         let ledger = self.ledger.iter().filter(|ledger| ledger.is_upgraded());
         self.listed_failures()
@@ -22,7 +24,7 @@ impl TaskState {
             .chain(ledger.flat_map(|ledger| ledger.missed_failures().skip(1)))
     }
 
-    /// The number of open failures, including those that are being redriven.
+    /// The number of failed runs that still need attention, including those whose manual retry (redrive) is under way.
     pub fn open_failures(&self) -> u64 {
         if let Some(ledger) = &self.ledger {
             return ledger.open().chain(ledger.overdue()).count() as u64;

@@ -26,8 +26,8 @@ impl TaskState {
     }
 
     fn final_health(&self) -> Health {
-        // Ignore runs that were cancelled because the target ended the task. They are recorded after the run that
-        // determines the health.
+        // Ignore runs that were cancelled because the receiver responded 410 Gone, which ends the task. They are
+        // recorded after the run that determines the health.
         let is_cut_off = |run: &Outcome| run.verdict == Verdict::Cancelled && run.reason == Reason::Gone;
         let mut runs = self.outcomes.iter().rev();
         let last = runs.find(|run| run.fire.trigger != Trigger::Result && !is_cut_off(run));
@@ -54,7 +54,8 @@ impl TaskState {
         }
     }
 
-    /// The runs that wait for their next attempt. A notification of `on_result` is not a run.
+    /// The runs that wait for their next attempt. Excludes calls to the task's `on_result` URL, which only report a
+    /// run's result.
     pub fn retrying(&self) -> impl Iterator<Item = &LiveFire> {
         let is_retrying = |live: &&LiveFire| matches!(live.phase, Phase::Retrying { .. });
         (self.live.iter().filter(is_retrying)).filter(|live| live.fire.trigger != Trigger::Result)

@@ -1,7 +1,7 @@
 //! The long jobs of a task: those that are running, and how the latest ones ended.
 //!
-//! A running job is a live fire in [`Phase::Running`] together with a [`LongJob`]. These types are stored, so their
-//! encoding is frozen.
+//! A running job is an unfinished run (`LiveFire`) in [`Phase::Running`] together with a [`LongJob`]. These types are
+//! stored, so their encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ pub struct JobTerms {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LongJob {
     pub fire: FireKey,
-    /// The revision of the task that was fired. It is part of the `webhook-id`.
+    /// The task revision under which the job's run was sent. The run's `webhook-id` is derived from it.
     pub revision: u32,
     pub terms: JobTerms,
     pub accepted_ms: u64,
@@ -109,12 +109,13 @@ impl TaskJobs {
         self.0.as_mut()?.running.iter_mut().find(|job| job.fire == fire)
     }
 
-    /// Adds a running job. The caller must keep its fire live, in the phase that [`LongJob::phase`] returns.
+    /// Adds a running job. The caller must keep the job's run in `TaskState::live`, in the phase that
+    /// [`LongJob::phase`] returns.
     pub fn begin(&mut self, job: LongJob) {
         self.0.get_or_insert_default().running.push(job);
     }
 
-    /// Ends the job of `ended.fire`, if there is one. `live` has the task's other open fires.
+    /// Ends the job of `ended.fire`, if there is one. `live` has the task's other unfinished runs.
     pub fn end(&mut self, ended: EndedJob, live: &[LiveFire]) -> Option<LongJob> {
         let jobs = self.0.as_mut()?;
         let place = jobs.running.iter().position(|job| job.fire == ended.fire)?;

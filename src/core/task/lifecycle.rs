@@ -18,8 +18,8 @@ struct Remembered {
     /// that frequent restarts do not evict them.
     deletions: Vec<Deletion>,
     series: Option<Restarts>,
-    /// The state needed to undo the latest delete. Stored in a separate section, because this struct's encoding is
-    /// frozen.
+    /// The state needed to undo the latest delete. Serde skips it and the task's state stores it separately, because
+    /// this struct's encoding is frozen.
     #[serde(skip)]
     cleared: Option<Box<ClearedState>>,
 }
@@ -42,7 +42,7 @@ pub struct CheckedDelete {
     pub(crate) revision: u32,
     /// The request key of the task's latest delete. `None` means that the task has no tombstone.
     pub(crate) last_delete: Option<u128>,
-    /// The next due time in the export, which is used only without a tombstone.
+    /// The next due time in the export, which is used only if the deleted task's record (its tombstone) has expired.
     pub(crate) exported_due_ms: Option<u64>,
 }
 
@@ -57,7 +57,8 @@ pub struct Deletion {
     pub fired: Option<Fired>,
 }
 
-/// A series of countdown restarts with no run in between. Times are in milliseconds since the Unix epoch.
+/// Consecutive restarts of a countdown (a one-shot task with `schedule.after`) with no run in between, called a series.
+/// Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restarts {
     /// The time of the series' first restart, from which `max_wait` counts.
@@ -121,7 +122,8 @@ impl Lifecycle {
         deletions.push(deletion);
     }
 
-    /// When the current series of restarts began. `None` if `next_due_ms` was not set by a restart.
+    /// The time of the first of the countdown's consecutive restarts with no run in between. `None` if `next_due_ms`
+    /// was not set by a restart.
     pub fn series_since_ms(&self, next_due_ms: Option<u64>) -> Option<u64> {
         let series = self.series()?;
         (Some(series.due_ms) == next_due_ms).then_some(series.since_ms)

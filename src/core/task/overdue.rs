@@ -16,7 +16,8 @@ pub struct OverdueMarks {
     /// The alert rules that have been notified of all reported items. A rule that is added later is notified of them
     /// once.
     pub(crate) rules: Vec<RuleId>,
-    /// The [`item_number`] of each reported item. Ranges keep a year of missed periods at a few bytes.
+    /// The [`item_number`] of each run or period that has been reported as overdue. Ranges keep a year of missed
+    /// periods at a few bytes.
     reported: Vec<RangeInclusive<u64>>,
     /// When the latest reminder, or else the first alert, was raised. The next reminder is due one day later.
     pub(crate) reminded_ms: u64,

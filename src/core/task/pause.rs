@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A pause by a client. The schedule starts no fires, and retries are held.
+/// A pause that a client has put on a task. While it lasts, the schedule starts no runs, and retries wait.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseState {
     /// Start of the pause, in milliseconds since the Unix epoch.

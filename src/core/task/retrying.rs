@@ -8,9 +8,9 @@ use xcron_types::limits::TOUCH_BEFORE_MS;
 impl TaskState {
     /// Whether a receiver may be working on this run, or may get it before an operation is committed.
     ///
-    /// If the leader has fenced the task's sends, `unrecorded_to_ms` is the latest due time of any attempt that may
-    /// have been sent without being recorded. A later attempt is then known to be waiting, for example in a paused
-    /// flow. Without a fence, pass `u64::MAX`.
+    /// If the leader has blocked the task's further sends, `unrecorded_to_ms` is the latest due time of any attempt
+    /// that may have been sent without being recorded. A later attempt is then known to be waiting, for example in a
+    /// paused flow. If sends are not blocked, pass `u64::MAX`.
     pub(crate) fn may_be_in_flight(&self, live: &LiveFire, now_ms: u64, unrecorded_to_ms: u64) -> bool {
         let pause = self.pause.as_ref().filter(|_| live.fire.trigger.is_scheduled());
         let sendable_to_ms = pause.map_or(now_ms, |pause| pause.at_ms) + TOUCH_BEFORE_MS;

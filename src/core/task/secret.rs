@@ -35,7 +35,7 @@ pub enum UrlVisibility {
     Masked,
 }
 
-// The name of earlier releases.
+// `Sight` is this type's name in earlier releases, kept so that code which uses it still compiles.
 #[doc(hidden)]
 pub use UrlVisibility as Sight;
 

@@ -1,4 +1,5 @@
-//! Decides whether a run may start. The due index and the dispatcher both ask here, for every trigger.
+//! Decides whether a run may start. Both the due index (the on-disk list of timers) and the dispatcher (which sends
+//! callbacks) use this decision, for scheduled and manual runs alike.
 
 use crate::features::periods::ledger::PeriodLedger;
 use crate::task::fire::{FireKey, LiveFire, PeriodRun, Phase, Trigger};
@@ -55,8 +56,8 @@ impl TaskState {
         }
     }
 
-    /// Like [`Self::admission`], for a task with `period`. A due time of such a task only opens periods, so nothing but
-    /// a pause delays it.
+    /// Like [`Self::admission`], for a task with `period`. A due time of such a task sends nothing itself and only
+    /// queues the runs of its periods, so nothing but a pause delays the due time.
     fn period_admission(&self, ledger: &PeriodLedger, run: Option<&LiveFire>, trigger: Trigger) -> Admission {
         let is_behind = |own: PeriodRun| {
             self.at_work().next().is_some() || ledger.doubt.is_some_and(|(index, _)| index != own.index)
@@ -77,7 +78,8 @@ impl TaskState {
         self.admission(Some(live)).waits()
     }
 
-    /// Whether a pause holds this fire. Manual and claimed fires continue.
+    /// Whether the task's pause makes this run wait. A pause does not hold manual runs, or at-most-once attempts that
+    /// are already logged as about to be sent (claimed).
     pub fn is_held(&self, live: &LiveFire) -> bool {
         self.admission(Some(live)) == Admission::Paused
     }

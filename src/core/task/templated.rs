@@ -10,12 +10,12 @@ pub struct Templated(pub(super) Option<Box<Remembered>>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Remembered {
     pub(super) last_success_ms: Option<u64>,
-    /// The pinned placeholder inputs of each run that is unfinished or can be redriven.
+    /// The pinned placeholder inputs of each run that is unfinished or can still be retried manually.
     pub(super) runs: Vec<(RunKey, Fixed)>,
 }
 
-/// Identifies a run together with its redrives, under any revision: the due time, plus the trigger and number of an
-/// unscheduled run.
+/// Identifies a run together with its manual retries (redrives), under any revision: the due time, plus the trigger and
+/// number of an unscheduled run.
 pub(super) type RunKey = (u64, Option<(u8, u32)>);
 
 /// The inputs of a run's placeholders other than its due time, pinned at the run's first attempt.

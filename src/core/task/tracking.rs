@@ -41,10 +41,12 @@ pub struct Tracked {
     /// Due times that were skipped or run ahead of time, and must not run again. Trimmed to `SPENT_DUES_MAX` whenever a
     /// due time passes.
     pub(crate) spent_ms: Vec<u64>,
-    /// Whether a pause or a job also blocks the runs that release 0.2.0 let through. A stored flag, because due indexes
-    /// written by that release still contain those runs.
+    /// Whether a pause or a job also blocks the runs that release 0.2.0 let through, such as a scheduled run that was
+    /// already queued when the pause began. This is a stored flag, because the on-disk timer indexes written by that
+    /// release still list those runs as due.
     pub(crate) holds_all: bool,
-    /// The keys of the latest requests for a manual run, each with the number of its fire; at most `ANSWERED_KEPT`.
+    /// The keys of the latest requests for a manual run, each with the number of the run that it started, or the period
+    /// index for a task with `period`; at most `ANSWERED_KEPT`.
     pub manual_runs: Vec<(u128, u32)>,
     /// The current and recent executions of the task's long jobs, oldest first.
     pub executions: Vec<Execution>,
@@ -52,7 +54,7 @@ pub struct Tracked {
     pub resolutions: Vec<Resolution>,
     /// Notes for the client on how the edit that created the current revision affected the task's runs.
     pub notes: Vec<String>,
-    /// The open failures whose redrive has no outcome yet.
+    /// The failed runs whose manual retry (redrive) has no outcome yet.
     pub redriven: Vec<Outcome>,
 }
 
@@ -120,7 +122,7 @@ pub enum ExecutionStatus {
     Ended,
 }
 
-/// Why a failure is no longer open.
+/// Records why a failed run no longer needs attention: a user marked it as resolved, or its work was done after all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Resolution {

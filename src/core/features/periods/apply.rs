@@ -84,14 +84,14 @@ impl<V: View> Batch<'_, V> {
             self.raise_overdue(key, text, overdue.len() as u64, at_ms)?;
         }
         self.keep_closed(key, closed)?;
-        // These maintenance changes may have been proposed in place of a client's write. `Reply::Changed` makes the
-        // leader decide that write again, on the updated ledger.
+        // Ledger maintenance (the three changes matched below) may have been proposed in place of a client's write.
+        // `Reply::Changed` makes the leader decide that write again, on the updated ledger.
         let is_review = matches!(op.change, Change::Doubt(_) | Change::Open(_, None) | Change::Review(_));
         Ok(if is_review { Reply::Changed } else { Reply::Done })
     }
 
-    /// Updates the task's ledger after `op`. Called after every operation that may affect the ledger. `first` is the
-    /// index of the first outcome that `op` added.
+    /// Updates the task's ledger (its record of which periods are done) after `op`. Called after every operation that
+    /// may affect the ledger. `first` is the index in the task's `outcomes` of the first outcome that `op` added.
     pub(crate) fn advance_ledger(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
         let (touched, tally) = self.touch(key)?;
         let Some(state) = &mut touched.after else { return Ok(()) };
@@ -224,7 +224,8 @@ fn open(ledger: &mut PeriodLedger, state: &mut TaskState, opened: &Opened, at_ms
     }
 }
 
-/// Applies the changes of a leader's review to the ledger, and returns the periods that were closed.
+/// Applies a review (the period changes that the leader computed after an edit, a resume, a calendar change or the end
+/// of the schedule) to the task's period ledger. Returns the periods that it closed as skipped.
 fn apply_review(
     ledger: &mut PeriodLedger,
     state: &mut TaskState,
@@ -246,7 +247,7 @@ fn apply_review(
     open(ledger, state, &review.opened, at_ms, tally);
     let upkeep = ledger.upkeep.get_or_insert_default();
     // Clear the request for ledger maintenance, unless the ledger was just imported. The pending request keeps an
-    // imported task from finishing before its periods are put in doubt.
+    // imported task from finishing before the periods that the exporting cluster may have run are marked as in doubt.
     upkeep.review_ms.take_if(|_| !ledger.is_imported);
     upkeep.end.take_if(|_| review.has_ended);
     (upkeep.starts_passed, upkeep.plain_runs_ms) = (false, Vec::new());
@@ -308,15 +309,16 @@ impl TaskState {
     }
 }
 
-/// Derives a non-zero round number for running a closed period again. The number is a hash, because a counter would
-/// repeat earlier values after a restore.
+/// Derives a non-zero round number, which tells a deliberate rerun of a finished period from its first run (round 0).
+/// The number is a hash, because a counter would repeat earlier values after a restore.
 pub(super) fn new_round(parts: [u64; 3]) -> u32 {
     u32::try_from(xxh3_64(parts.map(u64::to_be_bytes).as_flattened()) >> 32)
         .unwrap_or(0)
         .max(1)
 }
 
-/// Stores the status of a waiting period's parents. Returns the text of an alert if the wait has just become overdue.
+/// Stores whether the parent tasks (those listed in `needs`) still block a waiting period. Returns the text of an alert
+/// if the wait has just become overdue.
 fn update_parent_status(entry: &mut Entry, parents: &Parents) -> Option<String> {
     let was_overdue = matches!(entry.stage, Stage::Waiting(Parents::Unmet { is_overdue: true, .. }));
     entry.stage = Stage::Waiting(parents.clone());

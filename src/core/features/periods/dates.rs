@@ -24,8 +24,8 @@ pub struct Dates<'t> {
 }
 
 impl<'t> Dates<'t> {
-    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`, or its calendar is not
-    /// attached.
+    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`, or if it names a calendar
+    /// whose dates the caller has not loaded into the definition's `attached` field.
     pub fn of(task: &'t Task) -> Option<Self> {
         let (definition, rule) = (&task.definition, task.definition.period.as_deref()?);
         let calendar = definition
@@ -49,7 +49,8 @@ impl<'t> Dates<'t> {
             .is_none_or(|calendar| calendar.days.has(Day(index.into())))
     }
 
-    /// Whether the unopened period `index` must be run. Always true unless the task's calendar makes it a day off.
+    /// Whether the period `index`, for which no run has been created yet, needs one. Always true unless the task's
+    /// calendar makes it a day off.
     pub(crate) fn owes(&self, ledger: &PeriodLedger, index: u32) -> bool {
         self.history().is_none_or(|history| history.owes(ledger, index))
     }
@@ -89,8 +90,8 @@ impl<'t> Dates<'t> {
         Some(end.max(ledger.next))
     }
 
-    /// The unopened periods that the end of the schedule has cut off: they lie before the end, but their due times lie
-    /// after it. Empty until the schedule has ended.
+    /// The periods that never got a run because the schedule ended: their dates lie before the end, but the due times
+    /// that would process them lie after it. Empty until the schedule has ended.
     pub(super) fn cut_off(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> impl Iterator<Item = u32> {
         let end = self
             .owed_before(ledger, state)
@@ -145,20 +146,22 @@ impl<'t> Dates<'t> {
         }
     }
 
-    /// Like [`Self::last_due`], but returns `None` if that due time is from before the ledger began.
+    /// Like [`Self::last_due`], but returns `None` if that due time is not after the task's creation, unless the task's
+    /// period ledger already has a past (it has advanced, was imported, or comes from a deleted task).
     pub(super) fn last_owed(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
         let is_continued = ledger.next > ledger.first || ledger.reserved_ms != 0 || ledger.is_imported;
         self.last_due(at_ms)
             .filter(|due_ms| is_continued || *due_ms > self.created_ms)
     }
 
-    /// The periods whose due times have passed without opening them, as during a pause.
+    /// The periods whose due times have passed without a run being created for them, as happens during a pause.
     pub(crate) fn passed(&self, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> std::ops::Range<u32> {
         let due_ms = self.last_owed(ledger, now_ms).filter(|_| state.next_due_ms.is_some());
         ledger.next..due_ms.map_or(0, |due_ms| self.period_at(due_ms) + 1)
     }
 
-    /// The due time that would normally open period `index`. `None` if a bounded search of the schedule finds none.
+    /// The due time at which the schedule would normally create the run for period `index`. `None` if a bounded search
+    /// of the schedule finds none.
     pub(super) fn due_of(&self, index: u32) -> Option<u64> {
         let table = self.timetable.as_ref()?;
         let from_ms = self.start_ms(self.rule.unit.first_day(index + u32::from(self.rule.lag)));
@@ -184,7 +187,7 @@ impl<'t> Dates<'t> {
         })
     }
 
-    /// Builds the waiting entry for the first round of period `index`, opened at `due_ms`.
+    /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
         let is_period = |index: &u32| {
             if *index < ledger.first {
@@ -209,15 +212,16 @@ impl<'t> Dates<'t> {
         }
     }
 
-    /// The dates that were added to the calendar's `workdays` after the ledger had already moved past them, so that no
-    /// due time will open them.
+    /// The dates that were added to the calendar's `workdays` after the task had already moved on to later periods, so
+    /// that the schedule will never run them.
     pub(super) fn overlooked(&self, ledger: &PeriodLedger) -> impl Iterator<Item = u32> {
         let behind = self.calendar.map_or(0..0, |_| ledger.first..ledger.next);
         behind.filter(|index| ledger.mark(*index) == Mark::Unopened && self.owes(ledger, *index))
     }
 
-    /// Computes the periods that the due time `due_ms` opens. At most `most` of them get a run, and older ones are
-    /// marked as missed. Without a due time, the result has only the [overlooked](Self::overlooked) dates, as missed.
+    /// Computes the periods that become due with the due time `due_ms`. At most `most` of them get a run, and older
+    /// ones are marked as missed. Without a due time, the result has only the [overlooked](Self::overlooked) dates, as
+    /// missed.
     pub(super) fn opened(&self, ledger: &PeriodLedger, due_ms: Option<u64>, most: usize) -> Opened {
         let mut opened = Opened {
             missed: self.overlooked(ledger).collect(),

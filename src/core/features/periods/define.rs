@@ -1,4 +1,5 @@
-//! Adapts a period ledger to a new task definition or an import, and upgrades ledgers written by release 0.3.0.
+//! Adapts a period ledger (a task's record of which periods are done) to a new task definition or an import, and
+//! upgrades ledgers written by release 0.3.0.
 
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
@@ -46,7 +47,9 @@ impl<V: View> Batch<'_, V> {
             .is_some())
     }
 
-    /// Creates, continues or retires the task's ledger to match the definition that was just written.
+    /// Makes the task's ledger (its record of which periods are done) match the definition that was just written. With
+    /// `period`, creates a ledger or continues the existing one. Without `period`, retires the ledger: it is kept, but
+    /// starts no runs.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(task) = self.definition(key)? else {
             return Ok(());
@@ -61,7 +64,8 @@ impl<V: View> Batch<'_, V> {
             if state.retired_ledger.is_some() && state.life == Life::Pending {
                 finish_if_done(state, at_ms + LEDGER_KEPT_MS);
             }
-            // A ledger that is not upgraded cannot be retired. Discard it, as release 0.3.0 does.
+            // A ledger still in the format of release 0.3.0 cannot be kept once its task has no `period`. Discard it,
+            // as that release does.
             return state.ledger.take().map_or(Ok(()), |old| self.drop_ledger(key, &old));
         };
         let (was_in_use, is_continued) = (state.ledger.is_some(), state.retired_ledger.is_some());
@@ -102,8 +106,8 @@ impl<V: View> Batch<'_, V> {
         of_other_unit.map_or(Ok(()), |old| self.drop_ledger(key, &old))
     }
 
-    /// Stores an imported ledger under `id`. Returns false if the id's own ledger is already used or has another unit,
-    /// which can happen after the leader has checked the import.
+    /// Stores an imported ledger under `id`. Returns false if the id already has a ledger that records periods or has
+    /// another unit. The leader checks this too, but the ledger can change before the import is applied.
     pub(crate) fn import_ledger(
         &mut self,
         id: &TaskId,

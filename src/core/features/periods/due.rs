@@ -30,14 +30,15 @@ impl RestoredLedgers {
 
 /// Returns the operation for pending ledger maintenance that needs no due time, or `None` if the ledger is up to date.
 ///
-/// Maintenance puts periods in doubt after a restore or an import, records newly added business days, ends the wait for
-/// a silent job, and makes the changes that `review.rs` computes.
+/// Maintenance marks periods as in doubt (possibly run already) after a restore or an import, records newly added
+/// business days, ends the wait for a job whose heartbeats have stopped, and makes the changes that `review.rs`
+/// computes.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     let (ledger, dates) = (state.ledger.as_deref()?, Dates::of(task)?);
     let change = if ledger.is_imported || ledger.epoch < restored.epoch {
         let until_ms = restored.at_ms.filter(|_| !ledger.is_imported).unwrap_or(now_ms);
-        // If a run that a client moved to an earlier time has come due, extend the doubt to its original due time,
-        // whose period that run processes.
+        // If a run that a client moved to an earlier time has come due, also mark the periods up to its original due
+        // time as in doubt, because that run processes the period of the original time.
         let until_ms = until_ms.max(if state.next_due_ms <= Some(until_ms) {
             state.moved_from_ms
         } else {
@@ -69,8 +70,8 @@ pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms:
     ))
 }
 
-/// Returns the next ledger operation to propose: pending maintenance from [`review`], or else one that opens the
-/// periods whose due times have come. `None` if there is nothing to do.
+/// Returns the next ledger operation to propose: pending maintenance from [`review`], or else one that creates runs for
+/// the periods whose due times have come. `None` if there is nothing to do.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     if let first @ Some(_) = review(task, state, restored, now_ms) {
         return first;
@@ -120,10 +121,11 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     Some(op(task, ledger, Stamp { request: 0, at_ms }, change))
 }
 
-/// Returns the operation to commit before the ledger is retired, if one is needed.
+/// Returns the operation to commit before the task's period ledger is retired (because the task is deleted or loses its
+/// `period`), if one is needed.
 ///
-/// The operation records periods whose due times passed without opening them, because a retired ledger has no schedule
-/// from which to derive them.
+/// The operation records periods whose due times passed without a run, because a retired ledger has no schedule from
+/// which to derive them.
 pub(crate) fn before_retiring(
     task: &Task,
     state: &TaskState,
@@ -152,8 +154,8 @@ pub fn scheduled_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
     Some(entry.due_ms.max(entry.not_before_ms))
 }
 
-/// Whether the ledger is so far behind that [`open_due`] may be slow, and so must not run where it would block other
-/// work.
+/// Whether the task has so many past periods to catch up on that [`open_due`] may be slow. If so, the caller must not
+/// call that function where it would block other work.
 pub fn is_far_behind(state: &TaskState, now_ms: u64) -> bool {
     const QUICK_PERIODS_MAX: u32 = 64;
     state

@@ -12,7 +12,8 @@ use xcron_types::limits::SCHEDULE_STEPS_MAX;
 
 /// Lists the periods that will run, be missed or be skipped after a write, with explanatory notes.
 ///
-/// The task must have its calendar attached. `is_changed` is false if the write left the task unchanged.
+/// If the task names a calendar, the caller must first load its dates into the definition's `attached` field.
+/// `is_changed` is false if the write left the task unchanged.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
     let (mut preview, mut effect, id) = (LedgerPreview::default(), LedgerEffect::default(), task.id.id());
     let Some(ledger) = &mut state.any_ledger().cloned() else {
@@ -20,7 +21,8 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
     };
     let (unit, notes) = (ledger.unit, &mut preview.notes);
     let label = |index| unit.label(index);
-    // `Some` only if this very write created, continued or retired the ledger.
+    // `moved` is `Some` only if this very write created the period ledger, took it back into use, or took it out of
+    // use.
     let moved = ledger
         .upkeep
         .clone()
@@ -41,7 +43,8 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
             Stage::Failed(_) => false,
         });
         let passed = dates.last_due(now_ms).map(|due_ms| dates.period_at(due_ms));
-        // After an import, periods that have come due are put in doubt instead of being run.
+        // After an import, periods that have come due are marked as in doubt instead of being run, because the
+        // exporting cluster may have run them.
         for entry in waiting.chain(&opened.entries).filter(|_| !ledger.is_imported) {
             let is_backlog = Some(entry.run.index) <= passed;
             has_backlog |= is_backlog || (entry.span_ms.1 <= now_ms && opened.entries.len() > 1);

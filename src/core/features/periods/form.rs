@@ -126,7 +126,8 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
     PeriodFields::new(Some(period), (!rule.needs.is_empty()).then_some(needs))
 }
 
-/// The ledger that the task is using, for an export. The task's calendar must be attached.
+/// Converts the task's active ledger (its record of which periods are done) to the export format. If the task names a
+/// calendar, the caller must first load its dates into the definition's `attached` field.
 pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<ExportedLedger> {
     let mut ledger = exported(
         state.ledger.as_deref()?,
@@ -137,15 +138,15 @@ pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<Exported
     Some(ledger)
 }
 
-/// The key under which the directory stores the calendar to pass to [`show_retired`]. `None` if the ledger uses no
-/// calendar.
+/// The key under which the directory (the replicated cluster settings) stores the calendar to pass to [`show_retired`].
+/// `None` if the ledger uses no calendar.
 pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
     let (name, _) = state.any_ledger()?.upkeep.as_ref()?.calendar.as_ref()?;
     Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
 }
 
-/// Converts a retired ledger to its API form. `None` unless the task has a ledger and was deleted or has lost its
-/// `period`.
+/// Converts a retired ledger (the record of periods that outlives a task's delete or the removal of its `period`) to
+/// its API form. `None` unless the task has a ledger and was deleted or has lost its `period`.
 pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
     let ledger = state
         .any_ledger()
@@ -230,7 +231,8 @@ fn imported(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<Perio
         given.end.map_or(0, Timestamp::as_millis),
         true,
     );
-    // Periods up to an early run's due time may already be done, so each needs an operator's decision. Cap that time at one year ahead.
+    // If the exporting cluster may have started a run early, the periods up to that run's original due time may already
+    // be done, so an operator must decide about each. Cap that time at one year ahead.
     ledger.ahead_ms = given
         .touched
         .filter(|[at, _]| at.as_millis() <= now_ms)

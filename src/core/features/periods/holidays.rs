@@ -1,8 +1,9 @@
-//! Decides which business days a ledger owes when its calendar has changed.
+//! Decides which business days a task with `period` must still process when its calendar has changed.
 //!
-//! Calendars often lose their past holidays when a new year is imported. Such a *former holiday* is a business day in today's calendar,
-//! but is owed only if it is listed in `workdays`. A cluster recognises former holidays by the calendar's earlier versions. An export
-//! has only today's version, so each exported ledger lists its own former holidays.
+//! Calendars often lose their past holidays when a new year is imported. Such a *former holiday* is a business day in
+//! today's calendar, but needs a run only if it is listed in `workdays`. A cluster recognises former holidays by the
+//! calendar's earlier versions. An export has only today's version, so each exported ledger lists its own former
+//! holidays.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ pub(super) const FORMER_HOLIDAYS_MAX: u32 = 500;
 pub(super) struct History<'a> {
     pub(super) calendar: &'a Calendar,
     pub(super) clock: &'a LocalClock,
-    /// When the task was created, or 0 for a retired ledger.
+    /// When the task was created, or 0 if the task is deleted or has lost its `period`, so that only its period ledger
+    /// remains.
     pub(super) created_ms: u64,
 }
 
@@ -45,7 +47,7 @@ fn imported(ledger: &PeriodLedger) -> &[u32] {
 }
 
 /// Lists, for an export, the dates that need no run because they were holidays at the time, although the current
-/// calendar makes them business days. Omits dates that the ledger has already passed.
+/// calendar makes them business days. Omits dates before `ledger.next`, which the task has already moved past.
 pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<History<'_>>) -> Vec<String> {
     let mut dates: BTreeSet<u32> = imported(ledger).iter().copied().collect();
     if let Some(history) = history {

@@ -46,10 +46,10 @@ pub struct PeriodLedger {
     pub(crate) in_order: bool,
     /// Incremented on every change, so that an operation decided on an older ledger is rejected.
     pub(crate) version: u32,
-    /// The [`RestoredLedgers::epoch`] of the latest restore that this ledger has handled by putting its periods in
-    /// doubt.
+    /// The [`RestoredLedgers::epoch`] of the latest restore that this ledger has handled, by marking the periods that
+    /// the old cluster may have run as in doubt.
     pub(crate) epoch: u32,
-    /// True from an import until the leader has put the periods in doubt that the old cluster may have run.
+    /// True from an import until the leader has marked the periods that the exporting cluster may have run as in doubt.
     pub(crate) is_imported: bool,
     /// For an imported ledger, a future due time whose run the old cluster may have started early. 0 if there is none.
     pub(crate) ahead_ms: u64,
@@ -62,25 +62,30 @@ pub struct PeriodLedger {
     pub(crate) upkeep: Option<Upkeep>,
 }
 
-/// Input for the next *review* of an upgraded ledger, in which the leader works out the periods that an edit, a resume
-/// or the end of the schedule affects. Replicas cannot do this themselves, because it needs time zone data.
+/// Input for the next *review* of a period ledger (absent in the format of release 0.3.0). In a review, the leader
+/// works out the periods that an edit, a resume or the end of the schedule affects. Replicas cannot do this themselves,
+/// because it needs time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Upkeep {
-    /// When an operation requested a review. `None` if no request is pending.
+    /// When an operation asked the leader to work out which periods a change to the task affects (a review). `None` if
+    /// no request is pending.
     pub(crate) review_ms: Option<u64>,
-    /// Whether the next review should open the periods whose due times have already passed.
+    /// Whether the leader's next review of the ledger should create runs for the periods whose due times have already
+    /// passed, instead of leaving them to the next due time.
     pub(crate) starts_passed: bool,
     /// The schedule's `end_at` and `max_runs`, each 0 if unset. Becomes `None` once a review has marked the periods
     /// that the schedule's end cuts off as missed.
     pub(crate) end: Option<(u64, u32)>,
-    /// The first and the last due time of each series of runs that the task has made without `period`, in order.
+    /// The time ranges in which the task ran while it had no `period`, each as its first and last due time, in order.
+    /// If `period` returns, the periods that those runs may have processed are marked as in doubt.
     pub(crate) plain_runs_ms: Vec<(u64, u64)>,
     /// The periods that were skipped because the task took this ledger back into use with a later `period.first`.
     pub(crate) skipped: Range<u32>,
-    /// The task revision that most recently created, continued or retired the ledger.
+    /// The task revision that most recently created the ledger, took it back into use, or took it out of use (retired
+    /// it).
     pub(crate) revision: u32,
-    /// The calendar's name and the time zone of a ledger of business days. An export of the retired ledger needs them, and has no
-    /// definition to read them from.
+    /// The task's calendar name and time zone, if its periods are business days. An export needs them even after the
+    /// task is deleted or has lost its `period`, when there is no definition to read them from.
     pub(crate) calendar: Option<(String, String)>,
     /// Sorted dates that were holidays on the exporting cluster and so need no run. They are listed because this
     /// cluster lacks the earlier calendar versions that show them.
@@ -89,7 +94,7 @@ pub(crate) struct Upkeep {
 
 impl Upkeep {
     /// Adds a range of due times to `plain_runs_ms`. If there are too many ranges, the oldest two are merged, which is
-    /// safe because it can only put more periods in doubt.
+    /// safe because it can only cause more periods to be flagged as possibly done (in doubt), never fewer.
     pub(crate) fn add_plain_runs(&mut self, series: (u64, u64)) {
         let all = &mut self.plain_runs_ms;
         all.insert(all.partition_point(|other| *other < series), series);
@@ -109,7 +114,8 @@ impl Upkeep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
     Unopened,
-    /// The period was opened. It is unfinished while it has an [`Entry`], and has succeeded otherwise.
+    /// A run was created for the period. The period is unfinished while it has an [`Entry`], and has succeeded
+    /// otherwise.
     Opened,
     Resolved,
     Missed,
@@ -122,7 +128,7 @@ pub(crate) struct Entry {
     pub(crate) from: Day,
     /// The period's start and end times. Both are 0 for an imported period.
     pub(crate) span_ms: (u64, u64),
-    /// The due time that opened the period, or the time of the client request that opened it.
+    /// The due time for which the period's run was created, or the time of the client request that created it.
     pub(crate) due_ms: u64,
     pub(crate) not_before_ms: u64,
     pub(crate) note: String,
@@ -179,7 +185,8 @@ impl ClosedPeriod {
 }
 
 /// Marks a group as restored from a backup. A restore must not change task rows, so it writes this row instead, and the
-/// leader then puts each ledger's unfinished periods in doubt.
+/// leader then marks each task's unfinished periods as in doubt, because the old cluster may have run them after the
+/// backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredLedgers {
     /// Greater than the `epoch` of every ledger in the backup, which shows that those ledgers have yet to handle the
@@ -219,7 +226,7 @@ impl PeriodLedger {
         self.upkeep.is_some()
     }
 
-    /// Whether no period was ever opened, so that replacing the ledger loses nothing.
+    /// Whether the ledger has never recorded any period, so that replacing the ledger loses nothing.
     pub(crate) fn is_unused(&self) -> bool {
         self.marked().is_empty() && self.entries.is_empty()
     }
@@ -234,15 +241,16 @@ impl PeriodLedger {
         }
     }
 
-    /// The periods that were opened and are not closed.
+    /// The indexes of the periods that are waiting, running, failed or missed.
     pub(crate) fn unclosed(&self) -> BTreeSet<u32> {
         self.missed().chain(self.entries.keys().copied()).collect()
     }
 
     /// Computes [`crate::task::TaskState::failed`] from the ledger, oldest first.
     ///
-    /// For an upgraded ledger this list is never stored. It has every failed period but only the oldest missed one,
-    /// because there may be thousands of missed periods and they share one position in the index of failures.
+    /// For an upgraded ledger (one no longer in the format of release 0.3.0) this list is never stored. It has every
+    /// failed period but only the oldest missed one, because there may be thousands of missed periods and they share
+    /// one position in the index of failures.
     pub(crate) fn failures(&self) -> Vec<Outcome> {
         let mut failed: Vec<_> = if self.is_upgraded() {
             let entries = self.entries.front().filter_map(Entry::failure);
@@ -262,8 +270,8 @@ impl PeriodLedger {
             .map(|index| unsent(self.first_round(index), Reason::Missed, self.missed_ms))
     }
 
-    /// The note that explains why a review failed the period of `outcome` without an attempt. `None` for any other
-    /// outcome.
+    /// The note that explains why the leader marked the period of `outcome` as missed or in doubt without attempting
+    /// it. `None` for any other outcome.
     pub(crate) fn review_note(&self, outcome: &Outcome) -> Option<&str> {
         let entry = self.entries.get(&outcome.fire.trigger.period()?.index)?;
         let is_of_review =
@@ -342,7 +350,7 @@ impl PeriodLedger {
         })
     }
 
-    /// The oldest period that was opened and is not closed.
+    /// The index of the oldest period that is waiting, running, failed or missed.
     pub(crate) fn oldest_unclosed(&self) -> Option<u32> {
         self.missed()
             .take(1)
@@ -360,7 +368,7 @@ impl PeriodLedger {
         Some(self.unit.first_day(index + 1).0.unsigned_abs() * 86_400_000)
     }
 
-    /// The periods that wait for a parent.
+    /// The periods that wait for a parent task (one listed in `needs`), or whose parents have not been checked yet.
     pub(crate) fn unmet(&self) -> impl Iterator<Item = &Entry> {
         self.entries
             .front()

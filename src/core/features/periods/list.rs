@@ -1,4 +1,4 @@
-//! Lists the periods of a ledger for the API.
+//! Lists a task's periods and their states for the API.
 
 use crate::auxiliary::AuxKey;
 use crate::features::periods::dates::Dates;

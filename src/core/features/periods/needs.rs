@@ -1,4 +1,5 @@
-//! Dependencies between tasks (`needs`): a child task's period waits until its parent tasks have closed the same dates.
+//! Dependencies between tasks (`needs`): a child task's period waits until its parent tasks have closed their periods
+//! for the same dates. A period is closed once it has succeeded or was marked as resolved.
 //!
 //! The child's leader queries the parents, which store nothing about their children. This module also validates a
 //! task's list of parents.
@@ -17,8 +18,8 @@ use xcron_schedule::{Day, steps};
 use xcron_types::id::{Namespace, TaskId, TaskKey};
 use xcron_types::limits::ANCESTORS_MAX;
 
-/// Asks whether a parent task has closed all its periods for the dates `from..to`. Sent between nodes, so the encoding
-/// is frozen.
+/// Asks whether a parent task (one listed in `needs`) has closed all its periods for the dates `from..to`, meaning that
+/// each has succeeded or was marked as resolved. Sent between nodes, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Question {
     pub parent: TaskKey,
@@ -152,7 +153,8 @@ pub fn sibling(child: &TaskId, name: &str) -> Option<TaskId> {
     )
 }
 
-/// Walks through the ancestors of a task, to refuse an unknown parent or a cycle.
+/// Walks through the tasks that a task depends on through `needs`, directly or indirectly, so that a definition with an
+/// unknown parent task or a cycle can be rejected.
 #[derive(Debug)]
 pub struct Ancestors {
     child: String,

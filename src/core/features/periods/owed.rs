@@ -6,15 +6,16 @@ use crate::features::periods::ledger::{Entry, Mark, Parents, PeriodLedger, Stage
 use crate::reason::Reason;
 use crate::task::{Outcome, StartedBy, Task, TaskState};
 
-/// The periods whose due time has come and that are not closed. `task` is `None` for a deleted task.
+/// The periods whose due time has come, and that have neither succeeded nor been marked as resolved. `task` is `None`
+/// for a deleted task.
 pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) -> Vec<Owed> {
     let Some(ledger) = state.any_ledger() else {
         return Vec::new();
     };
     let dates = task.and_then(Dates::of);
     let created_ms = task.map_or(0, |task| task.created_ms);
-    // A period from before the task's creation counts as due only from the due time that opens it. Comparing period
-    // indexes first saves one schedule search per period in a long catch-up.
+    // A period from before the task's creation counts as due only from the due time that creates its run. Comparing
+    // period indexes first saves one schedule search per period in a long catch-up.
     let at_creation = dates.as_ref().map_or(0, |dates| dates.period_at(created_ms));
     let scheduled_ms = |index: u32| {
         dates
@@ -64,7 +65,7 @@ pub(crate) fn owed_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) 
     owed
 }
 
-/// The periods that should have run by now, although no due time has opened them.
+/// The periods that should have run by now, although no run has been created for them.
 fn unopened(
     dates: &Dates<'_>,
     (ledger, state): (&PeriodLedger, &TaskState),

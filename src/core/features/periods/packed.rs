@@ -1,4 +1,5 @@
-//! The compact form in which an upgraded period ledger is stored. Its encoding is frozen.
+//! The compact form in which releases after 0.3.0 store a period ledger (a task's record of which periods are done).
+//! Its encoding is frozen.
 
 use serde::{Deserialize, Serialize};
 

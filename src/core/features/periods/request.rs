@@ -155,7 +155,8 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Whether an unopened period can run without `early`: its due time has passed, or no due time will open it.
+    /// Whether a client may run a period that has had no run yet without passing `early`. That is so if the period's
+    /// due time has passed, or if the schedule will never run it.
     fn is_past(&self, index: u32) -> bool {
         let Self {
             ledger,
@@ -186,7 +187,8 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Builds the entry for a new run of period `index`. An unfinished period keeps its round, start time and end time.
+    /// Builds the entry for a new run of period `index`. An unfinished period keeps its round (the number that tells a
+    /// deliberate rerun from the first run), start time and end time.
     fn entry(&self, index: u32, by: StartedBy) -> Entry {
         let mut entry = self.dates.entry(self.ledger, index, self.now_ms);
         match self.ledger.entries.get(&index) {

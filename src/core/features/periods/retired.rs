@@ -1,4 +1,5 @@
-//! A retired ledger: that of a task which is deleted or has lost its `period`.
+//! Handles retired ledgers. A ledger is a task's record of which periods are done, and it is retired when the task is
+//! deleted or loses its `period`.
 //!
 //! | From | By | To |
 //! |---|---|---|
@@ -6,8 +7,10 @@
 //! | retired | a definition with `period` (`define.rs`) | in use |
 //! | retired | a purge, or 90 days as a deleted task with every period closed | gone |
 //!
-//! A retired ledger starts nothing. It records late results and resolves, and the due times at which the task runs without `period`.
-//! For example, after a rollback on Monday and a new deploy on Wednesday, the periods of the two runs in between are in doubt.
+//! A retired ledger starts nothing. It records results that arrive late, periods that a user marks as resolved, and the
+//! due times at which the task runs without `period`. For example, if a rollback removes `period` on Monday and a
+//! deploy restores it on Wednesday, the periods of the two runs in between are marked as in doubt, because those runs
+//! may have done their work.
 
 use crate::apply::fire::cancel;
 use crate::apply::{Batch, Tally, View};
@@ -21,7 +24,8 @@ use crate::task::{FireKey, Life, Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
 
-/// The operation that records a job's result in a retired ledger, if the job's period is unfinished there.
+/// The operation that records a job's result in a retired ledger (that of a task which was deleted or has lost its
+/// `period`), if the job's period is unfinished there.
 pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool, at_ms: u64) -> Option<Op<'static>> {
     let (fire, entry) = (ticket.fire, state.retired_entry(ticket.fire)?);
     let is_news = has_succeeded || (entry.fire() == fire && entry.failure()?.reason != Reason::JobFailed);
@@ -29,8 +33,9 @@ pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool,
 }
 
 impl TaskState {
-    /// Retires an upgraded ledger, and cancels the runs of its periods. Periods that a receiver may be working on are
-    /// put in doubt.
+    /// Takes the task's period ledger out of use but keeps it, and cancels the runs of its periods. Periods that a
+    /// receiver may be working on are marked as in doubt. Does nothing to a ledger that is still in the format of
+    /// release 0.3.0.
     pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), tally: &mut Tally) {
         let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
             return;
@@ -63,7 +68,7 @@ impl TaskState {
     }
 
     /// The retired ledger's entry for the period of `fire`. `None` if the period is closed, or `fire` belongs to
-    /// another round.
+    /// another round (a different deliberate rerun) of that period.
     fn retired_entry(&self, fire: FireKey) -> Option<&Entry> {
         let entry = self
             .retired_ledger
@@ -75,8 +80,8 @@ impl TaskState {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Updates an already retired ledger after `op`: records runs made without `period`, and late successes. `first` is
-    /// the index of the first outcome that `op` added.
+    /// Updates the period ledger of a task that was already deleted or without `period` before `op`: records runs made
+    /// without `period`, and late successes. `first` is the index of the first outcome that `op` added.
     pub(crate) fn follow_retired(&mut self, key: TaskKey, op: &Op<'_>, first: usize) -> Result<(), V::Error> {
         let Some(TaskState {
             retired_ledger: Some(ledger),
@@ -106,8 +111,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Records a run's result that arrived after its ledger was retired. Returns whether the run's period was still
-    /// unfinished.
+    /// Records a run's result that arrived after its task was deleted or lost its `period`. Returns whether the run's
+    /// period was still unfinished.
     pub(crate) fn record_retired(
         &mut self,
         key: TaskKey,
@@ -140,8 +145,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Closes a period of a retired ledger: as resolved if there is a `note`, otherwise as succeeded. Returns whether
-    /// the period was still unfinished.
+    /// Closes a period of a task that was deleted or has lost its `period`: as resolved by a user if there is a `note`,
+    /// otherwise as succeeded. Returns whether the period was still unfinished.
     pub(crate) fn close_retired(
         &mut self,
         key: TaskKey,
@@ -166,8 +171,8 @@ impl<V: View> Batch<'_, V> {
         self.keep_closed(key, closed).map(|()| true)
     }
 
-    /// Removes the task's retired ledger, and returns whether there was one. A deleted task's id stays reserved until
-    /// its normal retention ends.
+    /// Removes the period ledger that was kept when the task was deleted or lost its `period`, and returns whether
+    /// there was one. A deleted task's id stays reserved until its normal retention ends.
     pub(crate) fn purge_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(false);

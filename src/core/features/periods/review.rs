@@ -8,8 +8,8 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
-/// Computes which periods are skipped or put in doubt when a task takes a retired ledger back into use. Also applies
-/// these changes to `ledger`, so pass a copy.
+/// Computes which periods are skipped or put in doubt when a task that was deleted or had lost its `period` takes its
+/// old period ledger back into use. Also applies these changes to `ledger`, so pass a copy.
 pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
     let Some(upkeep) = ledger.upkeep.clone().filter(|upkeep| upkeep.review_ms.is_some()) else {
@@ -35,7 +35,8 @@ pub(super) fn of_continuation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_
     review
 }
 
-/// Computes all pending changes to an upgraded ledger. Returns `None` if no review is needed.
+/// Computes all changes to a task's period ledger that are pending after an edit, a resume, a calendar change or the
+/// end of the schedule. Returns `None` if there are none, or if the ledger is still in the format of release 0.3.0.
 pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Option<Review> {
     let (upkeep, late) = (ledger.upkeep.as_ref()?, dates.overlooked(ledger).collect::<Vec<_>>());
     let has_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
@@ -59,8 +60,9 @@ pub(super) fn full_review(dates: &Dates<'_>, ledger: &PeriodLedger, state: &Task
             }
         }
     }
-    // Open past periods here only if the next run is still in the future; a run that is already due opens them itself.
-    // If a client has postponed that run, open only the periods before its original due time.
+    // Create runs for past periods here only if the next due time is still in the future; a due time that has come
+    // creates them itself. If a client has postponed the next run, include only the periods before its original due
+    // time.
     let starts = upkeep.starts_passed && state.pause.is_none() && state.next_due_ms > Some(now_ms);
     let until_ms = state
         .moved_from_ms

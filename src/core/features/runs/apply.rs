@@ -12,7 +12,7 @@ use crate::task::{Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
 /// Whether a run gets a row in the list of runs. One-shot tasks that were simply delivered, or cancelled before any
-/// attempt, are only counted, because they are the bulk of a burst.
+/// attempt, are only counted, because most runs are of that kind when many tasks come due at once.
 fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.verdict {
         Verdict::Delivered => {
@@ -35,7 +35,8 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Lists and counts a new outcome.
+    /// Adds a run that has just ended to its namespace's hourly counts and, if `is_listed` says so, to the list of
+    /// runs.
     pub(crate) fn list_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
         let state = self.touched.get(&key).and_then(|touched| touched.after.as_ref());
         let Some(state) = state.filter(|_| outcome.fire.trigger != Trigger::Result) else {

@@ -25,7 +25,8 @@ impl<V: View> Batch<'_, V> {
         };
         let is_same = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
         let (last, earlier) = state.attempts.split_last().unzip();
-        // The attempt of a run that was cancelled meanwhile is recorded too, whatever the reply is.
+        // Check the task's last attempt record instead of `reply`, because `settle` also records the attempt of a run
+        // that was cancelled while its request was in flight.
         let is_recorded = last.is_some_and(|last| is_same(last) && last.at_ms == settle.at_ms);
         // One due time can run twice if the task got a new schedule that also contains it. The earlier run's details
         // must then be replaced.
@@ -44,8 +45,8 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Creates or edits an attempt's detail, evicting the task's oldest detail if there are too many. This batch must
-    /// already have read the task.
+    /// Creates or edits an attempt's detail, evicting the task's oldest detail if there are too many. The caller must
+    /// already have loaded the task into this batch; otherwise nothing happens.
     pub(crate) fn edit_detail(
         &mut self,
         key: TaskKey,
@@ -67,7 +68,7 @@ impl<V: View> Batch<'_, V> {
         self.set_detail(key, attempt, Some(&detail))
     }
 
-    /// The detail of one attempt of a fire, if it is kept.
+    /// The stored response or error and job reports of attempt `number` of the run `fire`. `None` if they are not kept.
     pub(crate) fn detail(
         &mut self,
         key: TaskKey,

@@ -1,4 +1,5 @@
-//! Decides a `PUT` that may revive a deleted task, or restarts a countdown.
+//! Decides a `PUT` that may re-create a deleted task, or that restarts a countdown (a one-shot task with
+//! `schedule.after`).
 
 use crate::apply::View;
 use crate::intent::decide::{Decided, Decider, Decision, check, without_hidden, written};
@@ -48,7 +49,8 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), made))
     }
 
-    /// Decides a `PUT` on an existing task, restarting its countdown if `arming` asks for that.
+    /// Decides a `PUT` on an existing task, restarting its countdown (the delay in `schedule.after`) if `arming` asks
+    /// for that.
     pub(super) fn arm(
         &self,
         definition: &Definition,
@@ -118,8 +120,9 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), written))
     }
 
-    /// Computes the due time after this restart, capped by `max_wait` from the first restart of the series. `waiting`
-    /// is the task's state if its countdown is still running, in which case its series continues.
+    /// Computes a countdown's due time after this restart. Restarts with no run in between form a series, and the due
+    /// time is at most `max_wait` after the series' first restart. `waiting` is the task's state if its countdown is
+    /// still running, in which case this restart continues the series.
     fn series(
         &self,
         definition: &Definition,

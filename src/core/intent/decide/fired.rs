@@ -1,7 +1,7 @@
 //! Determines whether a task's callback was sent before its delete (doc/design/tasks.md#the-delete-verdict).
 //!
-//! Clients rely on the verdict `no`. The verdict is therefore `maybe` whenever the stored state and the leader's memory
-//! cannot rule out a send.
+//! The result, or verdict, is `yes`, `no` or `maybe`. Clients rely on `no` meaning that nothing was sent. The verdict
+//! is therefore `maybe` whenever the stored state and the leader's memory cannot rule out a send.
 
 use crate::apply::View;
 use crate::reason::Reason;
@@ -14,18 +14,19 @@ use xcron_types::tasks::Fired;
 /// change was committed.
 const NEAR_MS: u64 = 60_000;
 
-/// The leader's knowledge of a task's requests that the stored state may lack. The leader fences off further sends
-/// before it reads the state.
+/// The leader's knowledge of a task's requests that the stored state may lack. The leader blocks further sends for the
+/// task (sets a fence) before it reads the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sends {
-    /// The generation of the leader that set the fence.
+    /// The generation (a counter that rises with each new leader) of the leader that blocked the task's further sends.
     pub generation: u64,
     /// Runs due up to this time may have been sent without being recorded, in milliseconds since the Unix epoch.
     pub unrecorded_to_ms: u64,
 }
 
 impl Sends {
-    /// The value to use without a fence: any run may have been sent without being recorded.
+    /// The value to use if the leader has not blocked the task's sends: any run may have been sent without being
+    /// recorded.
     pub fn unknown(generation: u64) -> Self {
         Self {
             generation,
@@ -135,7 +136,8 @@ impl SendHistory<'_> {
     }
 
     fn of_live(&self, live: &LiveFire) -> Fired {
-        // If this leader made the at-most-once claim, `sends` already shows whether the attempt began.
+        // An at-most-once attempt is logged (claimed) before it is sent. If this leader logged it, `sends` already
+        // shows whether the attempt began.
         let is_own = matches!(live.phase, Phase::Claimed { generation, .. } if generation == self.sends.generation);
         let is_unsent = !live.is_sent() || is_own;
         self.of_attempts(live.fire, is_unsent.then_some(live.attempts))

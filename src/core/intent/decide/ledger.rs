@@ -1,5 +1,5 @@
-//! Decides ledger writes that need no task definition: importing a ledger, and purging a retired ledger or resolving
-//! its periods.
+//! Decides the writes to a ledger (a task's record of which periods are done) that need no task definition: importing a
+//! ledger, and purging or resolving periods of a retired ledger, whose task was deleted or has lost its `period`.
 
 use crate::apply::View;
 use crate::features::periods::ledger::{Mark, PeriodLedger};
@@ -12,8 +12,8 @@ use crate::task::{Life, TaskState};
 use xcron_types::json::malformed;
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a ledger import, a ledger purge, or the resolution of a retired ledger's period. `None` for any other
-    /// request.
+    /// Decides a request to import or purge a period ledger, or to mark a period as resolved after its task was deleted
+    /// or has lost its `period`. `None` for any other request.
     pub(super) fn on_whole_ledger(&self, state: Option<&TaskState>) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_in_use = state.is_some_and(|state| state.ledger.is_some() && state.life != Life::Deleted);
         let conflict = |why: String| Err(Rejection::PeriodConflict(why).into());
@@ -44,7 +44,7 @@ impl<V: View> Decider<'_, V> {
         Ok(state.map(|state| Decision::Propose(action.on(self.key, self.stamp()), written(state.revision))))
     }
 
-    /// The exported ledger that comes with the request's definition.
+    /// The period ledger from an export, if the task definition in the request includes one.
     pub(super) fn imported_ledger(&self) -> Option<&PeriodLedger> {
         self.request
             .intent
@@ -55,8 +55,8 @@ impl<V: View> Decider<'_, V> {
             .filter(|ledger| ledger.is_imported)
     }
 
-    /// Decides the import of a ledger. An existing ledger that has opened periods is never changed, so the import then
-    /// succeeds only if it adds nothing, as when it is repeated.
+    /// Decides the import of a ledger. An existing ledger that already records periods is never changed, so the import
+    /// then succeeds only if it adds nothing, as when it is repeated.
     pub(super) fn import_ledger(&self, imported: &PeriodLedger, state: Option<&TaskState>) -> Decided<V> {
         let written = written(state.map_or(1, |state| state.revision));
         let conflict = |why: String| {

@@ -36,8 +36,8 @@ impl<V: View> Decider<'_, V> {
 
     /// Checks the definition in `op` against the task's ledger, and adds an initial ledger to it if needed.
     ///
-    /// If `op` would retire the ledger, it may be replaced by a preparatory operation, after which the request is
-    /// decided again.
+    /// If `op` would take the ledger out of use, by deleting the task or removing its `period`, `op` may be replaced by
+    /// a preparatory operation, after which the request is decided again.
     pub(super) fn fit_ledger(&self, op: &mut Op<'_>, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
         let (intent, ledger) = (self.request.intent.bare(), stored.and_then(TaskState::any_ledger));
         if ledger.is_none() && intent.period().is_none() && !matches!(intent, Intent::Patch(..)) {
@@ -123,8 +123,8 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
-    /// Checks that `period` can be added to an existing task. `knows_first` means that `period.first` or a retired
-    /// ledger says which periods are already done.
+    /// Checks that `period` can be added to an existing task. `knows_first` means that `period.first` or a period
+    /// ledger kept from the task's past says which periods are already done.
     fn check_adding(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
         let conflict = |why: &str| Err(Rejection::PeriodConflict(why.to_owned()));
         if !knows_first && (old.counts.total() > old.counts.cancelled || old.manual_fires > 0) {

@@ -1,4 +1,5 @@
-//! Decides what a new schedule does to the runs of the old one, and says so in notes (doc/design/tasks.md#edits).
+//! Decides what a new schedule does to the runs of the old one, and explains that to the client in the response's notes
+//! (doc/design/tasks.md#edits).
 
 use std::iter::successors;
 

@@ -49,7 +49,8 @@ impl<V: View> Decider<'_, V> {
         )
     }
 
-    /// The definition with its calendar attached. A deleted calendar is accepted only for a task that already uses it.
+    /// Returns the definition with the dates of the calendar that it names loaded into its `attached` field. A deleted
+    /// calendar is accepted only for a task that already uses it.
     pub(super) fn with_calendar<'d>(
         &self,
         definition: &'d Definition,

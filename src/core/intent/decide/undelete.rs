@@ -87,8 +87,8 @@ impl<V: View> Decider<'_, V> {
     }
 }
 
-/// Builds a substitute for a tombstone that has expired. The task is treated as deleted just now, so that every run
-/// since the export is in doubt.
+/// Builds a substitute for a tombstone (the record of a deleted task) that has expired. The task is treated as deleted
+/// just now, so that every run since the export is in doubt.
 fn assumed_tombstone(
     task: &Task,
     timetable: Option<&Timetable>,
@@ -192,7 +192,8 @@ impl Planner<'_> {
         });
     }
 
-    /// Puts the next run in doubt, together with any further due times up to the delete.
+    /// Records the next run as in doubt (possibly sent before the delete), together with any further due times up to
+    /// the delete.
     fn pass_in_doubt(&mut self, next: Outcome) {
         // If the run had attempts, no later due time is in doubt: either the schedule was over, or this run was in
         // flight.

@@ -97,8 +97,8 @@ impl Step {
         if previous.not_before_ms != 0 {
             entry.not_before_ms = end_ms;
         }
-        // When a child and its parent catch up together, each period of the child waits for the parent's period with
-        // the same label. Advancing the label keeps these entries in one range.
+        // When a child task and its parent (a task in its `needs`) catch up together, each period of the child waits
+        // for the parent's period with the same label. Advancing the label keeps these entries in one range.
         if let Stage::Waiting(Parents::Unmet { unmet, .. }) = &mut entry.stage
             && unmet.period == Some(previous.run.label())
         {

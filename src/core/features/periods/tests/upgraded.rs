@@ -1,4 +1,5 @@
-//! Upgraded ledgers: their packed bytes, the switch from the behaviour of release 0.3.0, and results that come after a delete.
+//! Tests period ledgers in the format that followed release 0.3.0 ("upgraded"): their packed bytes, the switch from the
+//! behaviour of release 0.3.0, and results that come after a delete.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -45,8 +46,8 @@ fn write(group: &mut MemoryGroup, intent: Intent, now_ms: u64) {
     assert_eq!(group.apply(op), Reply::Done);
 }
 
-/// Builds a group that does not upgrade ledgers yet. Its task has opened each day from `first` to 2 March 2027, in a
-/// time zone with daylight saving time.
+/// Builds an in-memory Raft group that still stores period ledgers as release 0.3.0 does. Its one task has an
+/// unfinished period for each day from `first` to 2 March 2027, in a time zone with daylight saving time.
 fn catching_up(first: &str) -> MemoryGroup {
     let json = format!(
         r#"{{"schedule":{{"cron":"0 1 * * *","timezone":"Europe/London"}},"period":{{"unit":"day","first":"{first}","catch_up":1000}},"callback":{{"url":"http://x/"}}}}"#
