@@ -1,5 +1,5 @@
-//! Warns of failures before they happen: tasks whose targets this node's settings block, and a certificate that expires
-//! soon.
+//! Warns of failures before they happen: tasks whose callbacks go to a host that this node's settings block, and a TLS
+//! certificate that expires soon.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use xcron_types::id::{GroupId, TaskId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
 
-/// Pause between rounds of the scan for blocked targets. Each round reads the next `DUE_ROWS` due index entries and
-/// `RECURRING_ROWS` recurring tasks of every group.
+/// Pause between rounds of the scan for tasks whose callback host is blocked. In every Raft group, each round reads the
+/// next `DUE_ROWS` entries of the index of due times, and the next `RECURRING_ROWS` recurring tasks.
 const ROUND: Duration = Duration::from_secs(4);
 const DUE_ROWS: usize = 32;
 const RECURRING_ROWS: usize = 4;
-/// A target that was found to be allowed is checked again after this many rounds.
+/// A callback target (scheme, host and port) that was found to be allowed is checked again after this many scan rounds.
 const TRUSTED_ROUNDS: u64 = 900;
 const TARGETS_MAX: usize = 16_384;
 const BLOCKED_MAX: usize = 256;
@@ -36,11 +36,11 @@ pub struct Foresight {
     deliver: Option<Arc<dyn Deliver>>,
     /// Whether the node's certificate was created by `xcron setup`.
     is_set_up: bool,
-    /// For each blocked target, one task that uses it and the target's host name.
+    /// For each blocked callback target (scheme, host and port), one task that uses it and the target's host name.
     blocked: Mutex<BTreeMap<Target, (TaskId, String)>>,
 }
 
-/// The cursors at which the scan of one group continues.
+/// The positions at which the scan for blocked callback hosts continues in one Raft group.
 #[derive(Default)]
 struct ScanCursor {
     due: Option<(u64, TaskKey)>,
@@ -80,8 +80,9 @@ impl Foresight {
         }
     }
 
-    /// Returns an expiry warning, but only for a certificate from `xcron setup`, which nothing else watches. Other
-    /// certificates may be short-lived by design, and must not trigger monitoring.
+    /// Returns a warning if the node's certificate expires soon, but only for a certificate from `xcron setup`, whose
+    /// expiry no other tool watches. Other certificates may be short-lived by design, so they must not be reported as a
+    /// problem.
     pub(crate) fn certificate_problem(&self, expiry_secs: u64, now_ms: u64) -> Option<String> {
         certificate_warning(expiry_secs, now_ms, true).filter(|_| self.is_set_up)
     }
@@ -108,8 +109,9 @@ impl Foresight {
         self.blocked.lock().values().map(line).collect()
     }
 
-    /// Scans the tasks of this node's replicas for blocked targets, and keeps their number in `count`, until the future
-    /// is dropped. Read errors are ignored here, because a storage fault stops the node anyway.
+    /// Scans the tasks stored on this node for callback targets (scheme, host and port) that the settings block, and
+    /// keeps the number of such targets in `count`. Runs until the future is dropped. Read errors are ignored here,
+    /// because a storage fault stops the node anyway.
     pub(crate) async fn sweep(self: Arc<Self>, groups: Groups, count: Gauge) {
         let (mut places, mut checked) = (BTreeMap::<GroupId, ScanCursor>::new(), BTreeMap::new());
         for round in 0_u64.. {

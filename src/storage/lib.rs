@@ -1,4 +1,4 @@
-//! A node's data on disk: the write-ahead log, the state of its groups, and its identity.
+//! A node's data on disk: the write-ahead log, the state of its Raft groups, and its identity.
 
 mod compat;
 pub mod header_keys;

@@ -34,8 +34,9 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     let scope = operation.scope;
     let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
     let has_entry = is_audited && audit.has_writes(scope);
-    // These operations let a person override the recorded state of a period or a failure, which is always audited.
-    // Their handlers signal an override by adding a `Change` to the response.
+    // These operations let a person override what xcron has recorded about a failed run or a period (the day, week or
+    // month that a run processes). Such an override is always audited, and the handlers signal one by adding a `Change`
+    // to the response.
     let may_override = [
         "runTask",
         "resolvePeriod",
@@ -57,7 +58,8 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     } else {
         trail::DONE
     };
-    // Box the audit path, to keep the future small for unaudited requests. That future is copied several times.
+    // Box the futures that only audited requests need. This keeps the future of this function, which is copied several
+    // times, small for all other requests.
     let note = Box::pin(note(endpoint, context, &mut request)).await;
     if !has_entry {
         let response = Box::pin(next(request)).await;
@@ -111,8 +113,8 @@ async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> 
                 .audit
                 .who(&caller.name, request.headers().get(crate::auth::audit::PERSON))
         }),
-        // Task writes get a separate share of the log, so that a flood of them cannot evict an entry such as a token's
-        // creation.
+        // When the audit log is full, its largest share (per-caller partition) loses entries first. A caller's task
+        // writes get a separate share, so that a flood of them cannot evict an entry such as a token's creation.
         share: format!(
             "{party}{}",
             if is_on_tasks {

@@ -1,4 +1,5 @@
-//! How much a caller sees of a task's URLs. Every response that has such a URL needs a [`UrlVisibility`], so no handler can forget it.
+//! Decides whether a caller sees a task's URLs in full, or with their secrets masked. Building a response with such a
+//! URL requires a [`UrlVisibility`], so no handler can forget the masking.
 
 use crate::auth::access::Caller;
 use crate::http::error::ApiError;

@@ -1,5 +1,6 @@
-//! The JSON Schemas of the original API's requests. They cannot be derived, because `request.rs` reads the requests
-//! field by field to keep the order of its errors.
+//! The JSON Schemas of the requests of the original API (the routes under `/xcron/`). They cannot be derived from
+//! types, because `request.rs` reads the requests field by field, to report errors in the same order as the original
+//! API.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Finds the memory budget, and divides it.
+//! Determines how much memory the node may use, and divides that budget among its caches and buffers.
 
 use std::path::Path;
 
@@ -33,7 +33,8 @@ fn budget(read: impl Fn(&Path) -> Option<String>) -> u64 {
     let mut limits = Vec::new();
     for (controllers, path) in own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
         let (root, files) = match controllers {
-            // Above `memory.high` the kernel throttles the process, and a throttled leader loses its lease.
+            // Treat `memory.high` as a limit too. Above it the kernel throttles the process, and a throttled Raft
+            // leader cannot renew its leadership lease in time.
             "" => ("/sys/fs/cgroup", ["memory.max", "memory.high"]),
             // `memory.stat` also has the limit of ancestors that a container cannot see.
             _ if controllers.split(',').any(|name| name == "memory") => {

@@ -1,4 +1,5 @@
-//! The setting `watchdog_url`. Whoever knows it can silence the monitor, so it is never printed.
+//! The setting `watchdog_url`: a URL that the node calls regularly, to tell an external monitor that the cluster works.
+//! Anyone who knows the URL can call it and so hide an outage, which is why it is never printed.
 
 use std::convert::Infallible;
 use std::fmt;

@@ -189,8 +189,8 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Query<T> {
     }
 }
 
-/// Like [`Query`], but uses the first value of a repeated parameter. For parameters that an earlier release handled
-/// that way.
+/// Like [`Query`], but uses the first value of a repeated parameter. This keeps compatibility for parameters that an
+/// earlier release read that way.
 pub(crate) struct QueryFirst<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + JsonSchema + Send> Input for QueryFirst<T> {

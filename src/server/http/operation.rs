@@ -20,8 +20,8 @@ pub(crate) struct Operation {
     pub(crate) problems: &'static [&'static [Code]],
     /// Example request bodies for the API reference. A test sends them, so they must be valid.
     pub(crate) examples: &'static [&'static str],
-    /// Whether unknown query parameters are ignored and listed in a response header, instead of being rejected. Only
-    /// for reads on which the first release accepted them.
+    /// Whether unknown query parameters are ignored and listed in a response header, instead of being rejected. Set
+    /// this only for read operations that already accepted unknown parameters in the first release.
     pub(crate) is_lenient: bool,
 }
 
@@ -105,9 +105,9 @@ pub(crate) const COMMON: &[Code] = &[
 ];
 /// The error codes of operations that read a request body.
 pub(crate) const BODIES: &[Code] = &[Code::RequestTimeout, Code::TooLarge];
-/// The error codes of operations that read from a group.
+/// The error codes of operations that read data from a Raft group.
 pub(crate) const READS: &[Code] = &[Code::Unknown];
-/// The error codes of operations that write to a group.
+/// The error codes of operations that write data to a Raft group.
 pub(crate) const WRITES: &[Code] = &[Code::Unknown, Code::QuotaExceeded, Code::DiskReserve];
 /// The error codes of operations that validate a task definition.
 pub(crate) const DEFINITIONS: &[Code] = &[
@@ -126,7 +126,7 @@ pub(crate) const ALIVE_PATH: &str = "/healthz";
 pub(crate) const READY_PATH: &str = "/readyz";
 pub(crate) const METRICS_PATH: &str = "/metrics";
 
-/// Whether the path is one of those for monitoring, which no limit applies to.
+/// Whether the path is a health check or the metrics page. These paths are exempt from limits that other routes have.
 pub(crate) fn is_monitoring(path: &str) -> bool {
     [ALIVE_PATH, READY_PATH, METRICS_PATH].contains(&path)
 }

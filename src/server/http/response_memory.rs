@@ -22,7 +22,8 @@ pub(crate) const COLLECTING_CALLS: [&str; 10] = [
     "resolveFires",
 ];
 
-/// Runs the handler within the tenant's share of response memory. Returns an error if the share is used up.
+/// Runs the handler, and charges its response to the share of response memory that `tenant` (usually the caller's
+/// namespace) may use. Returns an error if that share is used up.
 pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     operation: &Operation,
     tenant: Tenant,

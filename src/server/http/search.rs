@@ -8,8 +8,9 @@ use xcron_schedule::steps;
 use xcron_types::limits::{REQUEST_STEPS_MAX, SEARCH_WAIT_MS_MAX};
 use xcron_types::problem::Code;
 
-/// Runs a schedule search inline if it is short. Otherwise queues for the search thread, and reruns `work` there.
-/// `work` must limit its own steps.
+/// Runs `work`, a search for due times in a schedule, on the current thread if it needs only a few steps. Otherwise
+/// waits for the thread that runs long searches, and starts `work` again there. `work` must limit its own steps, for
+/// example with `bounded`.
 pub(crate) async fn run_search<T: Send + 'static>(
     api: &ApiState,
     namespace: &str,
@@ -23,8 +24,8 @@ pub(crate) async fn run_search<T: Send + 'static>(
     turn.run(work).await
 }
 
-/// Runs a schedule search within the step limit of one request. If it exceeds the limit, returns an error that includes
-/// `advice`.
+/// Runs `work`, a search for due times in a schedule, with the number of search steps that one request may use. If it
+/// needs more, returns an error that includes `advice`.
 pub(crate) fn bounded<T>(advice: &str, work: impl FnOnce() -> T) -> Result<T, ApiError> {
     steps::within(REQUEST_STEPS_MAX, work).ok_or_else(|| ApiError::new(Code::BadSchedule, too_many_steps(advice)))
 }

@@ -1,4 +1,5 @@
-//! Whose share of the memory for requests and responses (`bodies.rs`) a request uses.
+//! Decides which account, usually a namespace, is charged for the memory of a request and its response. `bodies.rs`
+//! limits each account's share of that memory.
 
 use axum::extract::Request;
 use xxhash_rust::xxh3::xxh3_64;

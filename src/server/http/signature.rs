@@ -76,7 +76,8 @@ impl Signature {
         });
     }
 
-    /// Adds a request header. A test sends `example`, unless it is empty.
+    /// Adds a request header to the API description. A test sends `example` as the header's value, so it must be valid
+    /// or empty.
     pub(crate) fn header(
         &mut self,
         name: &'static str,

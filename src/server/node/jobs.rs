@@ -1,4 +1,5 @@
-//! Decides which origins the report URLs of long jobs have. They come from the settings and from gossip, never from a request.
+//! Chooses the origins (scheme, host and port) of the URLs to which long-running jobs report their progress and
+//! outcome. The origins come from the settings and from the nodes' gossip, never from a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,8 +56,8 @@ fn origins<P>(config: &Config, world: &World<P>) -> Origins {
     let (view, clock, is_guess) = (world.view.clone(), world.clock.clone(), !has_public_url(config));
     let warned = LogLimit::<()>::default();
     Arc::new(move || {
-        // A long job can exist without `public_url` if another node accepted the task, or if the setting was removed
-        // later.
+        // A node that needs `public_url` and lacks it rejects tasks whose jobs report back. It may still have to run
+        // one, if another node accepted the task, or if the setting was removed later.
         if is_guess && let Some(omitted) = warned.line((), clock.monotonic()) {
             tracing::warn!(
                 omitted,
@@ -87,11 +88,11 @@ fn members(view: &ClusterView) -> Vec<&Member> {
     members
 }
 
-/// Provides the origins for report URLs in a cluster created by `xcron setup`. The current members replace the nodes
-/// that `public_url` lists.
+/// Provides the origins of the URLs to which long-running jobs report, in a cluster created by `xcron setup`. The
+/// origins of the cluster's current members replace those of the nodes that `public_url` lists.
 ///
-/// Gossip has only IP addresses, but a node's certificate may cover only its host name. So each member is asked for its
-/// host.
+/// Gossip between the nodes carries only IP addresses, but a node's TLS certificate may cover only its host name. So
+/// each member is asked for its host.
 pub(super) struct MemberOrigins {
     config: Config,
     /// `public_url` with a placeholder for the nodes' origins, from [`Config::shared_origins`].

@@ -1,6 +1,6 @@
-//! Keeps a node that joined with an empty disk from passing `/readyz?scope=node` until dead voters have been replaced.
-//! This makes a rolling replacement of machines safe, because it stops the next machine as soon as this one is ready.
-//! See doc/design/membership.md#names-and-readiness.
+//! Keeps a node that joined with an empty disk from passing `/readyz?scope=node` until all dead nodes have been
+//! replaced as Raft voters. A rolling replacement of machines stops the next machine as soon as this one is ready,
+//! which could otherwise cost a Raft group its majority. See doc/design/membership.md#names-and-readiness.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use xcron_cluster::admin::Takeover;
 use xcron_storage::identity::{IdentityError, Stage};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of consecutive checks that must find no dead voter. One is not enough: followers learn of a membership change
-/// after their leader, and need the old voters until then.
+/// Number of consecutive checks that must find no dead Raft voter before a new node becomes ready. One is not enough:
+/// Raft followers learn of a membership change after their leader, and need the old voters until then.
 const CHECKS_MIN: u32 = 3;
-/// Number of consecutive checks after which groups without a leader no longer block readiness. Until then, they may
-/// still be electing a successor to the dead node.
+/// Number of consecutive checks after which Raft groups without a leader no longer keep a new node unready. Until then,
+/// such a group may still be electing a successor to a leader that died.
 const UNLED_CHECKS_MIN: u32 = 20;
 const CHECKING: &str = "it is checking that no dead node still votes";
 

@@ -1,5 +1,5 @@
-//! Rolls a base backup forward, by replaying the logs of a continuous backup in a scratch store that has the original
-//! groups.
+//! Brings a base backup up to date, by replaying the Raft log entries that a continuous backup has saved since. The
+//! replay happens in a scratch store with the same Raft groups as the original cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +38,8 @@ impl Replaying {
     pub fn add(&mut self, BackupPart { head, from, rows, .. }: BackupPart) -> Result<(), RestoreError> {
         if from.is_empty() {
             let (store, mut meta) = GroupStore::open(self.kv.clone(), head.groups, head.group)?;
-            // Keep the original leader generation, because the outcomes in the log refer to it.
+            // Keep the group's original generation (a counter that rises with each new leader), because the run
+            // outcomes in the log refer to it.
             meta.state = GroupState {
                 pending: 0,
                 digest: 0,
@@ -50,8 +51,9 @@ impl Replaying {
         Ok(store.restore_exactly(meta, rows)?)
     }
 
-    /// Applies the log entries that are not in the store yet, and verifies each group's digest against the one that its
-    /// leader recorded. Passes each task that the entries delete to `on_delete`, as it was just before the deletion.
+    /// Applies the log entries that are not in the store yet, and verifies each Raft group's digest (the hash of its
+    /// state) against the one that its leader recorded. Passes each task that the entries delete to `on_delete`, as it
+    /// was just before the deletion.
     pub fn replay_with(
         &mut self,
         read: &LogRead,

@@ -1,7 +1,7 @@
-//! Receives a backup on a node that is waiting for a cluster, and bootstraps the cluster from it.
+//! Receives a backup on a node that does not belong to a cluster yet, and creates a new cluster from it.
 //!
 //! An upload is a `Begin` step, any number of `Part` steps, and a `Finish` step. The data goes into a subdirectory
-//! until it is verified, so an interrupted restore leaves the node waiting as before.
+//! until it is verified, so after an interrupted restore the node still waits for a cluster, as it did before.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -168,7 +168,8 @@ impl Uploads {
         *self.ready.lock() = Some((config.data.clone(), config.groups));
         let founded = self.init.found().await;
         match (self.ready.lock().take(), founded) {
-            // The restore was not adopted, because the node has bootstrapped an empty cluster in the meantime.
+            // The restored data is still in `ready`, so it was never used: the node has bootstrapped an empty cluster
+            // in the meantime.
             (Some(_), Ok(founded)) => Err(InitError::Member(founded.cluster)),
             (_, founded) => founded,
         }

@@ -45,8 +45,8 @@ fn unwrap_lines(text: &str) -> String {
     paragraphs.collect::<Vec<_>>().join("\n\n")
 }
 
-/// An enum with documented variants is derived as a `oneOf` of constants. This makes it one `enum`, and lists the variants in its
-/// description.
+/// Rewrites a `oneOf` of string constants as one `enum`, and lists the variants in its description. `schemars` derives
+/// such a `oneOf` for an enum with documented variants.
 fn join_constants(schema: &mut Map<String, Value>) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else {
         return;
@@ -81,7 +81,8 @@ fn split_nullable_map(schema: &mut Map<String, Value>) {
     }
     let mut map = std::mem::take(schema);
     schema.extend(map.remove_entry("description"));
-    // In a merge patch a null removes an entry, so the patch may have more entries than its result.
+    // A map with nullable values belongs to a merge patch, where a null removes an entry. The patch may therefore have
+    // more entries than its result, so the limit on the number of entries must not apply to it.
     if map
         .get("additionalProperties")
         .is_some_and(|values| values["type"][1] == "null")

@@ -257,8 +257,8 @@ async fn backfill(
         }));
         (more.periods.insert(periods).len(), None)
     } else {
-        // End the range before the task's next due time, because the schedule will still run that one, however late it
-        // is.
+        // End the backfill's range before the task's next due time. The schedule will still run that due time, however
+        // late it is, so including it would run it twice.
         let ahead_ms = state.next_due_ms.filter(|_| state.pause.is_none());
         to_ms = to_ms.min(api.clock.wall_ms()).min(ahead_ms.unwrap_or(to_ms));
         let note = notes::of_backfill(&task.definition);

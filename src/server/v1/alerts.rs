@@ -107,7 +107,7 @@ async fn messages(
     Ok(Json(AlertMessageList { messages }))
 }
 
-/// Sends the changed alert rules to every group, and returns the groups that did not confirm.
+/// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
 async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
         let directory = api.directory.newest().await.ok()?;
@@ -132,8 +132,8 @@ impl Served for Rule {
     }
 
     fn accept(call: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
-        // Leave `lost` out of the default conditions until every node supports it, so that a rule without `when` is
-        // also accepted during an upgrade.
+        // A rule without `when` gets the default conditions, which include `lost`. Leave `lost` out until every node
+        // supports it, so that such a rule is also accepted during an upgrade.
         let may_have_lost = given.when.is_some() || call.api.tasks.supports(Feature::Tracking);
         let mut rule = Self::read(given, call.api.clock.wall_ms())?;
         rule.when.lost &= may_have_lost;

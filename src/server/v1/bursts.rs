@@ -1,5 +1,5 @@
-//! Estimates how long bursts of runs will take to send: for the forecast, and for a note in the response when a new
-//! task is due during a burst.
+//! Estimates how long bursts (runs that are due faster than they can be sent) will take to send. The estimates appear
+//! in the forecast, and as a note in the response to a write whose task is due during a burst.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,8 +30,8 @@ const NOTE_ROWS_MAX: usize = 2_048;
 /// `MANY_RUNS` or more, however fast it is.
 const SLOW_MS: u64 = 1_000;
 const MANY_RUNS: u64 = 1_000;
-/// Rate limit for estimating bursts on writes: one estimate per namespace in this interval, after an initial allowance
-/// of `COUNT_RESERVE`.
+/// Limits how often writes estimate whether their task is due in a burst of runs: once per namespace in this interval.
+/// A namespace that has been idle may first use up `COUNT_RESERVE` worth of intervals at once.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 const COUNT_RESERVE: Duration = Duration::from_secs(1);
 /// Once this many namespaces are tracked, those without recent writes are evicted.
@@ -53,7 +53,8 @@ struct NoteCache {
     last: Option<(BurstKey, String)>,
 }
 
-/// Identifies the burst that a task belongs to: the second in which it is due, its flow and its target.
+/// Identifies the burst of runs that a task belongs to: the second in which the task is due, its flow (the queue that
+/// it shares with other tasks), and the scheme, host and port of its callback.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct BurstKey {
     second: u64,
@@ -61,11 +62,12 @@ pub(super) struct BurstKey {
     target: Target,
 }
 
-/// The note about a burst for a write's response: none, a cached text, or an estimate that is still to be made.
+/// The note that tells the client, in a write's response, that its task is due among more runs than can be sent on
+/// time. There is either no note, a cached text, or an estimate that is still to be made.
 pub(super) enum Note {
     None,
     Known(String),
-    /// The burst must be estimated after the write. The string is the flow's key.
+    /// The burst must be estimated after the write. The string is the key of the task's flow (its delivery queue).
     ToCount(Box<(BurstKey, String)>),
 }
 
@@ -138,8 +140,8 @@ fn burst_candidate(intent: &Intent) -> Option<&Definition> {
     (!is_spread).then_some(definition)
 }
 
-/// Finds the longest series of consecutive requests with the same schedule and flow, and returns the index of its last
-/// request.
+/// Finds the longest sequence of consecutive requests that store tasks with the same schedule and flow (delivery
+/// queue), and returns the index of its last request. Ignores tasks whose due times are spread out.
 pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
     fn kind(request: &Request) -> Option<(&Schedule, &Option<String>)> {
         burst_candidate(&request.intent).map(|task| (&task.schedule, &task.flow))
@@ -171,8 +173,8 @@ fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstK
     })
 }
 
-/// Returns the largest bursts of the busiest targets, earliest first. Every target's sharpest spike is considered
-/// before any target's second.
+/// Returns the largest bursts of runs for the busiest callback targets in `outlook`, earliest first. The number of
+/// bursts is limited, so every target's sharpest spike is considered before any target's second sharpest.
 pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
     let mut candidates = Vec::new();
     for (flow_key, target) in &outlook.targets {

@@ -59,7 +59,7 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/calendars/{name}")
 };
 
-/// Sends the calendar's newest version to every group, and returns the groups that did not confirm.
+/// Sends the calendar's newest version to every Raft group, and returns the groups that did not confirm.
 async fn spread(call @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
     let spreading = async {
         let (directory, key) = (api.directory.newest().await.ok()?, call.key());
@@ -111,7 +111,8 @@ impl Served for xcron_schedule::Calendar {
             shown.fields.notes = read.and_then(Result::ok).unwrap_or_default().2;
         }
         if call.find::<Self>().is_ok_and(|old| old.days != self.days) && call.api.test_clock.is_none() {
-            // Delay the response until the change has taken effect in the last group.
+            // A calendar change takes effect in each Raft group only after `CALENDAR_DELAY_MS`. Delay the response by
+            // that time, so that all runs due after the response follow the new calendar.
             tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
         }
         Ok(())

@@ -139,7 +139,8 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
     }
 }
 
-/// Removes the services' replies from delivery errors, unless the caller may see the responses to callbacks.
+/// Removes the replies of chat, mail and webhook services from the errors of failed alert deliveries, if `visibility`
+/// is `Masked`. Such a caller may not see the responses to callbacks either.
 pub(super) fn redacted_for(mut deliveries: Vec<Delivery>, visibility: UrlVisibility) -> Vec<Delivery> {
     for failure in deliveries
         .iter_mut()

@@ -1,5 +1,6 @@
-//! `POST /v1/cluster/generations:raise`: raises the leader generations, so that receivers that use them as fencing
-//! tokens accept the callbacks of tasks imported from another cluster.
+//! `POST /v1/cluster/generations:raise`: raises each Raft group's generation, a counter that grows with each new leader
+//! and is sent with every callback. A receiver may reject a lower generation than it has seen, so without the raise it
+//! could reject the callbacks of tasks imported from another cluster.
 
 use axum::extract::State;
 

@@ -64,7 +64,8 @@ async fn report(
             .into_iter()
             .map(|name| of_settings(&api, &directory, name, visibility)),
     );
-    // Bypass the status cache for operators, because they stop the next node as soon as this report is clean.
+    // Callers with cluster-wide access get a fresh cluster status instead of the cached one. During a rolling restart,
+    // an operator stops the next node as soon as this report is clean, so it must not be outdated.
     let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
     let (work, fresh, observed, (nodes, differences), settings) = join5(
         api.health.work(only),
@@ -229,8 +230,8 @@ async fn of_settings(
         finding.since =
             runs_out_after(&calendar.days, now_ms).map(|day| Timestamp::from_millis(day.0.unsigned_abs() * 86_400_000));
         if calendar.days.valid_until.is_none() {
-            // Without `valid_until`, the calendar's end is only inferred from its holidays, so it must not change the
-            // exit code of `xcron check`.
+            // Without `valid_until`, the calendar's end is only inferred from its holidays. Report such a guess as a
+            // note, which does not change the exit code of `xcron check`.
             finding.severity = FindingSeverity::Note;
             if api.calendars.users(CalendarId::of(namespace, name)).await == Ok(0) {
                 continue;
@@ -256,8 +257,8 @@ async fn of_settings(
     findings
 }
 
-/// Returns findings for paused and unresponsive flows. These are only notes, because the delayed runs are reported
-/// separately once they are overdue.
+/// Returns findings for flows (queues of callbacks) that are paused, or whose receiver does not respond. The findings
+/// have only the severity `Note`, because the health report lists the delayed runs separately once they are overdue.
 fn of_flows(directory: &Directory, observed: &Observation) -> Vec<HealthFinding> {
     let paused = directory.user_flows().filter(|(_, limits)| limits.pause.is_some());
     let silent = observed

@@ -44,8 +44,8 @@ async fn freeze(State(api): Shared, Context { limit, .. }: Context) -> Result<Js
             "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
         ));
     }
-    // Record the freeze in the cluster's directory before freezing the groups; an unfreeze clears that record last. The
-    // status then still shows a freeze if either request is interrupted.
+    // Record the freeze in the directory (the replicated cluster settings) before freezing the Raft groups; an unfreeze
+    // clears that record last. If either request is interrupted, the cluster's status therefore still shows a freeze.
     edit(&api, limit, Edit::frozen(Some(api.entropy.next_u64()))).await?;
     let mut status = FreezeStatus::default();
     (status.frozen, status.draining) = (
@@ -134,7 +134,8 @@ async fn resume_firing(
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = known(&api)?;
         if let Some(held_ms) = directory.firing_held_ms {
-            // Unlike a restore, a recovery stores no `Restored` record, so start from the default.
+            // Runs are on hold after a restore or a recovery. Only a restore stores a `Restored` record, so use the
+            // default record if there is none.
             let restored = directory.restored().unwrap_or_default();
             edit(
                 &api,

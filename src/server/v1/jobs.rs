@@ -1,4 +1,5 @@
-//! Long jobs: the reports of receivers, and the cancellation of a run.
+//! The routes for long jobs, which are runs whose receiver responds 202 and reports the outcome later. One route
+//! accepts those reports, and the other cancels a run.
 //!
 //! A report needs no token, because its URL is signed. So that URL is a secret, and nothing in here logs or audits it.
 
@@ -192,8 +193,8 @@ async fn report(
 async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let (jobs, limit) = (&api.jobs, request.context.limit);
     let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
-    // First check whether this cluster signed the report URL itself. Passing a restore time of 0 rules out URLs of the
-    // cluster that it was restored from.
+    // First check whether this cluster signed the report URL itself. `open_restored` also accepts URLs of the cluster
+    // that this one was restored from, for runs due before the restore time; passing a time of 0 rules those out.
     let own = jobs.urls.open_restored(token, || 0);
     let ticket = own
         .or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms()))

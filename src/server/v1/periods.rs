@@ -1,4 +1,6 @@
-//! `/v1/tasks/{id}/periods`: the ledger of a task with `period`. Also the routes for retired ledgers.
+//! `/v1/tasks/{id}/periods`: the routes for a task's ledger, which records the periods (days, weeks or months) that its
+//! runs have processed. This module also has the routes that import a ledger, and those that list and purge retired
+//! ledgers, which remain after a task is deleted or loses its `period`.
 
 use axum::extract::State;
 use axum::http::Uri;

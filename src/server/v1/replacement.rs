@@ -1,6 +1,8 @@
-//! Reads the body of a replace, and decides whether omitting `period` keeps or removes it.
+//! Reads the body of `PUT /v1/tasks/{id}`. If the body omits `period`, decides whether the task keeps or loses its
+//! stored `period`.
 //!
-//! The accepting node does this with one read of the task, so it works with a leader of any release.
+//! The node that receives the request decides this, with one read of the task. So it works whichever release the leader
+//! of the task's Raft group runs.
 
 use std::time::Duration;
 
@@ -84,8 +86,9 @@ impl Replacement {
     /// Whether the request neither sets nor removes `period`.
     fn leaves_period_open(&self) -> bool {
         JsonMembers::parse(&self.json.bytes).is_ok_and(|members| {
-            // A body with `delivery` is not taken for release 0.3.0's deploy tools, which remove `period` by omitting
-            // it. Every task response has that field, so a client that writes back what it has read keeps `period`.
+            // Release 0.3.0's deploy tools remove `period` by omitting it. A body with a `delivery` field is assumed to
+            // come from another client: every task response has that field, so a client that writes back what it has
+            // read keeps `period`.
             let is_old_deploy = self.looks_like_old_deploy && members.get("delivery").is_none();
             members.get("period").is_none() && !is_old_deploy
         })

@@ -1,4 +1,5 @@
-//! The routes that every resource has: list, get, put and delete, with limits, dry runs, owners and the audit log.
+//! The list, get, put and delete routes that calendars, channels and alert rules have in common, including their
+//! limits, dry runs, owners and audit entries.
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
@@ -31,7 +32,8 @@ pub(super) trait Served: Resource<Definition: JsonSchema + Send> + Send + Sync {
 
     fn shown(&self, call: &ResourceCall, name: &str) -> Self::Shown;
 
-    /// Adds live status to the response, such as delivery failures, which the groups store instead of the directory.
+    /// Adds live status, such as delivery failures, to the response. This needs a separate read, because the status is
+    /// stored in the tasks' Raft groups, while the resource is in the directory (the replicated cluster settings).
     fn add_status(_call: &ResourceCall, _shown: &mut [Owned<Self::Shown>]) -> impl Future<Output = ()> + Send {
         async {}
     }
@@ -45,12 +47,12 @@ pub(super) trait Served: Resource<Definition: JsonSchema + Send> + Send + Sync {
         async { Ok(()) }
     }
 
-    /// Called after the resource has been stored, for follow-up work such as sending it to the groups.
+    /// Called after the resource has been stored, for follow-up work such as sending it to every Raft group.
     fn written(&self, _call: &ResourceCall, _shown: &mut Self::Shown) -> impl Step<()> {
         async { Ok(()) }
     }
 
-    /// Deletes the resource, and returns the groups that have not confirmed the delete.
+    /// Deletes the resource, and returns the Raft groups that have not confirmed the delete.
     fn delete(call: &ResourceCall) -> impl Step<Vec<u16>> {
         async { call.edit(Self::remove(call.key())).await.map(|()| Vec::new()) }
     }

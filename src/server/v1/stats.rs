@@ -1,4 +1,4 @@
-//! `GET /v1/stats`: how many runs of a namespace have ended with each verdict, over time.
+//! `GET /v1/stats`: how many runs of a namespace were delivered, failed, were skipped or were cancelled, over time.
 
 use axum::extract::State;
 

@@ -149,8 +149,8 @@ async fn replace(
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
-    // In a create-only `PUT`, an idempotency key tells the creator's retry from another client's identical task.
-    // `Condition::Unclaimed` then lets only the retry succeed.
+    // In a create-only `PUT`, an idempotency key distinguishes a retry by the task's creator from another client's
+    // request for an identical task. If the task exists, `Condition::Unclaimed` lets only the creator's retry succeed.
     let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
     let condition = if has_own_key && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed
@@ -295,7 +295,8 @@ async fn change(
     }
     let (mut notes, burst) = (write_notes(api, &id, intent.bare()), Note::of(api, &id, intent.bare()));
     let has_period = intent.period().is_some();
-    // Skip the extra read for notes on a debounce restart: restarts are very frequent, and are meant for one-shots.
+    // Notes on how an edit affects the task's runs cost an extra read. Skip them for a `PUT` with `restart=true`, which
+    // resets a debounce timer: such requests are very frequent, and are meant for tasks that run only once.
     let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
     let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;

@@ -283,8 +283,8 @@ fn compose(
         &view.task.id,
         fire.due_ms,
     );
-    // Use the task's highest known generation, because a receiver that uses fencing rejects a lower one than it has
-    // seen.
+    // Send the highest generation (a counter that rises with each new Raft leader) of the task's recorded attempts,
+    // because a receiver may reject a lower generation than it has already seen.
     let generation = view
         .state
         .attempts

@@ -17,7 +17,8 @@ use xcron_types::language::Language;
 use xcron_types::limits::NOTE_CHARS_MAX;
 use xcron_types::problem::Code;
 
-/// The advice after an unknown result, for a write that is not idempotent by itself.
+/// The advice in the error for a write that may or may not have been applied, if repeating that write is not safe by
+/// itself.
 pub(super) const RETRY_NEEDS_KEY: &str = "Retrying may apply it twice, unless the request had an Idempotency-Key";
 
 /// The wording of a write's errors. `done` completes "the task was not …".
@@ -25,7 +26,7 @@ pub(super) fn words(done: &'static str) -> Words {
     words_with(done, "It is safe to retry the request".to_owned())
 }
 
-/// Like [`words`], with other advice for an unknown result.
+/// Like [`words`], but uses `if_unknown` as the advice when the write may or may not have been applied.
 pub(super) fn words_with(done: &'static str, if_unknown: String) -> Words {
     Words {
         done,
@@ -39,7 +40,8 @@ pub(super) fn words_with(done: &'static str, if_unknown: String) -> Words {
 /// Returns the idempotency key to store, or `None` if the client sent none. It is a hash of the whole request, so a
 /// different request with the same `Idempotency-Key` counts as a new one.
 ///
-/// Each `name` is frozen, because a retry may reach a node of another release.
+/// `name` identifies the kind of write, such as `PATCH`. Callers must never change their names, because a retry may
+/// reach a node of another release, which has to compute the same key.
 pub(super) fn request_key(key: Option<u128>, name: &str, condition: Condition, body: &[u8]) -> Option<u128> {
     let mut digest = Sha256::new();
     digest.update(key?.to_be_bytes());
@@ -54,8 +56,8 @@ pub(super) fn id_from_key(key: u128, namespace: &Namespace) -> TaskId {
     id.within(namespace)
 }
 
-/// Rewords an "id taken" error as a reuse of the `Idempotency-Key`. For ids from [`id_from_key`], which the client has
-/// never seen.
+/// Rewords an "id taken" error as a reuse of the `Idempotency-Key`. Use this when the task's id comes from
+/// [`id_from_key`]: the client did not choose that id, so an error about it would be confusing.
 pub(super) fn key_reused(mut error: ApiError) -> ApiError {
     if error.code == Code::IdTaken {
         let cause = "this Idempotency-Key has already created a task, which has another definition or was deleted since: use a \

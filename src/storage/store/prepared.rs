@@ -37,8 +37,8 @@ pub struct Reserve<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Prepared {
     entries: Mutex<Entries>,
-    /// Whether the cache has any entry. Lets reads skip the lock while it is empty, which is nearly always the case for
-    /// creates.
+    /// Whether the cache has any entry. Lets reads skip the lock while the cache is empty, as it nearly always is
+    /// during the reads that create tasks.
     has_any: AtomicBool,
     /// Incremented under the lock by each commit, to detect rows that became stale between being read and being cached.
     commits: AtomicU64,

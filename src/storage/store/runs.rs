@@ -1,5 +1,5 @@
-//! Recounts the stored runs of a restored group. In a restore with a different number of groups, each run moves with
-//! its task, but the usage counters do not.
+//! Recounts the stored runs of a Raft group after a restore. If the restored cluster has a different number of groups,
+//! each run moves to another group with its task, but the groups' per-namespace usage counters do not move with it.
 
 use std::collections::BTreeMap;
 

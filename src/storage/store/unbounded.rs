@@ -1,5 +1,5 @@
-//! Scans that skip any number of tombstones, for programs that use xcron as a library. The node itself uses the bounded
-//! variants.
+//! Scans that skip any number of tombstones (markers of deleted rows), for programs that use xcron as a library. The
+//! node itself uses the bounded variants, which stop early when they meet too many.
 
 use crate::store::error::StoreError;
 use crate::store::group::{GroupStore, TaskRow};

@@ -66,8 +66,8 @@ impl RowCheck {
 
     /// Adds one row to the check. `view` is the snapshot that the row comes from.
     pub fn take(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        // Leave the target index out of the digest. It can differ between healthy replicas, depending on how each has
-        // batched the log entries.
+        // Leave the index of tasks by callback target out of the digest. That index can differ between healthy
+        // replicas, depending on how each has batched the log entries.
         if table != Table::Facet || !key::is_of_target(key) {
             add(&mut self.digest, hash(&hash(key, value).to_be_bytes(), &[table as u8]));
         }

@@ -4,8 +4,9 @@ import { atLeast } from "./util.js";
 export type Claim = "claimed" | "running" | "done" | "stale";
 
 /**
- * Records runs and generations, so that a receiver can drop duplicates. A persistent store must let the claims of a
- * dead process expire.
+ * Records runs, so that a receiver can drop duplicates, and each task's highest generation (a counter that rises with
+ * each new xcron leader), so that it can drop requests from an outdated leader. A persistent store must let the claims
+ * of a dead process expire.
  */
 export interface RunStore {
   /**
@@ -38,7 +39,8 @@ export class MemoryStore implements RunStore {
     if (this.#done.has(id)) return "done";
     if (generation < (this.#generations.get(key) ?? 0)) return "stale";
     if (this.#running.has(id)) return "running";
-    // Record the generation only for new runs. It is not signed, so a replayed request could lock the task out.
+    // Record the generation only for new runs. The request's signature does not cover it, so an old request replayed
+    // with a huge generation could otherwise make all later runs of the task look stale.
     this.#remember(this.#generations, key, generation);
     this.#running.add(id);
     return "claimed";

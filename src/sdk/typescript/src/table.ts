@@ -1,4 +1,4 @@
-// The statements of doc/timers.md, on the application's own connections.
+// Runs the SQL statements for the SDK's tables, as described in doc/timers.md, on the application's own connections.
 import { BusyError, DatabaseSetupError, XcronError } from "./errors.js";
 import type { Database, Value } from "./sql.js";
 import { hasCode, ISOLATION_ALREADY_SET, LOCK_TIMEOUT, mentions, MISSING_TABLE, WRITE_CONFLICT } from "./sql-errors.js";
@@ -136,7 +136,10 @@ export class Table<Tx, Row extends Keyed> {
     throw new DatabaseSetupError(`the database confuses the keys "${row.id}" and "${rows[0].id}". In MySQL, run: ${remedy}`);
   }
 
-  /** Like `lock`, but throws `BusyError` after a second or a conflict. Later statements keep the usual lock timeout. */
+  /**
+   * Like `lock`, but throws `BusyError` after waiting one second for the lock, or on a write conflict. Later statements
+   * keep the usual lock timeout.
+   */
   async lockPromptly(tx: Tx, row: Row): Promise<Row> {
     const { dialect } = this.database;
     const lock = (): Promise<Row> =>
@@ -152,7 +155,7 @@ export class Table<Tx, Row extends Keyed> {
       await this.#run(tx, "SET SESSION innodb_lock_wait_timeout = 1");
       return lock().finally(() => this.#run(tx, `SET SESSION innodb_lock_wait_timeout = ${Number(usual)}`));
     }
-    // After an error, PostgreSQL's rollback restores the setting.
+    // If locking fails, `lock_timeout` needs no reset here, because PostgreSQL's rollback restores it.
     await this.#run(tx, "SET LOCAL lock_timeout = '1s'");
     const locked = await lock();
     await this.#run(tx, "SELECT set_config('lock_timeout', ?, true)", [usual]);

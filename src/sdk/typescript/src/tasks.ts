@@ -59,8 +59,8 @@ export class Tasks {
   create(task: NewTask, options: CallOptions & DryRun): Promise<Schemas["Explanation"]>;
   create(task: NewTask, options?: CallOptions): Promise<Written>;
   async create(task: NewTask, options?: WriteOptions): Promise<unknown> {
-    // Two kinds of create are never batched. One without an id needs its own idempotency key to be retried safely. One
-    // with a period needs the response's notes, which batch results lack.
+    // Two kinds of create are never batched. A task without an id needs its own idempotency key to be retried safely.
+    // For a task with `period`, the caller needs the response's `notes` about its periods, which batch results lack.
     if (!this.#sharing || options || !task.id || task.period || "delete" in task) {
       return this.#write(task.id, "POST", "/v1/tasks", task, options);
     }
@@ -89,7 +89,10 @@ export class Tasks {
     return this.#write(id, "PATCH", path(id), patch, options);
   }
 
-  /** Deletes a task. No attempt starts after the response, and `fired` says whether one was sent before. */
+  /**
+   * Deletes a task. No callback attempt starts after the response. The response's `fired` field says whether the
+   * callback was sent before the delete.
+   */
   async delete(id: string, options?: DeleteOptions): Promise<Schemas["TaskDeleted"]> {
     const target = path(id);
     if (!this.#sharing || options) return this.#write(id, "DELETE", target, undefined, options);
@@ -172,7 +175,7 @@ export class Tasks {
     return pager(this.#sender, `${path(id)}/periods`, query, options, (page) => page.periods);
   }
 
-  /** Closes a period without a run. The note says why. */
+  /** Marks a period (the day, week or month that a run processes) as needing no run. `note` gives the reason. */
   async resolvePeriod(id: string, period: string, note: string, options?: CallOptions): Promise<Revision> {
     return this.#write(id, "POST", `${path(id)}/periods/${segment(period)}/resolve`, { note }, options);
   }
@@ -193,15 +196,18 @@ export class Tasks {
 
   #write<T>(id: string | null | undefined, method: Method, target: string, body: unknown, options?: WriteOptions): Promise<T> {
     const given = options ?? {};
-    // Applications repeat touches, runs and restarts in bursts, faster than one round trip each. Identical ones
-    // therefore must not queue behind each other.
+    // Applications repeat `touch`, `run` and `put` with `restart` in bursts, faster than one round trip each. Writes to
+    // one task normally wait for each other, so these get a fingerprint that lets identical ones go concurrently.
     const isBursty = given.restart || (method === "POST" && /\/(touch|run)$/.test(target));
     const fingerprint = isBursty ? JSON.stringify([target, body, { ...given, signal: undefined, idempotencyKey: undefined }]) : undefined;
     const order = { namespace: given.namespace, isDryRun: given.dryRun, fingerprint };
     return this.#inOrder(id ? [id] : [], order, (state) => this.#send(method, target, body, given, state));
   }
 
-  /** Sends a write that may be batched. One that must wait is sent alone, so that it delays no other call. */
+  /**
+   * Sends a write that may be batched with other calls. A write that must wait for an earlier write to the same task is
+   * sent alone, so that it does not delay the rest of a batch.
+   */
   #writeOrShare<T>(id: string, alone: (state: CallState) => Promise<T>, item: Item<T>): Promise<T> {
     return this.#inOrder([id], {}, (state) => (this.#sharing && !state.earlier ? this.#sharing.write(item, alone) : alone(state)));
   }
@@ -248,7 +254,9 @@ export class Runs {
     return pager(this.#sender, "/v1/runs", filter, options, (page) => page.runs);
   }
 
-  /** The failed runs that can be redriven. With `open: true`, the open failures. */
+  /**
+   * Lists the failed runs that `redrive` can send again. With `open: true`, lists only those that still need attention.
+   */
   failed(filter?: QueryOf<"listFailed">, options?: CallOptions): Pager<Schemas["FailedFire"], Schemas["FailedPage"]> {
     return pager(this.#sender, "/v1/fires", filter, options, (page) => page.fires);
   }
@@ -258,7 +266,10 @@ export class Runs {
     return this.#act("redrive", body, options);
   }
 
-  /** Closes open failures with a `note`, without running them. It selects them as `redrive` does. */
+  /**
+   * Marks failed runs as needing no further attention, without running them, and stores the `note` as the reason. The
+   * runs are chosen by id or by filter, as for `redrive`.
+   */
   async resolve(body: Schemas["ResolveRequest"], options?: CallOptions): Promise<Schemas["ResolveResponse"]> {
     return this.#act("resolve", body, options);
   }

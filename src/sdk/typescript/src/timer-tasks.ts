@@ -8,8 +8,9 @@ import { clip, encode } from "./util.js";
 export interface TimerRow {
   id: string;
   /**
-   * A random id that changes each time the key is scheduled, so that outdated callbacks are ignored. Empty in a
-   * placeholder row that only locks its key, and in the marker row of a running handler.
+   * A random id that changes each time the timer is scheduled, so that outdated callbacks are ignored. Empty in rows
+   * that are not timers: a placeholder that only locks a key, and the marker that replaces a timer's row while its
+   * handler runs.
    */
   token: string;
   definition: string;
@@ -42,7 +43,7 @@ function undefinedIfMissing(error: unknown): undefined {
 }
 
 export class TimerTasks {
-  /** The limit of the timers' flow when `register` last read it. */
+  /** The concurrency limit of the timers' flow (their queue in xcron), as `register` last read or set it. */
   concurrency = DEFAULT_CONCURRENCY;
   #hasWarnedOfLimit = false;
 
@@ -96,9 +97,10 @@ export class TimerTasks {
     return sign_with === target.sign_with && visible(theirs) === visible(ours);
   }
 
-  /** Sets the concurrency limit of the timers, and puts the task that calls `reconcile`. */
+  /** Sets the timers' concurrency limit in xcron, and creates or replaces the recurring task that calls `reconcile`. */
   async register(everyMs: number, concurrency: number | undefined): Promise<void> {
-    // Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
+    // If the node has a test clock, do not create the task that calls `reconcile`. That task would add thousands of
+    // callbacks to each simulated day.
     if ((await this.client.request<Schemas["ClockReading"]>("GET", "/v1/clock", IN_BACKGROUND)).frozen) return;
     const [hash, every] = [await this.#urlHash(), `${everyMs}ms`];
     await this.#limit(`timers-${hash}`, concurrency);
@@ -114,8 +116,8 @@ export class TimerTasks {
   }
 
   /**
-   * Sets the concurrency limit of the timers' flow. An existing limit is replaced only if `configured` is given. A flow
-   * that `xcron apply` manages is never changed.
+   * Sets the concurrency limit of the timers' flow (their queue in xcron). An existing limit is replaced only if
+   * `configured` is given. A flow that `xcron apply` manages is never changed.
    */
   async #limit(name: string, configured: number | undefined): Promise<void> {
     try {
@@ -151,7 +153,8 @@ export class TimerTasks {
         ? { at: new Date(timer.due_ms).toISOString() }
         : { after: `${timer.arms === 0 ? after_ms : Math.max(timer.due_ms - Date.now(), 0)}ms` };
     const callback = { ...this.target(), body: { key: timer.id, token: timer.token } };
-    // A replacement is due now, so only its name can show the original due time.
+    // A task that is created again for an overdue timer runs at once, so its schedule no longer shows the timer's
+    // original due time. Put that time in the task's name.
     const isLate = timer.arms > 0 && timer.due_ms < Date.now();
     const due = new Date(timer.due_ms).toISOString().replace(/\.\d+/, "");
     const name = isLate ? `${clip(timer.id, 100)} (due ${due})` : clip(timer.id, 128);

@@ -12,11 +12,11 @@ export interface TimersOptions {
   /** The URL at which the application serves `receive`, as xcron reaches it. */
   url: string | (() => string);
   signWith: string;
-  /** How long `schedule` waits for each node. Default: 500. */
+  /** How long `schedule` waits for each xcron node to respond, in milliseconds. Default: 500. */
   timeoutMs?: number | undefined;
   /**
-   * How many handlers run at once, in all processes together. Each holds a connection, so stay below the pool's size.
-   * Default: the limit that the timers' flow already has in xcron, or else 3.
+   * How many handlers run at once, in all processes together. Each holds a database connection, so stay below the
+   * pool's size. Default: the limit that the timers' flow (their queue in xcron) already has, or else 3.
    */
   concurrency?: number | undefined;
   /** How often xcron calls `reconcile`, which repairs the tasks of overdue timers. Default: 30 seconds. */
@@ -32,7 +32,7 @@ export type ScheduleOptions = TaskOptions & { body?: unknown } & (
     | { at: Date; afterMs?: never }
   );
 
-/** A handler must write through `tx`, and neither commit nor roll back. */
+/** The function that runs when a timer is due. It must write through `tx`, and neither commit nor roll back. */
 export type TimerHandler<Tx, Body = unknown> = (tx: Tx, timer: { key: string; body: Body }) => unknown;
 
 const DEFINITION_BYTES_MAX = 16_000;
@@ -41,11 +41,12 @@ const DEFINITION_BYTES_MAX = 16_000;
  * `reconcile` removes it after this time.
  */
 const MARKER_LIFETIME_MS = 24 * 3_600_000;
-/** A handler counts as hung after half of a callback's default timeout. */
+/** A handler counts as hung once it has run for this long, which is half of a callback's default timeout. */
 const HUNG_AFTER_MS = 5_000;
 /**
- * Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond either,
- * the obsolete task stays in xcron, which costs one ignored callback.
+ * Limits on deleting the xcron tasks of cancelled and replaced timers: how many may be queued for deletion, and how
+ * long each waits for the cancelling or replacing transaction to commit. Beyond either limit, the obsolete task stays
+ * in xcron, which costs one ignored callback.
  */
 const OBSOLETE_MAX = 10_000;
 const COMMIT_WAIT_MAX_MS = 30_000;
@@ -65,7 +66,8 @@ function isFinal(error: unknown): boolean {
 /** Schedules and cancels timers in your transactions. Serve `receiver.handler(timers.receive)` at `url`. */
 export class Timers<Tx> {
   /**
-   * The handler for the timers' callbacks. A timer's row already prevents duplicates, so the receiver skips its store.
+   * The handler for the timers' callbacks. A timer's database row already prevents duplicates, so the receiver does not
+   * check these callbacks against its `RunStore`.
    */
   readonly receive = Object.assign((run: Run) => this.#receive(run.body), { xcronDeduplicates: true });
   readonly #table: Table<Tx, TimerRow>;
@@ -77,7 +79,7 @@ export class Timers<Tx> {
   readonly #onError: (error: unknown) => void;
   readonly #handlers = new Map<string, TimerHandler<Tx>>();
   readonly #obsolete: (TimerRow & { untilMs: number })[] = [];
-  /** The handlers of the default flow that are running in this process, oldest first. */
+  /** The handlers that are running in this process, oldest first. Omits timers that have their own `flow` option. */
   readonly #running = new Set<{ key: string; beganMs: number }>();
   #isDown = false;
   #isClosed = false;
@@ -141,8 +143,9 @@ export class Timers<Tx> {
   }
 
   /**
-   * Removes the timer of `key`, if `tx` commits. Returns false if there is none, as after its handler has run.
-   * Call it before you lock what the handler writes, or the two can deadlock.
+   * Removes the timer of `key`, if `tx` commits. Returns false if there is none, as after its handler has run. Call
+   * `cancel` before you lock any rows that the timer's handler writes, or else your transaction and the handler's can
+   * deadlock.
    */
   async cancel(tx: Tx, key: string): Promise<boolean> {
     await this.#table.requireTransaction(tx);
@@ -152,7 +155,10 @@ export class Timers<Tx> {
     return stored.token !== "";
   }
 
-  /** Creates missing tasks and redrives failed ones, and returns the number created. xcron calls this by itself. */
+  /**
+   * Repairs the xcron tasks of the stored timers: creates those that are missing, and retries those that have failed.
+   * Returns the number of tasks created. xcron calls this regularly by itself.
+   */
   reconcile(): Promise<number> {
     return this.#reconciler.run();
   }
@@ -172,8 +178,9 @@ export class Timers<Tx> {
       const marker = { ...blank(`xcron-running-${String(call.token)}`), check_ms: Date.now() + MARKER_LIFETIME_MS };
       if (token === "" || token !== call.token) {
         if ((await table.read(tx, [marker.id])).length === 0) return;
-        // A leftover marker means that the handler committed on its own. Fail the run: calling the handler again could
-        // repeat its writes, and a success would hide that some may be missing.
+        // A marker row exists only inside the transaction of a running handler, so a leftover one means that an earlier
+        // call of the handler committed on its own. Fail the run: calling the handler again could repeat its writes,
+        // and a success would hide that some may be missing.
         throw new XcronError(`the handler of "${id}" has committed by itself, so check whether its work is complete`);
       }
       // Rename the row to a marker: if the marker is missing after the handler, the transaction was rolled back. Just
@@ -189,9 +196,9 @@ export class Timers<Tx> {
   }
 
   /**
-   * Runs a timer's handler, enforcing the concurrency limit while handlers hang. xcron cannot, because it sends the
-   * next timer once a request times out. Refusing a timer uses up one of its attempts, so none is refused while all
-   * handlers are quick.
+   * Runs a timer's handler, or throws `BusyError` if the concurrency limit is reached and a handler seems to hang.
+   * xcron cannot enforce the limit in that case, because it sends the next timer once a request times out. Refusing a
+   * timer uses up one of its attempts, so none is refused while all handlers are quick.
    */
   async #runHandler(tx: Tx, key: string, { handler, body, flow }: TimerDefinition): Promise<void> {
     const own = { key, beganMs: performance.now() };
@@ -248,7 +255,7 @@ export class Timers<Tx> {
         isFailing = false;
       } catch (error) {
         // If xcron refuses this request for good, as with a wrong token, waiting for it to recover would leave every
-        // timer unsent. Clear the flag, so that scheduling a timer contacts xcron and the application sees the error.
+        // timer unsent. Clear `#isDown`, so that `schedule` contacts xcron again and the application sees the error.
         if (isFinal(error)) this.#isDown = false;
         if (!isFailing) this.#onError(error);
         isFailing = true;

@@ -12,7 +12,8 @@ use xcron_types::id::Namespace;
 pub(crate) enum Party {
     /// All callers whose tokens are restricted to this namespace. Creating more tokens does not enlarge the share.
     Team(Namespace),
-    /// The reports of this namespace's jobs. They have a share of their own, so that a busy client cannot fail a healthy job.
+    /// The heartbeats and outcomes that this namespace's long-running jobs report. They have a share of their own, so
+    /// that a busy client cannot crowd out a healthy job's reports and so make the job fail.
     Jobs(Namespace),
     /// One cluster-wide token, identified by its name.
     Token(Arc<str>),

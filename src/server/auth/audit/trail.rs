@@ -1,6 +1,6 @@
-//! Collects the actions of one request, and turns them into audit log entries.
+//! Collects the actions of one request in a `Trail`, and turns them into audit log entries.
 //!
-//! A handler runs with its trail in a task-local variable, so that the function through which all single writes go
+//! A handler runs with its `Trail` in a task-local variable, so that the function through which all single writes go
 //! (`call.rs`) can find it from any route. Each write is noted with the result "unknown" before it is sent. That result
 //! is what gets logged if the request is cancelled.
 
@@ -55,7 +55,7 @@ impl Trail {
         }))
     }
 
-    /// Returns the trail of the running handler, or `None` if its request is not audited.
+    /// Returns the `Trail` that collects the running handler's actions, or `None` if its request is not audited.
     pub(crate) fn current() -> Option<Self> {
         CURRENT.try_with(Self::clone).ok()
     }

@@ -1,5 +1,5 @@
-//! Admission of requests: identifies the caller, applies the guard and the concurrency limits, calls the route, and
-//! completes the response.
+//! Admission of requests: identifies the caller, rejects unsafe requests such as those from foreign web pages
+//! (`guard.rs`), applies the concurrency limits, calls the route, and completes the response.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,6 +1,7 @@
 //! Shares the limit on concurrent requests fairly among callers, and limits event streams.
 //!
-//! A party gets another permit only while it holds fewer than are free. So the first party can take half, the next one
+//! Each request holds a permit, which is charged to a party: a set of callers, such as all tokens of one namespace. A
+//! party gets another permit only while it holds fewer than are free. So the first party can take half, the next one
 //! half of the rest, and the number of parties need not be known. Idle connections need no permit, because they are
 //! closed to make room for new ones (`slots.rs`).
 
@@ -29,8 +30,9 @@ pub(super) struct Shares(Arc<Pools>);
 #[derive(Debug)]
 struct Pools {
     requests: Arc<Pool<Party>>,
-    /// Extra permits for token revocations: half of the reserved connections. The other half is left for health checks
-    /// and for sending rejections.
+    /// Extra permits that let an admin revoke a token while the `requests` pool is used up. They cover half of the
+    /// connections that are held back from that pool. The other half is left for health checks and for sending
+    /// rejections.
     revocations: Arc<Pool<Party>>,
     streams: Arc<Pool<Party>>,
     token_streams: Arc<Pool<Arc<str>>>,

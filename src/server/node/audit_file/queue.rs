@@ -37,8 +37,8 @@ impl Queue {
         }
     }
 
-    /// Queues `line`, a JSON object, and returns whether an entry was dropped. An overflowing share keeps only the
-    /// latest of its excess entries.
+    /// Queues `line`, a JSON object, for `share` (a per-caller partition of the audit log), and returns whether an
+    /// entry was dropped. Of the entries that do not fit into a share's part of the queue, only the latest is kept.
     pub(super) fn push(&mut self, share: &str, line: &str) -> Pushed {
         let (bytes, free) = (line.len() + 1, self.bytes_max - self.lines.len());
         let held = self.held.get(share).copied().unwrap_or(0);

@@ -1,7 +1,8 @@
-//! Trims task histories and the list of runs while a replica's disk is full except for its reserve.
+//! Trims task histories and the list of runs while a replica's disk is full except for the reserved space.
 //!
-//! New tasks are rejected then, but runs continue, and each adds to the history. Replicas must stay identical, so the
-//! group's leader trims through the log, whichever replica is short of space. Started by `assemble.rs`.
+//! In that state new tasks are rejected, but runs continue, and each adds to the history. The replicas of a Raft group
+//! must stay identical, so the group's leader trims all of them through the Raft log, whichever replica is short of
+//! space. Started by `assemble.rs`.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

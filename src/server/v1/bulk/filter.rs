@@ -18,7 +18,8 @@ enum Scalar {
 }
 
 /// Converts a JSON filter to a query string, and returns that string with the parsed filter. The string keeps the
-/// client's member order; `confirm` tokens and audit entries depend on it.
+/// client's order of members, because audit entries and the `confirm` tokens that approve a bulk request are made from
+/// it.
 pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Filter), ApiError> {
     let invalid = || {
         must_be(

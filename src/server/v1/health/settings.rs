@@ -1,5 +1,5 @@
-//! Compares the settings and keys of the nodes. Any node may lead a task's group, so a difference makes a task's
-//! behaviour depend on its current leader.
+//! Compares the settings and keys of the nodes. A task runs on whichever node leads its Raft group, so a difference
+//! between nodes makes the task's behaviour depend on the current leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

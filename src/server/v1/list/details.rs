@@ -15,8 +15,8 @@ use xcron_core::task::{Outcome, TaskView};
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::tasks::{ListDetails, TaskInfo};
 
-/// Time limit for reading the listed tasks' histories, which need a group leader although the list itself does not.
-/// After it, the remaining tasks show only the outcomes kept in their state.
+/// Time limit for reading the listed tasks' run histories. Those reads need a Raft leader, although the list itself
+/// does not. After this time, the remaining tasks show only the few latest outcomes that are stored in their state.
 const HISTORY_TIME: Duration = Duration::from_secs(1);
 const HISTORIES_AT_ONCE: usize = 32;
 

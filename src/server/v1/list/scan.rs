@@ -1,4 +1,4 @@
-//! Reads all tasks that a filter finds, from several groups at once.
+//! Reads all tasks that match a filter, from several Raft groups at once.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -47,7 +47,7 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
             scanned.has_more = true;
             break;
         }
-        // Yield explicitly, because reading from a group on this node never does.
+        // Yield to other async tasks explicitly, because a read from a group that is stored on this node never yields.
         tokio::task::yield_now().await;
     }
     scanned

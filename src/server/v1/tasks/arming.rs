@@ -1,4 +1,4 @@
-//! The parameters `revive`, `restart` and `max_wait` of a replace.
+//! The query parameters `revive`, `restart` and `max_wait` of `PUT /v1/tasks/{id}`.
 
 use crate::http::{ApiError, Incoming, Input, Query, Signature};
 use xcron_core::intent::{Arming, Condition, Intent};
@@ -6,7 +6,8 @@ use xcron_core::task::Definition;
 use xcron_types::json::Duration;
 use xcron_types::tasks::ReplaceQuery;
 
-/// The `revive`, `restart` and `max_wait` parameters of a replace. Holds `None` for a plain replace.
+/// The `revive`, `restart` and `max_wait` parameters of `PUT /v1/tasks/{id}`. Holds `None` if the request asks for
+/// neither a revive nor a restart.
 #[derive(Clone, Copy)]
 pub(super) struct ArmingOptions(Option<Arming>);
 

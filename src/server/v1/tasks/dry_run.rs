@@ -1,4 +1,5 @@
-//! `?dry_run=true`: checks a write as its leader would, and explains the resulting task. Nothing is written.
+//! `?dry_run=true`: checks a write as the leader of the task's Raft group would, and explains the resulting task.
+//! Nothing is written.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,8 +60,9 @@ pub(super) async fn explain(
         && let Intent::Arm(definition, _, arming) = request.intent.bare()
         && !arming.revives
     {
-        // A read cannot distinguish a deleted id from an unused one, but the rejection of a write can. This write
-        // changes nothing, because it requires revision 0, which no task has.
+        // Without `revive`, the id of a deleted task must be rejected. A read cannot distinguish a deleted id from an
+        // unused one, but the rejection of a write can, so send a write as a probe. The probe changes nothing, because
+        // it requires revision 0, which no task has.
         let probe = intent::Request {
             intent: Intent::Put(definition.clone(), Condition::Revision(0)),
             ..request.clone()
@@ -142,7 +144,8 @@ async fn describe(
     Ok(Tagged(0, Upserted { body, location: None }))
 }
 
-/// The dry run of a delete, which reports the work that the delete would leave behind.
+/// Simulates a delete, and reports the periods (the days, weeks or months that runs process) that it would leave
+/// unfinished.
 pub(super) async fn delete(
     api: &ApiState,
     limit: Option<Duration>,

@@ -1,4 +1,5 @@
-//! The responses to the writes of one task. They have the fields of the released types, and what a dry run says about periods.
+//! The responses to the writes of one task. They extend the response types of earlier releases with a dry run's preview
+//! of how the write would affect the task's periods (the days, weeks or months that its runs process).
 
 use schemars::JsonSchema;
 use serde::Serialize;

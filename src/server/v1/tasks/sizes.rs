@@ -1,4 +1,5 @@
-//! Applies the limits of `core/form/sizes.rs` to a create or a replace. A stored task may exceed them, and so may an import.
+//! Applies the callback size limits of `core/form/sizes.rs` when a task is created or replaced. A stored task that
+//! already exceeds the limits may stay oversized, and an imported task is exempt.
 
 use std::time::Duration;
 

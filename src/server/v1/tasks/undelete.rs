@@ -101,7 +101,8 @@ pub(super) async fn undelete(
     Ok(Json(response))
 }
 
-/// Returns the stored state for `id`, if any, and the time of the delete if that state is a tombstone.
+/// Returns the stored state for `id`, if any. If that state is a tombstone (the record of a deleted task), also returns
+/// the time of the delete.
 async fn read_tombstone(
     api: &ApiState,
     limit: Option<Duration>,

@@ -1,5 +1,5 @@
-//! Verifies that a checkpoint belongs to the table files next to it. Stamps are written by `flusher.rs` and checked by
-//! `open.rs`.
+//! Verifies that a checkpoint (a file with the rows that are not yet flushed to table files) belongs to the table files
+//! next to it. Random ids called stamps link the two. They are written by `flusher.rs` and checked by `open.rs`.
 //!
 //! A stale checkpoint, or one from another node, has a valid checksum but would hide newer rows. So each checkpoint has
 //! a row with two stamps: that of the table files it is based on, and a random one of its own. A flush writes this row

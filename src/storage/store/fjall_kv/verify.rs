@@ -184,8 +184,8 @@ fn check_whole(file: &Listed) -> Result<(), KvError> {
     is_whole.then_some(()).ok_or_else(|| damaged(&file.path, &MISMATCH))
 }
 
-/// Reads and verifies the table of contents of a manifest or table file. This must come first, because fjall allocates
-/// memory from a count in it before verifying the checksum.
+/// Reads and verifies the table of contents of a manifest or table file. This must happen before fjall opens the file,
+/// because fjall allocates memory from a count in the table of contents before it verifies the checksum.
 fn table_of_contents(path: &Path) -> Result<Vec<u8>, KvError> {
     let read_end = || -> io::Result<(u64, Vec<u8>)> {
         let file = File::open(path)?;

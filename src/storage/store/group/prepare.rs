@@ -66,11 +66,12 @@ impl GroupStore {
         self.prepared.room(reserve)
     }
 
-    /// Loads a task for an attempt, and calls `read` with its definition, its state, and whether they were prefetched.
-    /// Returns `None` if the task does not exist. The definition and state may be of different revisions.
+    /// Loads a task in order to send its callback, and calls `read` with its definition, its state, and whether they
+    /// were prefetched. Returns `None` if the task does not exist. The definition and state may be of different
+    /// revisions.
     ///
-    /// A state that was not prefetched is cached, because recording the outcome reads it again. The callback avoids
-    /// copying a kilobyte twice, as returning the values would.
+    /// A state that was not prefetched is cached, because recording the attempt's outcome reads it again. Passing the
+    /// values to the closure `read` avoids copying a kilobyte twice, as returning them would.
     pub fn for_attempt<T>(
         &self,
         key: TaskKey,
