@@ -11,7 +11,8 @@ use xcron_types::text_file::{self, Comments};
 
 pub(super) const DIRECTORY: &str = "/etc/xcron";
 pub(super) const SETTINGS: &str = "node.toml";
-/// The characters that need a backslash between double quotes. The backslash comes first, so that it is escaped only once.
+/// The characters that need a backslash inside a double-quoted value of an environment file. The backslash comes first,
+/// so that the backslashes added for the other characters are not escaped again.
 const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
 
 /// The path of the configuration file that `xcron.service` reads. `None` if none is installed.
@@ -21,8 +22,8 @@ pub(super) fn settings_file(directory: &Path) -> anyhow::Result<Option<PathBuf>>
     Ok(named.map(PathBuf::from).or(packaged))
 }
 
-/// The path of the cluster secret of the node whose settings are in the same directory as `ca_file`. `None` unless
-/// `api` is that node's URL.
+/// Finds the cluster secret file of a node installed on this machine, by reading the `node.toml` in the same directory
+/// as `ca_file`. `None` if that file cannot be loaded, or if `api` is not that node's URL.
 pub(super) fn secret_file(api: &str, ca_file: &Path) -> Option<PathBuf> {
     let config = load_file(&ca_file.with_file_name(SETTINGS)).ok()?;
     (api == format!("https://{}", with_port(&config.host(), config.listen.port()))).then_some(config.secret_file)

@@ -10,8 +10,8 @@ use xcron_types::calendars::CalendarEffect;
 use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::problem::Problem;
 
-/// The definition of a flow without limits. The API returns it for an unknown flow, and writing it takes the place of a
-/// delete.
+/// The JSON definition of a flow (a set of tasks that share rate limits) that has no limits. The API returns this for
+/// an unknown flow. Flows have no delete request, so the CLI writes this definition to remove one.
 pub(crate) const NO_LIMITS: &str = r#"{"rate":null,"concurrency":null}"#;
 
 /// The metadata fields in API responses about calendars, flows, channels and alert rules. Each kind has only some of

@@ -111,7 +111,8 @@ impl Args {
             since,
             until,
         };
-        // `--since` filters by end time, so every run that is still in progress qualifies.
+        // Leave `--since` out of the queries for runs in progress. It filters by end time, and these runs have yet to
+        // end, so all of them qualify.
         let in_progress = |status| RunFilter {
             status: Some(status),
             since: None,

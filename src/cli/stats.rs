@@ -1,4 +1,4 @@
-//! `xcron stats`: counts the runs that have ended, by verdict and time.
+//! `xcron stats`: counts the runs that have ended, by outcome (succeeded, failed, skipped or cancelled) and time.
 
 use std::process::ExitCode;
 

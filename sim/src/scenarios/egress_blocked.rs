@@ -1,4 +1,5 @@
-//! Leadership moves away from a node that cannot reach a receiver, and only from such a node.
+//! Checks that Raft leadership moves away from a node that cannot reach a callback receiver which the other nodes can
+//! reach. No leader may move if the receiver fails for all nodes, or if another receiver then blocks a second node.
 
 use crate::stage::Stage;
 

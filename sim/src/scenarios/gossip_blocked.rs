@@ -1,4 +1,5 @@
-//! No gossip arrives, but TCP works. Every node stays ready and takes orders, also for groups of which it has no replica.
+//! Drops all gossip (the UDP messages by which nodes discover each other), while TCP still works. Every node must stay
+//! ready and accept new tasks, even for Raft groups of which it has no replica.
 
 use crate::history::CallResult;
 use crate::stage::{Stage, once};

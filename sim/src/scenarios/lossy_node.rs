@@ -1,4 +1,6 @@
-//! One node loses a fifth of its packets for 150 s. It regains at most twice its share of the leaderships, and orders are delivered.
+//! Makes one node lose a fifth of its packets for 150 s, which costs it the leadership of some Raft groups. Checks that
+//! leadership does not keep bouncing back: the node may regain at most twice as many leaderships as it had at the
+//! start. The test's one-shot tasks ("orders") must still be delivered.
 
 use crate::net::Link;
 use crate::stage::Stage;
@@ -16,7 +18,8 @@ pub(super) async fn play(stage: Stage) {
     stage.breaks(None, "LossyNode");
     let (share, mut before, mut regained, mut has_lost) = (led().len(), led(), 0, false);
     for second in 0..150 {
-        // Real TCP doubles its timeout when a retransmission is lost too. The simulated one does not, so such stalls are added.
+        // Cut the link for one second in ten, to imitate the stalls of real TCP, which doubles its timeout when a
+        // retransmission is lost too. The simulated TCP does not do that.
         let link = Link {
             is_cut: second % 10 == 0,
             extra_us: 0,

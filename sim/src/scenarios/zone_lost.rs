@@ -1,5 +1,6 @@
-//! Three nodes in three zones grow to between four and nine. Each zone is cut off in turn, and then a node is drained. Orders are
-//! delivered throughout, and no committed membership has a majority in one zone.
+//! Grows a cluster of three nodes in three zones to between four and nine nodes, cuts off each zone in turn, and then
+//! drains a node. Checks that one-shot tasks ("orders") are delivered during each outage, and that no Raft group with
+//! three or more voters ever commits a membership with a majority of them in one zone.
 
 use crate::options::Options;
 use crate::stage::{Act, Stage};

@@ -10,8 +10,8 @@ use toml::de::{DeTable, DeValue};
 use xcron_types::json::JsonMembers;
 
 const DEPTH_MAX: usize = 100;
-/// Memory limit for the copies that YAML anchors and aliases cause. Each key or value counts as its text plus
-/// `NODE_BYTES`.
+/// Memory limit for the copies that YAML anchors and aliases cause. Each copied key or value counts as the length of
+/// its text plus a fixed overhead of `NODE_BYTES`.
 const COPIED_BYTES_MAX: usize = 256 << 20;
 const NODE_BYTES: usize = 64;
 

@@ -1,4 +1,5 @@
-//! A plan skips tasks whose schedule has already ended. This file checks that no new task depends on such a task.
+//! The plan of `xcron apply` skips tasks whose schedule has already ended. This file checks that no new task depends on
+//! a skipped task that the cluster does not have.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Applies a plan. Task writes are conditional, so they fail if the task has changed since the plan was made.
+//! Makes the changes that `xcron apply` has planned. Task writes are conditional, so they fail if the task has changed
+//! since the plan was made.
 
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -19,7 +20,8 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
     let mut skipped = Vec::new();
     let stage = |step: &Step| (step.kind, step.rank, step.action == Action::Delete);
     for steps in plan.steps.chunk_by(|one, next| stage(one) == stage(next)) {
-        // Write resources other than tasks one by one: the cluster's directory takes one edit at a time per namespace.
+        // Write resources other than tasks one by one, because the directory (the replicated cluster settings, where
+        // they are stored) takes one edit at a time per namespace.
         let at_once = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
         let writes = stream::iter(steps).map(async |step| {
             let stopped = || {
@@ -30,7 +32,8 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
                 )
             };
             match write(client, step, plan.knows_periods).await {
-                // If the task's calendar is new too, only this write can reveal that the task has no future run.
+                // Skip a new task that the node refuses for having no future run. Planning could not detect that if the
+                // task's calendar is created by this same apply.
                 Err(error)
                     if step.action == Action::Create
                         && error

@@ -52,7 +52,8 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
     Ok(())
 }
 
-/// Returns the pending tasks sorted by id, and the number left out because they use `schedule.after`.
+/// Returns the pending tasks sorted by id, and the number of tasks left out because they use `schedule.after`, which
+/// the files of `xcron apply` do not allow.
 async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, TaskSpec)>, u64)> {
     let filter = Filter {
         status: Some(StatusFilter::Pending),

@@ -1,4 +1,5 @@
-//! Checks that all items of a plan together fit the namespace's limits. The node's dry runs see only one item each.
+//! Checks that the changes planned by `xcron apply`, taken together, fit the namespace's limits. The node's dry runs
+//! cannot check this, because each sees only one task or resource.
 
 use crate::apply::manifest::{Body, Item, Kind, refusal};
 use crate::apply::planner::{Action, Step};
@@ -72,13 +73,15 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Builds a local `Directory` with the namespace's calendars, flows, channels and alert rules, as far as the API
-/// reveals them, to try the plan's edits on.
+/// Builds a local `Directory` (normally the replicated cluster settings) with the namespace's calendars, flows,
+/// channels and alert rules, as far as the API reveals them. The caller tries the planned edits on this copy to see
+/// whether they exceed a limit.
 async fn stored(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     let mut directory = Directory::default();
     for kind in RESOURCES {
         for (stored, mut definition) in resource::list(client, kind).await? {
-            // A paused flow without limits also occupies an entry, so give it a dummy limit.
+            // A flow that is paused but has no limits still counts towards the maximum number of flows. Give it a dummy
+            // limit, so that it takes up an entry in the local copy too.
             if definition.as_str() == NO_LIMITS {
                 definition = RawJson::from_slice(br#"{"concurrency":1}"#)?;
             }
@@ -89,8 +92,9 @@ async fn stored(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     Ok(directory)
 }
 
-/// Builds a directory edit for estimating a resource's size. Masked secrets are replaced with a short URL, so the
-/// estimate may be too low. `None` if the definition cannot be converted.
+/// Builds the edit that would store a resource in the directory (the replicated cluster settings), for estimating the
+/// resource's size. Masked secrets are replaced with a short URL, so the estimate may be too low. `None` if the
+/// definition cannot be converted.
 fn edit_for(kind: &ResourceKind, key: &str, definition: &RawJson) -> Option<Edit> {
     let put = |url| (kind.put)(key.to_owned(), &definition.as_str().replace(HIDDEN, url)).ok();
     put("https://a.example").or_else(|| put("smtp://a.example"))

@@ -74,7 +74,8 @@ async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String
         .await
     {
         Ok(page) => page.fires.len(),
-        // Release 0.2.0 cannot filter open failures by task, and earlier ones have none.
+        // Count no failures if the node rejects the request: release 0.2.0 cannot filter open failures (failed runs
+        // that still need attention) by task, and earlier releases do not track them.
         Err(error)
             if error
                 .status()
@@ -101,7 +102,9 @@ async fn of_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String
     Ok(losses.into_iter().flatten().collect())
 }
 
-/// Maps each alert rule and task, keyed by kind and name, to the task ids that it will refer to after the apply.
+/// Maps each alert rule and task, keyed by kind and name, to the task ids that it will refer to after the apply: the
+/// tasks that a rule watches, or that a task `needs`. Stored tasks are fetched only if `has_periods`, which says that a
+/// task to be deleted has a `period` and so could be needed by others.
 async fn users(
     client: &Client,
     items: &[Item],

@@ -25,11 +25,13 @@ use xcron_types::text_file::{self, Comments};
 /// Maximum number of errors listed in one message.
 const ERRORS_SHOWN: usize = 20;
 
-/// The `namespace` and `cluster` to which the files are restricted. Maps each key to its value and its file and line.
+/// The top-level keys `namespace` and `cluster` of the files, which restrict where `xcron apply` may apply them. Maps
+/// each key to a pair: its value, and the file and line that set it.
 pub(super) type Pins = BTreeMap<String, (String, String)>;
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The kind of an item: an index into [`RESOURCES`], or one past the end for a task. Items are written in this order.
+/// The kind of an item in a file for `xcron apply`: an index into [`RESOURCES`] (calendars, flows, channels and alert
+/// rules), or one past the end for a task. Items are written to the cluster in the order of this index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&str")]
 pub(super) struct Kind(usize);

@@ -41,7 +41,8 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
                 known.insert(name.clone(), stored.and_then(|task| parents(&task.definition)));
             }
             let mut its_parents = known[&name].clone();
-            // As in the API, a task may keep a parent that has since been deleted or has expired.
+            // Accept a missing parent if the stored version of this task already lists it. The API also lets a task
+            // keep a parent that has since been deleted or has expired.
             if its_parents.is_none() && !items.iter().any(|other| other.kind == item.kind && other.name == name) {
                 let stored = found(client.read_task(&item.name).await)?.and_then(|task| parents(&task.definition));
                 its_parents = stored.is_some_and(|ids| ids.contains(&name)).then(Vec::new);

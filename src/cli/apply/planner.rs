@@ -1,4 +1,5 @@
-//! Computes the plan. The node validates and compares items in dry runs, so the CLI need not duplicate the API's rules.
+//! Computes the plan of `xcron apply`: the changes that make the cluster match the files. The node validates and
+//! compares each task or resource in a dry run, so the CLI need not duplicate the API's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,10 +43,12 @@ pub(super) struct Plan {
     /// The changes to make, in the order in which they are applied.
     pub(super) steps: Vec<Step>,
     pub(super) unchanged: usize,
-    /// The kind and name of every item in the files, in the cluster's spelling. Pruning spares these.
+    /// The kind and name of every item in the files, with each name spelled as the cluster stores it. `--prune` and
+    /// `--prune-all` never delete these items.
     pub(super) names: BTreeSet<(Kind, String)>,
     pub(super) notes: Vec<String>,
-    /// The owner's stored tasks that have a `period` and are no longer in the files, by id. Used to detect renames.
+    /// The stored tasks of `--owner` that have a `period` and are no longer in the files, by id. New tasks are compared
+    /// with these to detect renames.
     pub(super) dropped: BTreeMap<String, TaskInfo>,
     /// Reasons why `apply` refuses this plan unless `--force-rename` is given.
     pub(super) objections: Vec<String>,
@@ -69,7 +72,8 @@ pub(super) struct Step {
     /// The task's number of ancestors through `needs`. Lower ranks are written first, so parents precede children.
     #[serde(skip)]
     pub(super) rank: usize,
-    /// The owner to set on a resource other than a task. `None` leaves the owner unchanged.
+    /// The owner to record for a calendar, flow, channel or alert rule. `None` leaves the owner unchanged. Unused for a
+    /// task, whose owner is part of its definition.
     #[serde(skip)]
     pub(super) owner: Option<String>,
 }
@@ -321,8 +325,9 @@ impl Planner<'_> {
         if listed.is_empty() && preview.changed == Some(true) {
             listed.push(change("url or secret", Some(HIDDEN), Some(HIDDEN)));
         }
-        // An owner that differs or is missing is not a change by itself: several owners' files may define this
-        // resource.
+        // Several owners' files may define the same resource, so an owner that differs or is missing is not a change by
+        // itself. Change the owner only with `--take-over`, or if the resource has none and either is being updated
+        // anyway or `--prune-all` is given.
         let (Options { owner, takes_over, .. }, other) = (self.options, stored.owner.as_deref());
         if other != owner && (takes_over || (other.is_none() && (self.options.prunes_all || !listed.is_empty()))) {
             listed.push(change("owner", other, owner));
@@ -486,8 +491,8 @@ impl Planner<'_> {
             .await)
     }
 
-    /// Compares a task whose calendar will only be created by this apply, so that the node's dry run has failed
-    /// although the task is otherwise valid. Returns `None` if the task is new.
+    /// Compares a task in the files with its stored version, for the case that the node's dry run has failed only
+    /// because the task's calendar does not exist until this apply creates it. Returns `None` if the task is new.
     async fn diff_before_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, Failure> {
         let Some(old) = found(self.client.get_task(id).await)? else {
             return Ok(None);
@@ -518,7 +523,8 @@ impl Planner<'_> {
     }
 }
 
-/// A note that a new task will also run its past periods, which cannot be listed yet. `None` without `period.first`.
+/// Returns a note that a new task will also run all its past periods from `period.first` on. The plan cannot list those
+/// periods, because the task's calendar does not exist yet. `None` if `period.first` is not set.
 fn unlisted_periods(task: &TaskSpec) -> Option<String> {
     let first = task.period.as_ref()?.first.as_ref()?;
     Some(format!(
@@ -567,7 +573,8 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
         } else {
             runs::of_task(client, &step.name, old.as_ref(), new, now).await?
         };
-        // Do not count cancelled runs for an edit of a recurring task: the node already lists them in a note.
+        // Count the running jobs and pending retries that this step cancels. Leave out edits of a recurring task,
+        // because the node's dry run already lists those runs in a note.
         let old = old.filter(|old| new.is_none() || !old.definition.schedule.is_recurring());
         step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
         anyhow::Ok(())

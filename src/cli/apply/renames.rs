@@ -1,5 +1,5 @@
-//! Detects new tasks that look like renames of old ones. The ledger of finished periods is tied to the task id, so a
-//! renamed task could repeat or miss periods.
+//! Detects new tasks in a plan that look like renames of old ones. A task's ledger (its record of which periods, such
+//! as days or months, it has processed) is tied to the task id, so a renamed task could repeat or miss periods.
 
 use futures_util::TryStreamExt;
 
@@ -17,8 +17,8 @@ use xcron_types::task::{DefinitionPatch, TaskSpec};
 /// Maximum number of period labels listed in one message.
 const LABELS_SHOWN: usize = 10;
 
-/// Checks each new task that looks like a rename. An unsafe rename adds an objection, which stops `apply`, and a safe
-/// one adds a note.
+/// Checks each new task that looks like a rename of an old one. If the rename could repeat or miss periods, adds a
+/// message to `plan.objections`, which stops `apply` unless `--force-rename` is given. A safe rename only adds a note.
 pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &mut Plan) -> Result<(), Error> {
     let mut retired = None;
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
@@ -42,8 +42,8 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
         let newest = periods.last().map_or("none", |newest| &newest.period);
         let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
         let mut harm = harm(&periods, first.as_deref(), is_needed);
-        // Check for a gap or overlap only if the bodies match too. Tasks that share just a URL path, such as the jobs
-        // of one worker, may be unrelated.
+        // Check whether some periods would be run by neither task or by both, but only if the callback bodies match
+        // too. Tasks that share just a URL path, such as the jobs of one worker, may be unrelated.
         if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
             harm = if prunes {
                 gap(client, old_id, first.as_deref()).await?
@@ -71,9 +71,9 @@ pub(super) async fn check(client: &Client, items: &[Item], prunes: bool, plan: &
     Ok(())
 }
 
-/// Returns an objection if a new task would repeat periods of a task that was deleted earlier. A deleted task's
-/// (retired) ledger has no URL to compare, so an equal `period.first` is the only sign of a rename. `retired` caches
-/// the namespace's retired ledgers between calls.
+/// Returns a reason to stop the apply if a new task would repeat periods of a task that was deleted earlier. A deleted
+/// task leaves behind only a retired ledger (its record of finished periods), which has no URL to compare. So an equal
+/// `period.first` is the only sign of a rename. `retired` caches the namespace's retired ledgers between calls.
 async fn repeats_retired(
     client: &Client,
     (id, new): (&str, &TaskSpec),
@@ -84,13 +84,14 @@ async fn repeats_retired(
     };
     if retired.is_none() {
         *retired = Some(match client.list_ledgers().items().try_collect().await {
-            // Release 0.3.0 has no route for listing retired ledgers.
+            // Treat a 404 as an empty list: release 0.3.0 has no route for listing the period records of deleted tasks.
             Err(error) if error.status().is_some_and(|status| status == 404) => Vec::new(),
             ledgers => ledgers?,
         });
     }
     let ledgers = retired.iter().flatten();
-    // A task that is re-created under its old id continues its own ledger, so it is not a rename.
+    // A task that is re-created under its old id continues its own ledger (its record of finished periods), so it is
+    // not a rename.
     if ledgers.clone().any(|own| own.id == id) {
         return Ok(None);
     }
@@ -112,8 +113,8 @@ fn body_of(task: &TaskSpec) -> String {
     canonical(task.callback.body.as_ref().map_or("{}", RawJson::as_str))
 }
 
-/// Describes the periods that neither task would run: from the old task's next period until before the new task's
-/// `first`. `None` if no gap is found.
+/// Describes the periods that no task would run if a new task replaced the task `old_id`: those from the old task's
+/// next period until before `first`, the new task's first period. `None` if no gap is found.
 async fn gap(client: &Client, old_id: &str, first: Option<&str>) -> Result<Option<String>, Error> {
     let unchanged = client.update_task(old_id, &DefinitionPatch::default()).dry_run();
     let next = unchanged

@@ -130,8 +130,9 @@ pub(super) async fn of_task(
     Ok(compare(&old_runs, &new_runs, known_until, zone, now.as_millis()))
 }
 
-/// For a task with `period`, keeps only the due times that start a new period. The response to `explanation` gives the
-/// first such time.
+/// For a task with `period`, removes from `dues` the due times that would start no run, because each period (such as a
+/// day or a month) is run only once. `explanation` is a request whose response gives the first due time that does start
+/// a run.
 async fn keep_openings(
     dues: &mut Vec<Timestamp>,
     task: &TaskSpec,
@@ -142,7 +143,8 @@ async fn keep_openings(
     };
     let next = explanation.await?.next;
     dues.retain(|due| next.first().is_some_and(|first| first.at <= *due));
-    // Deduplicate by day if holidays can move runs: a run moved into another week or month still has its own period.
+    // Keep one due time per period. If holidays can move runs, keep one per day instead: a run that is moved into
+    // another week or month still processes its original period, so it is no duplicate of the run already there.
     let may_move = task
         .schedule
         .calendar
@@ -187,7 +189,8 @@ pub(super) fn compare(
         );
         Some(RunChange { task: None, from, to })
     });
-    // Apply the time limit only after pairing, because a run may move across that limit.
+    // Drop the changes after `end_ms` only now that removed and added runs are paired. Otherwise a run that moves
+    // across `end_ms` would be shown as removed or added.
     let changes = changes.filter(|run| {
         [run.from, run.to]
             .into_iter()

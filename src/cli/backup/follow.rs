@@ -43,7 +43,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const BASE_INTERVAL_MS: u64 = 24 * 3_600_000;
 /// Delay before a failed base snapshot is tried again.
 const BASE_PAUSE: Duration = Duration::from_mins(1);
-/// How often the follower checks that all its files are still there.
+/// How often `xcron backup follow` checks that no file of the backup that it is appending to has gone missing.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 type Background = JoinHandle<anyhow::Result<()>>;
@@ -52,7 +52,8 @@ struct Follower {
     client: Client,
     root: Location,
     keep: NonZeroUsize,
-    /// The backup encryption keys. New series are encrypted with the first one.
+    /// The backup encryption keys. Each new series (a full snapshot and the log that follows it) is encrypted with the
+    /// first key.
     keys: Vec<BackupKey>,
     new_base: bool,
     clock: SystemClock,
@@ -62,7 +63,8 @@ struct Follower {
     wake: Rc<Notify>,
 }
 
-/// A series (a base snapshot and its log) to which the follower is still appending.
+/// A series (a full snapshot and the log that follows it) to which `xcron backup follow` is still appending log
+/// entries.
 struct OpenSeries {
     location: Location,
     start: SeriesStart,
@@ -73,16 +75,20 @@ struct OpenSeries {
 
 #[derive(Default)]
 struct Progress {
-    /// The id of the cluster being backed up. Empty until `admit` has checked that it may write to the location.
+    /// The id of the cluster being backed up. Empty until `Follower::admit` has checked that this cluster may write to
+    /// the backup location.
     cluster: String,
-    /// How far the cluster's Raft logs have got: the number of times that their positions have gone backwards (the
-    /// epoch), and the sum of their positions. See [`SeriesStart`].
+    /// How far the cluster's Raft logs have got, as `(epoch, position)`. The epoch counts how often the log positions
+    /// have gone backwards, as when disks are reset to a snapshot. The position is the sum of all Raft groups' log
+    /// positions. The pair orders backups without relying on clocks; see [`SeriesStart`].
     reach: (u64, u64),
-    /// The latest batch of log entries that was saved to all open series. The next read continues from it.
+    /// The latest batch of log entries that was saved to the backup. The next request to the cluster asks for the
+    /// entries that follow it.
     last: Option<LogRead>,
     saved_ms: Option<u64>,
     restorable: Option<OpenSeries>,
-    /// The new series whose base snapshot is not finished yet, and the background task that writes it.
+    /// The new series (a full snapshot and the log that follows it) whose snapshot is not finished yet, and the
+    /// background task that writes the snapshot.
     forming: Option<(OpenSeries, Background)>,
     pruning: Option<Background>,
     base_failed: Option<Duration>,
@@ -93,7 +99,8 @@ async fn read(client: &Client, request: &BackupLogRequest) -> anyhow::Result<Log
     Ok(LogRead::decode(&client.backup_log(request).await?)?)
 }
 
-/// Tells the cluster whether a continuous backup is expected from now on.
+/// Tells the cluster whether to expect a continuous backup from now on. While it expects one, the cluster reports a
+/// problem if `xcron backup follow` is not running.
 pub(crate) async fn expect(client: &Client, is_expected: bool) -> anyhow::Result<()> {
     let mut request = BackupLogRequest::default();
     let now = read(client, &request).await?;
@@ -184,8 +191,8 @@ impl Follower {
         }
     }
 
-    /// Saves a batch of log entries. If the batch is from a new cluster, checks instead that this cluster may write to
-    /// the location. Returns whether the next read should follow without a delay.
+    /// Saves a batch of log entries. If the batch is the first from its cluster, as at startup, checks instead that
+    /// this cluster may write to the backup location. Returns whether the next batch should be fetched without a delay.
     async fn step(&mut self, read: LogRead) -> anyhow::Result<bool> {
         let (cluster, mut has_more) = (read.cluster.clone(), false);
         if cluster == self.progress.cluster {
@@ -208,7 +215,9 @@ impl Follower {
         Ok(has_more)
     }
 
-    /// Checks that this cluster and this key may write to the location, and continues the cluster's latest series if possible.
+    /// Checks that the cluster that sent `read` may write to the backup location, and that the encryption key is
+    /// acceptable. If possible, resumes appending to that cluster's latest series (a full snapshot and the log that
+    /// follows it).
     async fn admit(&mut self, read: &LogRead) -> anyhow::Result<()> {
         self.progress.end_series().await;
         self.progress = Progress::default();
@@ -259,7 +268,8 @@ impl Follower {
             ..
         }: &Series,
     ) -> anyhow::Result<()> {
-        // Continue the series only if its encryption matches: a follower with a key must never write plain text.
+        // Append to the existing backup only if it is encrypted exactly when this process has a key. In particular, a
+        // process that was given a key must never write plain text.
         if !self.new_base
             && location.key.is_none() == self.keys.is_empty()
             && let Some(first) = location.intact_log_object(1).await?
@@ -358,8 +368,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Handles finished background tasks. When a new base snapshot is complete, switches to its series and starts
-    /// pruning old ones.
+    /// Handles finished background tasks. When a new full snapshot is complete, it replaces the previous one as the
+    /// backup that receives log entries, and the deletion of old backups starts.
     async fn collect_background_work(&mut self) {
         if let Some(pruning) = self.progress.pruning.take_if(|task| task.is_finished()) {
             match result_of(pruning).await {
@@ -391,8 +401,8 @@ impl Follower {
         forming.discard();
     }
 
-    /// Stops appending to any series whose files are missing or damaged, so that a new base snapshot is taken. Reads
-    /// back the last log object on every call, and lists all files once per `CHECK_INTERVAL`.
+    /// Stops appending to any series (a full snapshot and its log) whose files are missing or damaged, so that a new
+    /// snapshot is taken. Reads back the last log file on every call, and lists all files once per `CHECK_INTERVAL`.
     async fn end_damaged_series(&mut self) -> anyhow::Result<()> {
         if let Some((series, _)) = &self.progress.forming
             && !series.has_last_object().await?
@@ -426,7 +436,7 @@ impl Follower {
     }
 }
 
-/// Writes a base snapshot, and verifies it by reading all of it back.
+/// Writes the full snapshot that a continuous backup's log builds on, and verifies it by reading all of it back.
 async fn save_base(client: Client, location: Location, start: SeriesStart) -> anyhow::Result<()> {
     const UNREADABLE: &str = "it cannot be read back";
     let mut manifest = create::save_parts(&client, &location).await?;
@@ -450,7 +460,8 @@ async fn save_base(client: Client, location: Location, start: SeriesStart) -> an
 }
 
 impl Progress {
-    /// Stops appending to all open series, and deletes the new one if its base snapshot is unfinished.
+    /// Stops appending log entries to any series (a full snapshot and its log). A series whose snapshot is still
+    /// unfinished is deleted.
     async fn end_series(&mut self) {
         self.restorable = None;
         if let Some((series, base)) = self.forming.take() {
@@ -473,7 +484,8 @@ impl Progress {
 
 impl OpenSeries {
     /// Appends a batch of log entries, retrying for as long as the backup store is down. The nodes retain their logs
-    /// meanwhile, so the follower buffers nothing. Fails if another follower writes to this series.
+    /// meanwhile, so this process buffers nothing. Fails if another `xcron backup follow` process writes to the same
+    /// log.
     async fn append(&mut self, read: &LogRead, client: &Client, problems: &mut Problems) -> anyhow::Result<()> {
         let (link, file) = LogObject::encode(&self.link, read);
         let (name, file) = (log_name(self.length + 1), Bytes::from(self.location.encrypt(file)?));
@@ -493,8 +505,8 @@ impl OpenSeries {
         Ok(())
     }
 
-    /// Whether the last log object can be read back intact. Fails if a second follower has overwritten it, which is
-    /// possible on stores without conditional writes.
+    /// Whether the log file that was written last can be read back intact. Fails if a second `xcron backup follow`
+    /// process has overwritten it, which is possible on stores without conditional writes.
     async fn has_last_object(&self) -> anyhow::Result<bool> {
         match self.location.intact_log_object(self.length).await? {
             Some(last) if last.checksum != self.link => Err(self.conflict()),
@@ -511,7 +523,8 @@ impl OpenSeries {
         .into()
     }
 
-    /// Removes the series in the background. If that fails, it is pruned after a day.
+    /// Deletes this series (an unfinished snapshot and its log) in the background. If that fails, the regular cleanup
+    /// of old backups deletes it once it is a day old.
     fn discard(self) {
         spawn_local(async move { drop(self.location.remove().await) });
     }

@@ -17,7 +17,8 @@ use xcron_core::directory::{Directory, Lineage};
 use xcron_core::stored::decode_directory;
 use xcron_types::instant::rfc3339_ms;
 
-/// How far a backup series had got: its cluster id, start time and number of log objects, as in [`Lineage::seen`].
+/// How far a backup series (a full snapshot and the log that follows it) had got: its cluster id, start time and number
+/// of log files, as in [`Lineage::seen`].
 pub(super) type Tip = (String, u64, u64);
 
 /// The facts about one cluster's backups that decide whether another cluster's backups supersede them.
@@ -30,7 +31,8 @@ struct Summary {
     tips: Vec<Tip>,
     /// The number of tasks in the cluster's latest base snapshot. `None` if there is no usable snapshot.
     tasks: Option<u64>,
-    /// The time of the last write, by the cluster's clock if that can be read.
+    /// When the cluster last wrote to its backup. The time is by the cluster's clock if the last log file can be
+    /// decoded, and otherwise by the backup store's clock.
     ended_ms: u64,
     /// When the backup store received the oldest base snapshot, by the store's clock. `last_stored_ms` uses the same
     /// clock.
@@ -67,7 +69,8 @@ impl Summary {
         }) = base
         {
             summary.tasks = Some(manifest.tasks);
-            // The cluster's directory, which records its lineage, is in the last part of a base snapshot.
+            // Find out which clusters this one was restored from. That is recorded in the directory (the replicated
+            // cluster settings), which is in the last part of a snapshot.
             match location
                 .part(manifest.parts.last().context("a base has no parts")?)
                 .await
@@ -95,8 +98,8 @@ impl Summary {
             since_ms,
             ..
         } = &self.lineage;
-        // A restore to an earlier time whose runs are still on hold may be only for inspection. It must not hide the
-        // original cluster's later writes.
+        // A cluster that was restored to an earlier point in time, and whose runs are still on hold, may exist only for
+        // inspection. Its backups must not supersede those of the original cluster, which contain later writes.
         if self.lineage.is_rewound && self.is_held {
             return false;
         }
@@ -130,16 +133,16 @@ impl Summary {
     }
 }
 
-/// The current end of each series to which a follower may still append: the latest with a finished base snapshot, and
-/// all newer ones.
+/// The current end of each series (a full snapshot and its log) to which `xcron backup follow` may still append: the
+/// latest series with a finished snapshot, and all newer ones. `history` holds one cluster's series, latest first.
 pub(super) fn tips(history: &[Series]) -> impl Iterator<Item = Tip> {
     let unfinished = history.iter().take_while(|series| series.finished_ms.is_none()).count();
     let open = history.iter().take(unfinished + 1);
     open.map(|series| (series.start.cluster.clone(), series.start.began_ms, series.length))
 }
 
-/// Decodes the cluster's `Directory` from a backup part of the directory group. Returns the default if there is no row,
-/// as in a cluster that has never edited its directory.
+/// Decodes the `Directory` (the replicated cluster settings) from a backup part of the Raft group that stores it.
+/// Returns the default if the part has no such row, as in a cluster that has never changed these settings.
 pub(super) fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
     match part.rows.first() {
         Some(BackupRow::Directory(bytes)) => Ok(decode_directory(bytes)?),
@@ -147,7 +150,8 @@ pub(super) fn directory_in(part: &BackupPart) -> anyhow::Result<Directory> {
     }
 }
 
-/// Determines which clusters `cluster` was restored or recovered from, given its directory as of `at_ms`.
+/// Determines which clusters `cluster` was restored or recovered from. `directory` is that cluster's replicated
+/// settings as of `at_ms`, which record its origin.
 pub(super) fn lineage_of(directory: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
     let mut lineage = directory.lineage().held_by(cluster, at_ms);
     // A restore by release 0.3.0 recorded only fingerprints of the old cluster's secret, so find ancestors by those.
@@ -217,7 +221,8 @@ pub(super) async fn choose(
     };
     while let [latest] = remaining(&all)[..] {
         let cluster = latest.cluster.clone();
-        // If the target time is before this cluster was restored, fall back to the history that it replaced.
+        // If the time to restore to is before this cluster was itself restored, fall back to the backups of the cluster
+        // that it replaced.
         let has_time =
             latest.lineage.since_ms <= until_ms || bases(latest).any(|base| base.details.ended_ms <= Some(until_ms));
         if has_time || all.len() == 1 {
@@ -225,7 +230,8 @@ pub(super) async fn choose(
         }
         all.retain(|summary| summary.cluster != cluster);
     }
-    // If no history can be decrypted, report the missing key, which is the real cause of the ambiguity.
+    // If none of the clusters' backups can be decrypted, report the missing key. It is the real reason why no cluster
+    // could be chosen, because the record of which cluster replaced which is encrypted.
     let opened = all
         .iter()
         .filter_map(|summary| bases(summary).next())

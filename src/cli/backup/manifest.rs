@@ -12,15 +12,16 @@ pub(super) const FORMAT: u32 = 1;
 pub(super) const MANIFEST: &str = "manifest.json";
 pub(super) const SERIES: &str = "series.json";
 
-/// The content of `series.json`, the first file of each series in a continuous backup. It names the cluster that wrote
-/// the series, and lets that cluster's series be ordered without relying on clocks.
+/// The content of `series.json`, the first file of each series (a full snapshot and the log that follows it) in a
+/// continuous backup. The file names the cluster that wrote the series, and lets that cluster's series be ordered
+/// without relying on clocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SeriesStart {
     pub cluster: String,
     /// The number of times that the cluster's log positions have gone backwards, as when its disks are reset to a
     /// snapshot.
     pub epoch: u64,
-    /// The sum of the log positions of all Raft groups when the series began.
+    /// The sum of the log positions of all Raft groups when this series (a full snapshot and its log) began.
     pub position: u64,
     pub began_ms: u64,
 }

@@ -14,7 +14,8 @@ use crate::backup::series;
 use crate::complain;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 
-/// The directories that `scripts/deploy/xcron-follow.service` hides from the follower, or makes read-only.
+/// The directories that the systemd unit `scripts/deploy/xcron-follow.service` hides from `xcron backup follow`, or
+/// makes read-only. A backup location inside one of them would not work.
 const PROTECTED: [&str; 8] = [
     "/boot",
     "/efi",
@@ -70,8 +71,8 @@ pub(crate) fn probe_as_service(
     Ok(())
 }
 
-/// Tests a backup location by trying each operation that the follower needs: both kinds of write, a read, the listings
-/// and a delete.
+/// Tests a backup location by trying each operation that `xcron backup follow` needs: writing a snapshot part and a log
+/// file, reading, listing and deleting.
 pub(super) async fn probe(text: &str) -> anyhow::Result<()> {
     let root = Location::create(text).await?;
     warn_of_temporary_credentials(text);

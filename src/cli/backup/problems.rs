@@ -8,11 +8,12 @@ use xcron_client::Client;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::backup::BackupLogRequest;
 
-/// An unchanged report is repeated this often, in case the cluster could not record it.
+/// How often an unchanged list of backup problems is sent to the cluster again, in case the cluster could not record
+/// it.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
-/// An activity of the backup follower that can fail. Each has at most one current problem, which its next success
-/// clears.
+/// An activity of `xcron backup follow` that can fail. Each activity has at most one current problem, which its next
+/// success clears.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
     Write,

@@ -86,10 +86,11 @@ impl Restore {
         ))
     }
 
-    /// Passes each backup part to `take`, after recording in the cluster directory where the new cluster was restored
-    /// from, or that it is a rehearsal.
+    /// Passes each backup part to `take`. On the way, edits the backup's directory (the replicated cluster settings) to
+    /// record which cluster the new one was restored from, or that it is a rehearsal: a copy for inspection that sends
+    /// no callbacks.
     ///
-    /// These marks are part of the restored data, so a node can never start without them.
+    /// These records are part of the restored data, so a node can never start without them.
     async fn read_marked(
         &self,
         source: &mut Source,
@@ -135,7 +136,8 @@ impl Restore {
         Ok(directory)
     }
 
-    /// The message that a finished restore prints. `next` is the advice on next steps, which a rehearsal omits.
+    /// The message that a finished restore prints. `next` is the advice on next steps. With `--rehearsal`, a notice
+    /// that the cluster sends no callbacks is printed in place of that advice.
     fn report(&self, groups: GroupCount, source: &Source, next: &[&str]) -> String {
         let next = if self.rehearsal {
             REHEARSAL.to_owned()

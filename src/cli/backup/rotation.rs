@@ -1,7 +1,7 @@
 //! `xcron backup create --keep N`: names backups by their start time, and removes old ones.
 //!
-//! Only directories with such a name are ever removed. Backups of another cluster always stay: after a disaster, the
-//! scheduled backups of a new, empty cluster must not rotate out those needed for the restore.
+//! Only directories whose name is such a start time are ever removed. Backups of another cluster always stay: after a
+//! disaster, the scheduled backups of a new, empty cluster must not rotate out those needed for the restore.
 
 use std::fmt::Write;
 use std::num::NonZeroUsize;
@@ -22,7 +22,8 @@ pub(super) fn name_at(at_ms: u64) -> String {
     rfc3339_ms(at_ms).replace(':', "-")
 }
 
-/// The reverse of [`name_at`]; `None` for any other name.
+/// Parses a backup's directory name, as [`name_at`] produces it, into the backup's start time in Unix milliseconds.
+/// `None` for any other name.
 pub(super) fn time_of(name: &str) -> Option<u64> {
     let (day, time) = name.split_once('T')?;
     instant_ms(&format!("{day}T{}", time.replace('-', ":"))).filter(|at_ms| name_at(*at_ms) == name)

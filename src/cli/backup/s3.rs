@@ -12,8 +12,8 @@ use object_store::{ClientConfigKey, RetryConfig};
 
 use crate::exit::{CliError, Exit};
 
-/// How long a failed S3 request is retried. Must be shorter than the time for which a node keeps a group's snapshot
-/// open for the backup.
+/// How long a failed S3 request is retried. Must be shorter than the time for which a node keeps a Raft group's
+/// snapshot open for the backup, or the snapshot could be gone when the backup continues.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// S3's limit on the length of an object key. Also used as a generous limit for buckets, regions and endpoints.
 const KEY_BYTES_MAX: usize = 1_024;

@@ -15,12 +15,14 @@ use crate::complain;
 use xcron_core::backup::log::LogRead;
 use xcron_types::instant::instant_ms;
 
-/// The backup series of each cluster, by cluster id, latest first. No list is empty.
+/// The backup series (each a full snapshot and the log that follows it) of each cluster, by cluster id, latest first.
+/// No list is empty.
 pub(super) type Histories = BTreeMap<String, Vec<Series>>;
 
 #[derive(Clone)]
 pub(super) struct Series {
-    /// The series' directory, with its decryption key set if that key was among those supplied.
+    /// The directory that holds this snapshot and its log. The location's decryption key is set if that key was among
+    /// those supplied.
     pub location: Location,
     pub start: SeriesStart,
     pub evidence: Evidence,
@@ -30,12 +32,14 @@ pub(super) struct Series {
     pub manifest: Option<Manifest>,
     /// The number of log files that this backup series has, in addition to its base snapshot.
     pub length: u64,
-    /// The position and time at which the series' log ends. `None` if the last log object cannot be decoded.
+    /// The log position (summed over all Raft groups) and the time at which the saved log ends. `None` if the last log
+    /// file cannot be decoded.
     pub end: Option<SeriesEnd>,
 }
 
-/// Where [`Series::start`] was read from, least reliable first. Fallbacks are needed because release 0.3.0 wrote no
-/// `series.json`.
+/// The source from which [`Series::start`] (a backup's cluster, start time and first log position) was read, least
+/// reliable first. The normal source is `series.json`; the others are fallbacks, because release 0.3.0 did not write
+/// that file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
     /// Only the directory name is available, so both the cluster and the log position are estimated.
@@ -52,14 +56,14 @@ pub(super) struct SeriesEnd {
     pub at_ms: u64,
 }
 
-/// The sum of the log positions of all groups after this read.
+/// The sum of the log positions of all Raft groups at the end of the batch of log entries `read`.
 pub(super) fn position_of(read: &LogRead) -> u64 {
     read.positions().into_iter().fold(0, u64::saturating_add)
 }
 
 impl Series {
-    /// Reads the metadata of one series. A damaged file only leaves fields unset, but a failed request to the store is
-    /// an error.
+    /// Reads the metadata of the series (a full snapshot and its log) in the directory `location`. A damaged file only
+    /// leaves fields unset, but a failed request to the backup store is an error.
     pub(super) async fn inspect(mut location: Location, keys: &[BackupKey]) -> anyhow::Result<Self> {
         let finished_ms = location.stored_ms(MANIFEST).await?;
         let manifest = location.read(MANIFEST).await?.filter(|_| finished_ms.is_some());
@@ -113,19 +117,21 @@ impl Series {
         )
     }
 
-    /// Whether a follower may extend or remove the series. A directory that a person has renamed is left alone.
+    /// Whether `xcron backup follow` may extend or delete this backup, which requires that its directory still has a
+    /// generated name. A directory that a person has renamed is left alone.
     pub(super) fn is_managed(&self) -> bool {
         time_in_name(&self.location).is_some()
     }
 
-    /// Estimates the start position and epoch from the previous series, where this series' own files do not record
-    /// them.
+    /// Fills in `start.position` and `start.epoch` (how often the log positions have gone backwards) if this backup's
+    /// own files do not record them. Both are estimated from `previous`, the same cluster's preceding backup.
     fn estimate_start(&mut self, previous: &Self) {
         if self.evidence < Evidence::FirstLogObject {
             self.start.position = previous.start.position;
         }
         if self.evidence < Evidence::SeriesFile {
-            // If the store's clock agrees that this series is later, a lower position means that the logs went backwards.
+            // If the backup store's timestamps confirm that this series was written after `previous`, a lower position
+            // means that the cluster's logs went backwards in between, which starts a new epoch.
             let is_later = previous.finished_ms.is_some() && self.finished_ms > previous.finished_ms;
             self.start.epoch =
                 previous.start.epoch + u64::from(is_later && self.start.position < previous.start.position);
@@ -137,13 +143,15 @@ fn time_in_name(location: &Location) -> Option<u64> {
     time_of(location.text.rsplit('/').next()?.strip_suffix(CONTINUOUS)?)
 }
 
-/// Lists the names of the series directories in a backup location.
+/// Lists the subdirectories of a backup location that are named like a continuous backup's series (a full snapshot and
+/// its log).
 pub(super) async fn names(root: &Location) -> anyhow::Result<Vec<String>> {
     let children = root.children().await?.into_iter();
     Ok(children.filter(|name| name.ends_with(CONTINUOUS)).collect())
 }
 
-/// Reads the metadata of all series in a backup location, grouped by cluster and sorted latest first.
+/// Reads the metadata of all series (each a full snapshot and its log) in a backup location, grouped by cluster and
+/// sorted latest first.
 pub(super) async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histories> {
     let mut all = Vec::new();
     for name in names(root).await? {
@@ -180,8 +188,8 @@ pub(super) async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Resul
 
 fn put_latest_first(history: &mut [Series]) {
     history.sort_by_key(|Series { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
-    // Prefer an older series if its log extends further than the newest one's, as after a second follower ran for a
-    // while.
+    // Prefer an older series (a snapshot and its log) if its log extends further than the newest one's. That happens if
+    // a second `xcron backup follow` process started a series and stopped, while the first kept appending to its own.
     let newest = history.iter().position(|series| series.finished_ms.is_some());
     if let Some(newest) = newest.filter(|index| history[*index].end.is_some()) {
         for index in newest + 1..history.len() {
@@ -192,7 +200,8 @@ fn put_latest_first(history: &mut [Series]) {
     }
 }
 
-/// Deletes the cluster's oldest series until `keep` remain, always including `own`. Series of other clusters are never
+/// Deletes a cluster's oldest series (each a full snapshot and its log) until `keep` remain. `own` identifies the
+/// cluster and the series that is being written, which is always among those kept. Series of other clusters are never
 /// deleted.
 pub(super) async fn prune(
     root: &Location,

@@ -47,12 +47,14 @@ pub(crate) struct Source {
     location: Location,
     /// The backup's manifest. For a continuous backup, it is updated to describe the state after the log replay.
     pub(super) manifest: Manifest,
-    /// How far each cluster's backups at this location had got when this source was opened.
+    /// How far each cluster's backups at this location had got when they were opened for this restore. The restored
+    /// cluster records this, so that a later restore can tell whether an old cluster has written more since.
     pub(super) seen: Vec<Tip>,
     replayed: Option<(Replaying, TempDir)>,
     /// For each Raft group, the index of the last log entry in the replayed state.
     positions: Vec<u64>,
-    /// The log objects after the restore point, as the location and the object numbers of each series.
+    /// The log files that come after the restore point. Each item is the directory of one series (a full snapshot and
+    /// its log), and the range of file numbers in it.
     later: Vec<(Location, RangeInclusive<u64>)>,
 }
 
@@ -102,8 +104,8 @@ impl Point {
                 ));
             }
             (Err(error), _) => {
-                // Try a read first, because its error identifies a missing bucket or permission better than a
-                // listing's.
+                // The listing has failed. Try a read before returning that error, because a read's error identifies a
+                // missing bucket or permission better than a listing's.
                 root.read(MANIFEST).await?;
                 return Err(error);
             }
@@ -140,7 +142,8 @@ impl Point {
             let path = &series.location.text;
             let older = |error: anyhow::Error| match history[index + 1..].iter().find(|older| older.manifest.is_some())
             {
-                // Suggest an older series only if this one is damaged, and not if a request to the store has failed.
+                // Suggest restoring from an older snapshot only if this one is damaged, and not if a request to the
+                // backup store has failed.
                 Some(older) if !error.is::<CliError>() => CliError::new(Exit::Failed, format!("{path}: {error:#}"))
                     .next(format!(
                         "the last whole point before it is the end of {}: use that location",
@@ -193,12 +196,14 @@ impl Point {
     }
 }
 
-/// Whether the series `unfinished`, which lacks its base snapshot, shows that the cluster kept running well after the
-/// series `replayed` ended at `end_ms`. Restoring `replayed` as the latest state could then lose data.
+/// Whether restoring `replayed` as the latest state could lose data. Both arguments are series (a full snapshot and its
+/// log). `unfinished` is newer but lacks its snapshot, so it cannot be restored. Returns true if it shows that the
+/// cluster kept running well after the log of `replayed` ended at `end_ms`.
 fn goes_further(unfinished: &Series, replayed: &Series, end_ms: u64) -> bool {
     let at_ms = unfinished.end.map_or(unfinished.start.began_ms, |end| end.at_ms);
     let is_ahead = unfinished.reach() > replayed.reach() || unfinished.end.is_none() && at_ms > end_ms;
-    // Ignore a small lead, because a running follower appends to both series while they are being read.
+    // Ignore it if `unfinished` is only slightly ahead, because a running `xcron backup follow` appends to both logs
+    // while they are being read.
     is_ahead && at_ms.abs_diff(end_ms) > SHORTFALL_MS_MAX
 }
 
@@ -232,8 +237,8 @@ impl Source {
         instant_ms(&self.manifest.began_at).context("the backup has no valid time")
     }
 
-    /// Applies log objects in order, and stops before the first one that ends after `until_ms`. Returns the time
-    /// reached.
+    /// Applies the backup's log files in order, and stops before the first one that ends after `until_ms`. Returns the
+    /// time reached.
     async fn replay(&mut self, replaying: &mut Replaying, length: u64, until_ms: u64) -> anyhow::Result<u64> {
         let Self {
             location,

@@ -166,7 +166,8 @@ pub(super) fn roles<'r>(
             }
             _ => continue,
         };
-        // For compatibility, `--as` overrides an unexplained yes/no column instead of raising this error.
+        // Fail and ask the user for the column's role. For compatibility, a column of yes/no values is let through if
+        // `--as` already says what the dates are.
         if reading.meaning.is_none() || what != "yes and no" {
             let Cell { text, place, .. } = cells[0];
             let text = format!(

@@ -114,7 +114,8 @@ impl Dates {
             .filter(|date| (first..=last).contains(date) && !self.days.contains_key(date))
             .copied()
             .collect();
-        // A last date in January does not make that whole year valid: files often end with the next New Year's Day.
+        // Assume that the file is complete up to the end of its last date's year. A last date in January does not count
+        // for that year, because files often end with the next New Year's Day.
         let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
         let end = if self.covers.is_some() {
             last

@@ -143,8 +143,8 @@ pub(super) struct Entry {
     pub(super) names: Vec<String>,
     /// The kind of day, as stated by a heading, a whole cell or an iCalendar property. `None` if the row does not say.
     pub(super) mark: Option<Mark>,
-    /// True if `mark` comes from an explicit day-type field. Unmarked rows of such a file cannot be assumed to be
-    /// holidays.
+    /// True if the kind of day in `mark` comes from an explicit day-type field, such as a `type` column. If a file
+    /// labels its holidays this way, its rows without a label cannot be assumed to be holidays.
     pub(super) is_typed: bool,
     /// The regions in which the entry applies. Empty means everywhere.
     pub(super) regions: BTreeSet<String>,
@@ -158,7 +158,8 @@ pub(super) struct Entry {
     pub(super) kind: Option<String>,
     /// True if the kind of day is ambiguous. The import then fails unless `--kind` or `--as` resolves it.
     pub(super) is_unclear: bool,
-    /// The row's unrecognised texts. Comparing them across rows reveals whether they distinguish kinds of days.
+    /// The row's texts that the import does not recognise, each with the field that it came from. They are compared
+    /// across rows to find fields that sort the rows into kinds of days, such as a type column in an unknown language.
     pub(super) unread: Vec<(Field, String)>,
 }
 
@@ -241,7 +242,8 @@ impl Entry {
                 ("prefix", before),
                 ("suffix", within.trim_end_matches([')', '）', ']'])),
             ];
-            // An alternative name starts with a capital letter, unlike a remark such as "(afternoon)" or "(3 days)".
+            // Decide whether the second part is a remark, such as "(afternoon)" or "(3 days)", which may change the
+            // kind of day. If it starts with a capital letter, it is probably just another name of the holiday.
             let remark = parts[1].1.trim().to_owned();
             let is_remark = remark
                 .starts_with(|c: char| c.is_lowercase() || c.is_ascii_digit() && remark.contains(' '))

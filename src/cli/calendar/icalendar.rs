@@ -11,8 +11,8 @@ use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;
 
-/// The property with which Apple's calendars mark days off and make-up workdays. Their other events are only
-/// observances.
+/// The iCalendar property with which Apple's calendars mark days off and make-up workdays (weekend days that are worked
+/// in exchange for a holiday). In those calendars, events without the property are not days off.
 const APPLE: &str = "X-APPLE-SPECIAL-DAY";
 const TIMED: &str = "event with a time of day";
 const DAY_MS: u64 = 86_400_000;
@@ -232,12 +232,13 @@ impl Event {
         let mark = match self.get(APPLE) {
             Some("WORK-HOLIDAY") => Some(Mark::Off),
             Some("ALTERNATE-WORKDAY") => Some(Mark::Worked),
-            // Recognise Google's Chinese observances by the hint on how to hide them, because Google's word for them
-            // means "holiday" in other files.
+            // Treat observances as ordinary days. Google's Chinese calendars label them with a word that means
+            // "holiday" in other files, so recognise them by Google's hint on how to hide them ("如需隐藏") instead.
             _ if is_apples || description.contains("\\n如需隐藏") || first.starts_with("Observance") => {
                 Some(Mark::Ordinary)
             }
-            // Thunderbird lists a religious feast only where it is a public holiday.
+            // Treat a religious feast in one of Thunderbird's calendars as a day off, because they list a feast only
+            // where it is a public holiday.
             _ if codes.is_some() && words::is_in("christian orthodox muslim hebrew hinduism", kind) => Some(Mark::Off),
             _ if regions.is_some() && category.is_none() => Some(Mark::Regional),
             _ => words::mark_of_list(kind),

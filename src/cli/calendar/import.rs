@@ -16,8 +16,9 @@ use crate::calendar::entry::{Entry, ImportFlags, Meaning, question};
 use crate::calendar::words::Mark;
 use crate::calendar::{icalendar, json, kinds, spreadsheet, table};
 
-/// Plausibility limits, as pairs of the maximum number of weekday holidays and the window in days. For comparison,
-/// China's longest closures have eight weekdays, and its years about twenty.
+/// Limits above which an imported file has suspiciously many holidays, so that the user must confirm it with `--as`.
+/// Each pair is the maximum number of holidays on weekdays, and the number of consecutive days in which they are
+/// counted. For comparison, China's longest holiday closures have eight weekdays, and its years about twenty.
 const HOLIDAYS_MAX: [(usize, i32); 2] = [(40, 365), (14, 30)];
 /// A file that marks at least this many ordinary weekdays as workdays is taken to list every day, not just exceptions.
 const EVERY_DAY_MIN: usize = 15;
@@ -101,7 +102,8 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
             strictly(encoding).ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
         }
         (None, Err(error)) => {
-            // Detect the encoding by common calendar words. No wrong encoding turns one of these words into another.
+            // Try each East Asian encoding, and choose the one whose result contains a common calendar word. Decoding
+            // one of these words with the wrong encoding never yields another of them.
             let has_word = |text: &Cow<'_, str>| {
                 [
                     "日期", "假期", "放假", "元旦", "补班", "国庆", "春节", "祝日", "休日", "元日", "日付",
@@ -206,8 +208,8 @@ fn complete(dates: &mut Dates, is_list: bool, weekend: &[Weekday]) -> Option<Str
     let (ordinary, on_weekends): (Vec<Date>, Vec<Date>) =
         dates.of(Kind::Workday).partition(|date| is_usual(date, Kind::Workday));
     if is_list {
-        // Extend a year's list to the whole year: its first business day is after New Year, and its last may be before
-        // 31 December.
+        // If the file lists about a year of business days, extend its range to 1 January and 31 December. The days off
+        // at both ends of the year lie outside the listed dates, and would otherwise not become holidays.
         if ordinary.len() >= 200 {
             first = if first.0.day_of_year() <= 10 {
                 Date(first.0.first_of_year())

@@ -30,8 +30,8 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     Ok(found)
 }
 
-/// Collects the rows nested at any depth in the field `name`, so that no list of dates is overlooked. A field name that
-/// is not generic becomes the rows' region or kind.
+/// Collects the rows nested at any depth in the JSON field `name`, so that no list of dates is overlooked. Unless the
+/// name is a generic one such as `holidays` or `data`, it is added to each row as the row's region or kind of day.
 fn rows(name: &str, value: &Value) -> Vec<Row> {
     if is_meant_as_date(name) {
         let mut cells = cells("name", value);

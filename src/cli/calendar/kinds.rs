@@ -1,5 +1,5 @@
-//! Detects whether a file mixes kinds of days or regions, and fails with a question if neither the file nor a flag
-//! explains them. No I/O.
+//! Detects whether a calendar file mixes kinds of days or regions. If neither the file nor a flag explains them, the
+//! import fails with an error that says which flag to pass. No I/O.
 //!
 //! The detection works in any language: a text that several differently named rows share, and that other rows lack, is
 //! taken to be a category.
@@ -119,8 +119,8 @@ pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
     };
     let (marks_holidays, has_public) = (holidays().next().is_some(), holidays().any(|entry| !is_bank(entry)));
     let is_mixed = entries.iter().any(|entry| entry.kind != entries[0].kind);
-    // "Not a holiday" means a workday if it appears only on weekends, or in a list of all days. Otherwise it may mean
-    // an observance.
+    // A row that says "not a holiday" is a workday if such rows occur only on weekends, or if the file lists every day.
+    // Otherwise it may be an observance, so it is ambiguous. The next two values tell these cases apart.
     let denied_weekdays = entries
         .iter()
         .filter(|entry| is_denied(entry) && !is_weekend(entry))
@@ -160,7 +160,8 @@ pub(super) fn find_unclear(entries: &mut [Entry], weekend: &[Weekday]) {
     }
 }
 
-/// The names that occur only on weekends, and in several months of one year. Such a name may mean "working Saturday".
+/// Finds the row names that occur only on weekends, and in several months of one year. Such a name may mean "working
+/// Saturday" in an unknown language, so its rows must not be assumed to be holidays.
 fn weekend_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>> {
     let mut dates = BTreeMap::<_, Vec<_>>::new();
     for entry in entries.iter().filter(|entry| !entry.names.is_empty()) {

@@ -164,7 +164,8 @@ impl Cells {
             (Column::Of(_), ..) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
                 return Err(no_date(cell));
             }
-            // Other text in these columns is ambiguous, except under a heading such as "holiday", where it is the name.
+            // These columns should hold dates or yes/no values, so any other text makes the row ambiguous. The
+            // exception is a heading such as "holiday", under which the text is the holiday's name.
             (Column::Of(_) | Column::IsPublic | Column::IsNational, ..)
                 if !words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) || cell.len() == 1 =>
             {

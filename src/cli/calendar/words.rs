@@ -103,9 +103,11 @@ const MARKS: [(Mark, &str); 4] = [
 
 /// The `--kind` label for a row that has "no" in a holiday column.
 pub(super) const NO_HOLIDAY: &str = "not a holiday";
-/// Annotations that many holidays share, and that do not indicate a different kind of day.
+/// Space-separated annotations, such as "observed", that many holidays share. The import does not take them as a sign
+/// of a different kind of day.
 pub(super) const NEUTRAL: &str = "observed substituteday fullday";
-/// Observances that phone calendars list beside public holidays, but on which hardly any bank closes.
+/// Space-separated names of observances that phone calendars list beside public holidays, but on which hardly any bank
+/// closes. A row with such a name is not assumed to be a day off.
 const CUSTOMS: &str = "valentinesday halloween mothersday fathersday groundhogday aprilfoolsday taxday palmsunday ashwednesday muttertag \
     valentinstag aschermittwoch rosenmontag 母亲节 父亲节 情人节 元宵节 七夕 七夕节 教师节 植树节 立春 大寒 母の日 節分";
 const WORK_WORDS: &str = "workday working open makeup 补班 補班 上班 工作日 调休 出勤 営業";

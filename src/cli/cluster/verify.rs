@@ -10,7 +10,8 @@ use crate::print;
 use xcron_types::cluster::{ReplicaResult, Verification, VerifyQuery};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of extra polls when only leaderless groups remain unverified, to give their elections time to finish.
+/// Number of extra polls when the only unverified Raft groups are those without a leader, to give their elections time
+/// to finish.
 const POLLS_WITHOUT_WORK_MAX: u32 = 20;
 
 pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {

@@ -22,8 +22,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Number of past days that are backfilled to give the clearing task a history.
 const HISTORY_DAYS: u64 = 14;
 const PRICES: u32 = 400;
-/// Number of order timeouts created at startup. After that, an order arrives every `ORDER_INTERVAL`, and nine in ten
-/// are paid a little later.
+/// Number of order timeouts (one-shot tasks that release an unpaid order) that the demo creates at startup. After that,
+/// it creates another every `ORDER_INTERVAL`, and deletes nine in ten a little later, as if the order had been paid.
 const ORDERS: u64 = 300;
 const ORDER_INTERVAL: Duration = Duration::from_millis(500);
 const PAID_AFTER_ORDERS: u64 = 20;
@@ -86,8 +86,9 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Creates dependent tasks with periods from the start of last month: two daily bank files, their clearing, and a
-/// monthly statement. One bank file fails on the month's last day.
+/// Creates four demo tasks that depend on each other: two that process a daily bank file, a daily clearing that needs
+/// both, and a monthly statement that needs the clearing. They process every day or month since the start of last
+/// month. One bank task fails for that month's last day. `ledger` is the base URL of their receiver.
 async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
     let late = today.first_of_month().yesterday()?;
     let daily = json!({"unit": "day", "first": late.first_of_month().to_string(), "catch_up": 100});

@@ -1,6 +1,7 @@
 //! `xcron export --backup`: replays a continuous backup, and writes each task as it was just before its delete.
 //!
-//! A restore to one point in time would lack the tasks that were created or edited between that point and their delete.
+//! Restoring the backup to one point in time would not be enough to undo the deletes: it would miss any task that was
+//! created, and any edit that was made, between that point and the task's delete.
 
 use std::io::Write;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Imports the period ledgers that need a request of their own: retired ledgers, ledgers with former holidays, and
-//! ledgers whose task id already exists in the cluster.
+//! Imports ledgers, the records of which periods (such as days) a task has processed. A ledger is normally imported
+//! with its task. This file handles those that need a request of their own: ledgers without a task (retired ones),
+//! ledgers that list `former_holidays`, and ledgers whose task id already exists in the cluster.
 
 use serde::Deserialize;
 
@@ -30,8 +31,9 @@ impl Ledger {
     }
 }
 
-/// Imports the period ledgers that list `former_holidays`, before their tasks are created. These need a request of
-/// their own, because the request that creates a task ignores that field.
+/// Imports the ledgers (tasks' records of finished periods) that list `former_holidays`, before their tasks are
+/// created. Former holidays are past dates that need no run, although the calendar no longer lists them. These ledgers
+/// need a request of their own, because the request that creates a task ignores that field.
 pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bool)]) -> anyhow::Result<()> {
     for (_, ledger, has_task) in ledgers {
         if *has_task && !ledger.content.former_holidays.is_empty() {
@@ -42,8 +44,9 @@ pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bo
     Ok(())
 }
 
-/// Imports the ledgers that have no task, or whose task was refused because its id is taken, and updates the batch's
-/// `results`. Each tuple is the display name, the ledger, and whether the export has its task.
+/// Imports the ledgers (tasks' records of finished periods) that have no task, or whose task was refused because its id
+/// is taken, and updates the batch's `results`. Each tuple in `ledgers` is the display name, the ledger, and whether
+/// the export has its task.
 pub(super) async fn import(
     client: &Client,
     ledgers: Vec<(String, Ledger, bool)>,

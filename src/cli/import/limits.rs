@@ -12,14 +12,16 @@ use xcron_types::flows::{Flow, FlowLimits, FlowWriteQuery, PauseFlow};
 use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 use xcron_types::namespaces::SetQuota;
 
-/// Time after which every node knows a flow's new limits. Each node reloads them once a second.
+/// How long the import waits after writing a flow's limits, so that every node knows them before the flow's tasks are
+/// created. Each node reloads the limits once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);
 
 /// The result of importing one setting. `Err` explains why the cluster still differs from the export.
 pub(super) type Outcome = Result<(), String>;
 
-/// Imports a flow's limits and pause. The pause is imported even if the flow has different limits in this cluster. A
-/// failed request aborts the whole import, because the flow's tasks would otherwise run unchecked.
+/// Imports the limits and the paused state of a flow (a set of tasks that share rate limits). The pause is imported
+/// even if the flow has different limits in this cluster. A failed request aborts the whole import, because the flow's
+/// tasks would otherwise run without their limits or pause.
 pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
     let name = &flow.name;
     let read = async |request: Request<Flow>| {

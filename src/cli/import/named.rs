@@ -21,7 +21,8 @@ pub(super) async fn import(client: &Client, Named { kind, line, owner }: &Named)
     Ok(match send(get.param("namespace", &line.namespace)).await? {
         Ok(found) => {
             let (found, definition) = resource::split(kind, found.as_str())?;
-            // The API never returns a channel's secrets, so compare its target in their place.
+            // The API never returns a channel's secrets, which include its URL. To detect a different destination,
+            // compare the `target` field, which the API does return.
             let has_moved = matches!((kind.put)(String::new(), wanted), Ok(Edit::PutChannel(_, new)) if Some(&new.target) != found.target.as_ref());
             let is_same = !has_moved && (kind.normalize)(wanted).is_ok_and(|wanted| wanted == definition);
             is_same

@@ -1,5 +1,6 @@
-//! Makes imported tasks continue where the exported ones stopped, by restoring their next run and raising the cluster's
-//! generation numbers.
+//! Makes imported tasks continue where the exported ones stopped. Restores each task's next due time, and raises the
+//! cluster's generation numbers (sent with callbacks as `xcron-generation`), so that receivers do not reject the new
+//! cluster's callbacks as stale.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,9 @@ use crate::import::requests::{self, Imported, SINGLE_AT_ONCE, within};
 use xcron_client::Client;
 use xcron_core::export::{Loss, PlannedTask};
 
-/// Raises the cluster's generation numbers, so that receivers that check `xcron-generation` accept the imported tasks.
-/// A refusal is only a warning, because a namespace's token or an older cluster cannot do this.
+/// Raises the `xcron-generation` header of future callbacks above that of any older cluster, so that receivers that
+/// check it do not reject the imported tasks' callbacks as stale. If the node refuses, only a warning is printed,
+/// because a token that is limited to a namespace, or a cluster of an older release, cannot do this.
 pub(super) async fn raise_generations(client: &Client) {
     if let Err(error) = client.raise_generations().await
         && error.status().is_some()

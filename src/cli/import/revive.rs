@@ -28,7 +28,8 @@ const TASKS_AT_ONCE: usize = 32;
 
 /// The flags of `--revive`.
 #[derive(Debug, clap::Args)]
-// Every flag needs these conflicts, because clap waives `requires` when the required flag conflicts with a given one.
+// Put the conflicts on the whole group, so that they apply to every flag in it. `requires = "revive"` is not enough,
+// because clap waives `requires` when the required flag conflicts with a given one.
 #[group(conflicts_with_all = ["Foreign", "overdue"])]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Revive {
@@ -70,7 +71,8 @@ impl Revive {
         {
             return Err(usage("--deleted-since is later than --deleted-until"));
         }
-        // A backup has the tasks of every team, but a team's token revives only its own.
+        // Select the namespace given by the user, or else the one that the token is limited to. An export of a backup
+        // has the tasks of all namespaces, but such a token can revive only those of its own.
         let own = api.lookup().whoami().await?.namespace;
         let namespace = api.told_namespace().or(own.as_deref());
         if let Some(namespace) = namespace {

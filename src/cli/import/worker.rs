@@ -103,8 +103,9 @@ pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Refuses to add jobs to a worker file that may belong to another user, because all jobs of a file run as one user. A
-/// crontab without a user column does not reveal its owner.
+/// Refuses to add jobs to an existing worker configuration (`previous`) whose jobs may belong to another Unix user,
+/// because all jobs of a file run as one user. A crontab without a user column does not reveal its owner, so a known
+/// and an unknown user are accepted together only if the old and new jobs share an id.
 fn check_user(previous: &str, new: &Settings<'_>) -> anyhow::Result<()> {
     let Ok(old) = previous.parse::<toml::Table>() else {
         return Ok(());
@@ -146,7 +147,8 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
     let mut new = old.clone();
     for (id, command) in commands {
         let job = table(table(&mut new, "jobs")?, id)?;
-        // `~` only means that the crontab sets no `HOME`, so keep a directory that the job already has.
+        // The directory `~` is just the default for a crontab that sets no `HOME`, so it must not overwrite a
+        // `directory` that the job already has in the file.
         let is_kept = |name: &str| name == "directory" && command.directory == "~" && job.contains_key(name);
         let mut fields = toml::Table::try_from(command)?;
         fields.retain(|name, _| !is_kept(name));
@@ -173,7 +175,8 @@ impl WorkerFile {
             listen: listen_address(to)?,
             origins: [Url::parse(api.url())?.origin().ascii_serialization()],
             ca_file: api.ca_file().map(std::path::absolute).transpose()?,
-            // A placeholder, so that the other settings can be validated.
+            // Use a placeholder secret for now, so that the other settings can be validated even if the real one is
+            // unavailable.
             secret: Some("whsec_AAAA".to_owned()),
             secret_file: None,
             user: found.user.as_deref(),

@@ -1,7 +1,7 @@
-//! Keeps `tracing` targets stable. Log filters and log lines use a module's published path, such as `xcron::raft`,
-//! whichever workspace crate contains its code.
+//! Keeps `tracing` targets stable when code moves between workspace crates. Users' log filters and the log lines use a
+//! fixed "published" target, such as `xcron::raft`, in place of the actual module path, such as `xcron_cluster::raft`.
 
-/// Pairs of a published log target (without `xcron::`) and the actual module path (without `xcron_`).
+/// Pairs of a log target as users see it (without `xcron::`) and the actual module path of its code (without `xcron_`).
 const TARGETS: &[(&str, &str)] = &[
     ("api", "server::http"),
     ("api::reference::routes", "server::http::routes"),
@@ -36,7 +36,8 @@ const TARGETS: &[(&str, &str)] = &[
     ("wal", "storage::wal"),
 ];
 
-/// Extends the setting `log.filter`: each directive for a published target is repeated for the actual module paths.
+/// Extends the value of the setting `log.filter` so that it matches the actual module paths. Each directive for a
+/// target as users know it, such as `xcron::raft=debug`, is repeated for its code, as `xcron_cluster::raft=debug`.
 pub(super) fn filter(setting: &str) -> String {
     let named = setting
         .split(',')
@@ -60,11 +61,12 @@ pub(super) fn filter(setting: &str) -> String {
     directives.join(",")
 }
 
-/// Replaces the actual module path in a formatted log line with its published target.
+/// Replaces the actual module path in a formatted log line, such as `xcron_cluster::raft`, with the stable target that
+/// users know, such as `xcron::raft`.
 pub(super) fn published(event: &str) -> String {
     const IN_JSON: &str = "\"target\":\"xcron_";
-    // The target follows the fields in JSON, and precedes them in text. Search from that end, so that a client's text
-    // in a field is never mistaken for the target.
+    // The target follows the fields in JSON, and precedes them in plain text. So search JSON from the end and plain
+    // text from the start, so that a client's text in a field is never mistaken for the target.
     let at = if event.starts_with('{') {
         event.rfind(IN_JSON).map(|at| at + IN_JSON.len() - "xcron_".len())
     } else {

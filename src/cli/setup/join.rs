@@ -118,7 +118,7 @@ fn choose_name(own: &OwnNode, replace: Option<&str>, cluster: &RunningCluster) -
     let nodes = || cluster.named.status.nodes.iter();
     let is_taken = |name: &str| nodes().any(|node| node.responds && cluster.name_of(node) == Some(name));
     let Some(wanted) = replace else {
-        // Add a number if necessary: another machine may have taken this host's name through `--replace`.
+        // Append a number if the name is in use: another machine may have taken this host's name through `--replace`.
         let mut names =
             std::iter::once(own.name.clone()).chain((2..u16::MAX).map(|number| format!("{}-{number}", own.name)));
         return names.find(|name| !is_taken(name)).context("no name is free");

@@ -223,8 +223,9 @@ impl NewNode {
         founded.with_context(|| format!("{said}the cluster was not founded, and nothing was changed"))
     }
 
-    /// Writes the remaining files, and starts the node through systemd or prints the command to start it. `follows`
-    /// does the same for the continuous backup.
+    /// Writes the node's remaining files, and starts the node through systemd or prints the command to start it. If
+    /// `follows` is true, the continuous backup (`xcron backup follow`) is started, or its command printed, in the same
+    /// way.
     pub(super) fn start(&mut self, cluster: &JoinFile, follows: bool) -> anyhow::Result<()> {
         let directory = self.files.directory.display().to_string();
         if let Some(key) = &cluster.backup_key {

@@ -87,8 +87,9 @@ impl RunningCluster {
             .filter(|node| !node.draining && (node.responds || node.replicas != Some(0)))
     }
 
-    /// Describes an active (first-listed) key of this kind that some node uses but the join file lacks. `None` if there
-    /// is none.
+    /// Checks whether the join file lacks a key that some node currently uses, which is the first key in that node's
+    /// key file. `kind` selects the cluster secret, the header keys or the backup keys. Returns a description of the
+    /// missing key for a message, or `None` if none is missing.
     pub(super) fn missing_key(&self, file: &JoinFile, kind: &str) -> Option<String> {
         let known = key_fingerprints(match kind {
             NodeSettings::SECRET => &file.secret,

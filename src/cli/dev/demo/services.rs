@@ -1,4 +1,5 @@
-//! The callback receivers of the demo tasks. Each has its own port, so that xcron treats it as a separate target.
+//! The callback receivers of the demo tasks. Each has its own port, so that xcron treats it as a separate target
+//! (scheme, host and port) with its own queue.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -21,11 +22,12 @@ use xcron_types::jobs::{ReportRequest, ReportStatus};
 use xcron_types::limits::BATCHED_BYTES_MAX;
 use xcron_types::webhook::TRIGGER;
 
-/// Number of progress steps, of `BATCH_TIME` each, in a scheduled or manual clearing job. The job skips the first
-/// third.
+/// Number of progress steps, of `BATCH_TIME` each, in a scheduled or manual run of the demo's `clearing` task. A run
+/// starts with the first third of the steps already counted as done.
 const BATCHES: u32 = 120;
 const BATCH_TIME: Duration = Duration::from_secs(5);
-/// Duration of one backfilled clearing job. The job with the number `FAILING_DAY` fails.
+/// How long the demo's `clearing` task takes for each past day that is backfilled. The backfilled run with the number
+/// `FAILING_DAY`, counting from 1, fails.
 const PAST_DAY_TIME: Duration = Duration::from_millis(300);
 const FAILING_DAY: u32 = 6;
 
