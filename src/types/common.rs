@@ -113,7 +113,7 @@ impl JsonSchema for Label {
     }
 }
 
-/// A group that could not be read. Its entries are missing from the response.
+/// A Raft group (one partition of the tasks) that could not be read. Its entries are missing from the response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MissingGroup {
     /// The group's number.
@@ -130,7 +130,7 @@ pub trait Page {
     /// The token that requests the next page, or `None` on the last one.
     fn next_page_token(&self) -> Option<&str>;
 
-    /// The groups whose entries are missing from this page.
+    /// The Raft groups that could not be read, so that their entries are missing from this page.
     fn incomplete(&self) -> &[MissingGroup] {
         &[]
     }

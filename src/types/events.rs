@@ -42,7 +42,8 @@ named_enum! {
     }
 }
 
-/// An event. It is serialized as its `data` field; [`Event::name`] is its `event` field.
+/// A server-sent event. The serialized value goes into the event's `data` field, and [`Event::name`] into its `event`
+/// field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 #[non_exhaustive]
@@ -105,7 +106,7 @@ pub struct FireEvent {
 /// The node gained or lost the leadership of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaderEvent {
-    /// The generation of the new leadership; null if it was lost.
+    /// The group's generation, a counter that increases with each new leader. Null if the node lost the leadership.
     pub generation: Option<u64>,
     /// The group's number.
     pub group: u16,

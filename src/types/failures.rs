@@ -1,4 +1,5 @@
-//! Runs whose work is not done: open failures, how they are resolved, and what edits and deletes do to open runs.
+//! Types for open failures (failed runs whose work is still not done), for resolving them without a run, and for the
+//! effect of edits and deletes on unfinished runs.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,14 +91,14 @@ impl FailureResolution {
 named_enum! {
     /// The way in which an open failure was closed.
     pub enum ResolvedBy {
-        /// A redrive was delivered.
+        /// Someone retried the failed run (a redrive), and the retry succeeded.
         Redrive = "redrive",
-        /// A backfill of the same due time was delivered.
+        /// A backfill (a requested run for a past due time) succeeded for the same due time.
         Backfill = "backfill",
-        /// A later run did the work: its `last_success` window covers the failed run, or a one-shot was rescheduled and
-        /// then succeeded.
+        /// A later run did the work: it processed everything since `last_success`, which includes the failed run's
+        /// share, or a one-shot was rescheduled and then succeeded.
         LaterRun = "later_run",
-        /// The run reported success after it had already been given a verdict.
+        /// The run's job reported success after the run had already been recorded as ended.
         LateSuccess = "late_success",
         /// Someone resolved the failure by hand.
         Person = "person",
@@ -121,7 +122,7 @@ pub struct OpenQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub open: Option<bool>,
-    /// Only runs of this task. All of them are returned on one page.
+    /// Only runs of the task with this id. All of them are returned on one page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"clearing")]
     pub task: Option<String>,
@@ -188,7 +189,7 @@ impl ResolveRequest {
         }
     }
 
-    /// Splits the request into its selection of runs and its note.
+    /// Splits the request into its selection of runs, in the form of a `RedriveRequest`, and its note.
     pub fn into_parts(self) -> (RedriveRequest, String) {
         let Self {
             note,

@@ -92,7 +92,7 @@ pub struct Attempt {
     pub late_report: Option<AttemptReport>,
 }
 
-/// A target's response, with secrets replaced by `***`. The body requires the scope `write`.
+/// A target's response, with secrets replaced by `***`. The body is shown only to a token with the scope `write`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AttemptResponse {
     /// The HTTP status.
@@ -122,7 +122,8 @@ pub struct AttemptError {
     pub address: Option<String>,
 }
 
-/// A heartbeat or final report of a long job. The message and the output require the scope `write`.
+/// A heartbeat or final report of a long job. The message and the output are shown only to a token with the scope
+/// `write`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AttemptReport {
     /// When the report arrived.

@@ -1,4 +1,5 @@
-//! Flows and their limits: the requests and responses of `/v1/flows`.
+//! The requests and responses of `/v1/flows`. A flow is a set of tasks that share a queue, and limits on rate and
+//! concurrency.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,8 @@ pub struct FlowListQuery {
 /// The query string of a request that limits or pauses a flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowWriteQuery {
-    /// Allow a name over the length limit, which an export may contain. Requires a token for all namespaces.
+    /// Allow a flow name that exceeds the length limit, so that such a flow can be imported from an export. Requires a
+    /// token for all namespaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = false)]
     pub imported: Option<bool>,

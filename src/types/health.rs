@@ -90,7 +90,7 @@ named_enum! {
         Overdue = "overdue",
         /// Failures that nobody has retried or resolved.
         OpenFailures = "open_failures",
-        /// Open failures whose tasks were removed at the end of their retention.
+        /// Failures that were never retried or resolved, and whose tasks were removed at the end of their retention.
         ExpiredFailures = "expired_failures",
         /// Runs that wait for their next attempt, and are not overdue yet.
         Retrying = "retrying",
@@ -102,9 +102,9 @@ named_enum! {
         Backup = "backup",
         /// An alert channel that fails.
         Channel = "channel",
-        /// A calendar that runs out of dates.
+        /// A holiday calendar that is reaching, or has passed, the last date that it covers.
         Calendar = "calendar",
-        /// A target that a node's settings block.
+        /// A callback target that a node's settings forbid it to call.
         BlockedTarget = "blocked_target",
         /// A flow that is paused or whose target does not respond.
         Flow = "flow",
@@ -126,7 +126,7 @@ pub struct HealthFinding {
     pub severity: FindingSeverity,
     /// The finding in English. The wording may change.
     pub message: String,
-    /// The command that fixes the problem, or that shows what to decide.
+    /// The command that fixes the problem, or that shows the details you need to decide on a fix.
     #[serde(default, skip_serializing_if = "is_default")]
     pub command: Option<String>,
     /// The affected namespace. Omitted for a finding about the whole cluster.
@@ -162,7 +162,7 @@ pub struct HealthFinding {
 }
 
 impl HealthFinding {
-    /// A finding with the usual severity of its kind.
+    /// Creates a finding with the default severity for `kind`, and with no details beyond `namespace` and `message`.
     pub fn new(kind: FindingKind, namespace: Option<&str>, message: impl Into<String>) -> Self {
         Self {
             kind,

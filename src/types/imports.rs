@@ -1,5 +1,5 @@
-//! The requests and responses that an import uses besides task definitions: schedule positions, generations, and
-//! undoing deletes.
+//! The requests and responses that an import uses besides task definitions. They restore a task's position in its
+//! schedule, raise the fencing token of callbacks (`xcron-generation`), and undo deletes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,8 @@ use crate::json::Timestamp;
 pub struct TaskPosition {
     /// The due time of the task's next run. The schedule continues from there.
     pub next_due_at: Timestamp,
-    /// When a debounce timer was first restarted. `max_wait` counts from this time.
+    /// For a debounce timer (a task that is postponed with `restart`): the first restart since its last run. `max_wait`
+    /// counts from this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts_since: Option<Timestamp>,
 }
@@ -36,7 +37,8 @@ pub struct RaisedGenerations {
     pub generation: u64,
 }
 
-/// Identifies the exported task, and says which deletes may be undone.
+/// The parameters for undoing a delete from an export. They identify the exported task, and select which deletes may be
+/// undone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct UndeleteQuery {
@@ -84,7 +86,8 @@ crate::named_enum! {
         NotSelected = "not_selected",
         /// The task had no work left when it was deleted.
         Finished = "finished",
-        /// A second request has deleted the task too, for example because its order was paid.
+        /// A second request has deleted the task too, so the delete is probably intended. For example, a shop deletes
+        /// an order's timeout once the order is paid.
         DeletedAgain = "deleted_again",
         /// The task was edited or created again after the export.
         Changed = "changed",
@@ -105,7 +108,8 @@ pub struct Undeleted {
     pub deleted_at: Option<Timestamp>,
     /// Whether a bulk operation deleted the task.
     pub bulk: bool,
-    /// The next run of the revived task. A time in the past means that it runs now, within `misfire.grace`.
+    /// The next run of the revived task. If this time is in the past, the task runs now, unless it is later than
+    /// `misfire.grace` allows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_due_at: Option<Timestamp>,
     /// Whether the revived task is paused.

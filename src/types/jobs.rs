@@ -1,4 +1,5 @@
-//! Long jobs: the reports of a receiver, a running job as clients see it, and the request that cancels a run.
+//! Types for long jobs, which are runs whose receiver responds with 202 and reports the outcome later: the receiver's
+//! reports, a running job as clients see it, and the request that cancels a run.
 //!
 //! A callback with `completion` carries a report URL ([`crate::webhook::REPORT_URL`]). Its path is [`REPORTS_PATH`], the run's
 //! `webhook-id`, a dot, and an opaque signed part.
@@ -87,8 +88,8 @@ pub struct ClaimedReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = JOB_OUTPUT_BYTES_MAX))]
     pub output: Option<String>,
-    /// A random id that is the same in all reports of one execution. The first claimant may run the job; all others are
-    /// told to cancel.
+    /// A random id that a worker sends in all reports of one execution. The first worker to send an id wins the claim
+    /// and may run the job; all others are told to cancel.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(pattern("^[A-Za-z0-9_-]{1,64}$"))]
     pub claimant: Option<String>,
@@ -126,7 +127,8 @@ pub struct ClaimResponse {
 }
 
 impl ClaimResponse {
-    /// Extends `response` with the fencing token, if a claim was won.
+    /// Extends `response` with `fence`, the fencing token that a worker gets if it has won the exclusive right to run
+    /// the job.
     pub fn new(response: ReportResponse, fence: Option<u64>) -> Self {
         let ReportResponse { cancel, late } = response;
         Self { cancel, late, fence }

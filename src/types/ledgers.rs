@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::json::{Timestamp, is_default};
 use crate::periods::{ExportedLedger, PeriodUnit};
 
-/// How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty.
+/// How a write would affect a task's periods. Each list holds period labels such as `2027-03-02`, oldest first, and is
+/// omitted if it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LedgerEffect {
@@ -40,7 +41,8 @@ pub struct LedgerEffect {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LedgerPreview {
-    /// In a dry run for a task with a ledger: what the write means for its periods.
+    /// In a dry run for a task with a ledger (a record of which periods are done): how the write would affect its
+    /// periods.
     #[serde(default, skip_serializing_if = "is_default")]
     pub periods: Option<LedgerEffect>,
     /// In a dry run: the consequences of the write, in sentences.
@@ -48,7 +50,7 @@ pub struct LedgerPreview {
     pub notes: Vec<String>,
 }
 
-/// The ledger of a task that was deleted, or whose `period` was removed.
+/// The ledger (the record of which periods are done) that is kept after its task was deleted or lost its `period`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct RetiredLedger {
@@ -90,7 +92,7 @@ impl LedgerContent {
     }
 }
 
-/// A page of retired ledgers.
+/// A page of retired ledgers: the period records of tasks that were deleted or lost their `period`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LedgerPage {
@@ -112,7 +114,7 @@ impl crate::common::Page for LedgerPage {
     }
 }
 
-/// A request to discard a retired ledger.
+/// A request to discard a retired ledger: the period record of a task that was deleted or lost its `period`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 #[schemars(deny_unknown_fields)]

@@ -16,8 +16,8 @@ mod fields;
 
 pub use fields::{ExportedLedger, Needs, PeriodPolicy, PeriodUnit};
 
-/// A task's fields about periods. Kept out of [`crate::task::Definition`], because adding fields to a released struct
-/// would break programs.
+/// The fields `period`, `needs` and `ledger` of a task. They are kept out of [`crate::task::Definition`], because
+/// adding fields to that released struct would break programs that use it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodFields {
@@ -64,13 +64,15 @@ named_enum! {
     /// The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need
     /// attention. `succeeded` and `resolved` are closed.
     pub enum PeriodState {
-        /// The period cannot run yet: it waits for its own end, a due time, a task in `needs` or another period.
+        /// The period cannot run yet: it has not ended, or it waits for a due time, a task in `needs` or another
+        /// period.
         Waiting = "waiting",
         /// The period's run has begun, and has no outcome yet.
         Running = "running",
         /// The period's run failed or was cancelled.
         Failed = "failed",
-        /// The period was passed over without a run.
+        /// The period came due, but xcron started no run for it, for example because it exceeded `catch_up`. Its work
+        /// is still not done.
         Missed = "missed",
         /// The period's run succeeded.
         Succeeded = "succeeded",
@@ -217,9 +219,9 @@ pub struct RunPeriod {
     /// Return the new run's id and due time, at the cost of one more read. Defaults to `false`.
     #[serde(default)]
     pub identify: bool,
-    /// The label of the period to run. Default: the oldest open period.
+    /// The label of the period to run. Default: the oldest period that has failed or was missed.
     pub period: Option<String>,
-    /// Run a closed period once more, under a new `webhook-id`. Requires `note`.
+    /// Run a period that has succeeded or was resolved once more, under a new `webhook-id`. Requires `note`.
     pub again: Option<bool>,
     /// Allow running a period that is not due yet, or has not ended.
     pub early: Option<bool>,

@@ -1,4 +1,4 @@
-//! Query strings, to and from flat structs. A `Vec` is a repeated parameter.
+//! Converts between query strings and flat structs. A `Vec` field corresponds to a repeated parameter.
 //!
 //! Several structs can share one query string: each reads the parameters that it has fields for.
 

@@ -18,7 +18,8 @@ pub struct ResourceQuery {
     pub owner: Option<String>,
 }
 
-/// A calendar, flow, channel or alert rule with its owner. Decode a response as this type to read the owner.
+/// A calendar, flow, channel or alert rule with its owner, the name by which `xcron apply` recognises the resources
+/// that it manages. Decode a response as this type to read the owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Owned<T> {

@@ -142,7 +142,8 @@ pub struct StatsQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"2100-01-01T00:00:00Z")]
     pub until: Option<Timestamp>,
-    /// The length of a bucket: whole minutes, at most `7d`. Defaults to `1m` for a period of up to 3 hours, and otherwise to `1h`.
+    /// The length of a bucket: whole minutes, at most `7d`. Defaults to `1m` for a time range of up to 3 hours, and
+    /// otherwise to `1h`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"1h")]
     pub step: Option<Duration>,

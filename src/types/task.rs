@@ -1,7 +1,8 @@
 //! The definition of a task, as requests and responses have it, and the outcome of a run.
 //!
-//! A field is declared once, and appears in [`TaskSpec`] and in the released types. Its doc comment is its description in
-//! the OpenAPI document. The node checks ranges, and rules that involve several fields.
+//! Each field is declared once, and a macro copies it into [`TaskSpec`] and into the frozen structs of earlier
+//! releases, such as `Definition`. A field's doc comment is also its description in the OpenAPI document. The node that
+//! receives a request checks ranges, and rules that involve several fields.
 
 mod callback;
 mod declare;

@@ -36,7 +36,7 @@ impl Task {
         "schedule_text",
     ];
 
-    /// When the next run starts: its due time, plus any jitter. Lists by `due` are in this order.
+    /// When the next run starts: its due time, plus any jitter. Task lists with `order=due` are sorted by this time.
     pub fn next_start(&self) -> Option<Timestamp> {
         self.next_start_at.or(self.next_due_at)
     }

@@ -18,7 +18,7 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     escaped_except(text, &[])
 }
 
-/// As [`escaped`], but the characters in `kept` stay.
+/// Like [`escaped`], but leaves the characters in `kept` unescaped.
 pub fn escaped_except<'t>(text: &'t str, kept: &[char]) -> Cow<'t, str> {
     let needs_escape = |c: char| is_control(c) && !kept.contains(&c);
     if !text.contains(needs_escape) {
@@ -48,14 +48,15 @@ pub fn shell_word(text: &str) -> String {
     if !text.contains(is_control) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
-    // Some shells still lack `$'...'`. So it is used only for the line feeds at the end, which a command substitution would drop.
+    // Use `printf`, because some shells still lack `$'...'`. That syntax is used only for trailing line feeds, which a
+    // command substitution would drop.
     let start = text.trim_end_matches('\n');
     let mut word = String::from("\"$(printf %b '");
     for c in start.chars() {
         if c == '\\' {
             word.push_str(r"\\");
         } else if is_control(c) || matches!(c, '\'' | '!') {
-            // An interactive bash may expand a `!` between double quotes.
+            // `!` is escaped too, because an interactive bash may apply history expansion to it between double quotes.
             for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                 write!(word, "\\0{byte:03o}").expect("a string takes every text");
             }

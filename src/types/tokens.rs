@@ -44,7 +44,8 @@ impl Scope {
     }
 }
 
-// The derived schema would be a union of constants, from which generators make poor types.
+// The schema is written by hand, because a derived one would be a union of constants, from which client generators make
+// poor types.
 impl JsonSchema for Scope {
     fn schema_name() -> Cow<'static, str> {
         "Scope".into()
@@ -82,7 +83,7 @@ pub struct Token {
     /// The token's name.
     pub name: String,
     /// `read`, `write`, `operate` or `admin`.
-    // A string, so that a scope of a newer server can be shown.
+    // This is a string instead of a `Scope`, so that a client can show a scope that a newer server has added.
     pub scope: String,
     /// The namespace that the token is restricted to. Null means all.
     pub namespace: Option<String>,

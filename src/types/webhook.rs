@@ -1,6 +1,7 @@
 //! The requests that xcron sends to a receiver: the callback, and the notification of its outcome.
 //!
-//! Both carry these headers. [`signature`](crate::signature) has the signatures.
+//! Both requests carry the headers that this module defines. [`signature`](crate::signature) describes how they are
+//! signed.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

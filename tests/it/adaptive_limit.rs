@@ -1,4 +1,5 @@
-//! What users see of runs that wait for their target's adaptive limit.
+//! Tests how the API, the metrics and the command line show runs that wait for the adaptive limit: the number of
+//! concurrent requests that a node allows a target, based on its responses.
 
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, wall_ms};
 
-/// The first wave of 32 requests, scaled to the tasks' timeout of 60 s.
+/// The number of requests that a node sends to a new target before any response arrives. The base is 32 for a timeout
+/// of 10 s, and these tasks have a timeout of 60 s.
 const FIRST_WAVE: usize = 192;
 const TASKS: usize = 200;
 
-/// A node whose target has taken the first wave and does not respond, so that the other runs wait.
+/// A node that has sent `FIRST_WAVE` requests to a target that does not respond, so that the remaining runs wait for
+/// the adaptive concurrency limit.
 struct HeldBurst {
     node: Node,
     sink: Sink,

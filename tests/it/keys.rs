@@ -1,4 +1,5 @@
-//! PEM files in place of keys. `tests/upgrade/public_key.py` upgrades and rotates a whole cluster that has one.
+//! Tests what happens when a PEM file is given as a key file, where its publicly known `BEGIN` line would serve as a
+//! key. `tests/upgrade/public_key.py` covers upgrading a whole cluster that has such a key, and rotating the key.
 
 use std::fs;
 

@@ -50,7 +50,7 @@ impl Setup {
     }
 }
 
-/// The messages that have arrived, without repeats.
+/// Returns the alert messages that the chat channel has received, without repeated deliveries.
 fn chat(sink: &Sink) -> Vec<Value> {
     let mut arrivals = sink.arrivals();
     arrivals.retain(|arrival| arrival.path == "/ok/chat");

@@ -14,7 +14,7 @@ pub struct Activity {
     pub at: Timestamp,
     /// The number of `problems` in `GET /v1/cluster`.
     pub problems: usize,
-    /// The number of groups without a leader. Their tasks do not run, and are not counted here.
+    /// The number of Raft groups without a leader. Their tasks do not run, and are missing from the other figures.
     pub groups_without_leader: usize,
     /// The number of tasks with a run or a retry ahead.
     pub pending: u64,
@@ -26,7 +26,7 @@ pub struct Activity {
     pub waiting: u64,
     /// Totals for the last minute.
     pub minute: Period,
-    /// The attempts of the last minute, by reason.
+    /// The number of attempts in the last minute, by how they ended, such as `http_200` or `timeout`.
     pub reasons: BTreeMap<String, u64>,
     /// Totals for each of the last 120 whole seconds, oldest first.
     pub seconds: Vec<Period>,
@@ -45,7 +45,8 @@ pub struct DueSoon {
     pub within_secs: u64,
     /// The number of tasks.
     pub tasks: u64,
-    /// Whether `tasks` is only a lower bound. A node counts a few thousand at most, and none in a group without a leader.
+    /// Whether `tasks` is only a lower bound. Each node counts a few thousand tasks at most, and the tasks of a Raft
+    /// group without a leader are not counted.
     pub more: bool,
 }
 
@@ -56,7 +57,8 @@ pub struct Period {
     pub from_secs: u64,
     /// The number of runs.
     pub fires: u64,
-    /// The median lateness, overestimated by up to an eighth. Null without runs.
+    /// The median lateness (how late a run's first attempt started), overestimated by up to an eighth. Null without
+    /// runs.
     pub p50_ms: Option<u64>,
     /// The 99th percentile of lateness, overestimated by up to an eighth. Null without runs.
     pub p99_ms: Option<u64>,

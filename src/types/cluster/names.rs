@@ -12,8 +12,8 @@ use crate::limits::NODE_NAME_BYTES_MAX;
 const ID_DIGITS: usize = 16;
 
 /// The status of a cluster, as one node sees it.
-// A separate type, because a new field in `ClusterStatus` or `NodeStatus` would break programs that use struct
-// literals.
+// The names are in this separate type, because a new field in `ClusterStatus` or `NodeStatus` would break programs that
+// build those structs with literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ClusterStatus")]
 #[non_exhaustive]

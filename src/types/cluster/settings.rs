@@ -13,7 +13,7 @@ pub struct ClusterSettings {
     pub nodes: BTreeMap<String, NodeSettings>,
 }
 
-/// The settings of one node that a new node would need too.
+/// One node's settings, limited to those that a new node would also need to join the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct NodeSettings {
@@ -34,7 +34,8 @@ impl NodeSettings {
     /// The entry of `keys` for the backup's keys, which is also the name of their file.
     pub const BACKUP_KEYS: &str = "backup.key";
 
-    /// The keys of one file. Empty if the node has no such file.
+    /// Returns the fingerprints of the keys in `file`, which names an entry of `keys`. Empty if the node has no such
+    /// file.
     pub fn keys_in(&self, file: &str) -> &[KeyFingerprint] {
         self.keys.get(file).map_or(&[], Vec::as_slice)
     }

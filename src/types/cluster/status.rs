@@ -112,7 +112,7 @@ pub struct GroupStatus {
 }
 
 impl NodeStatus {
-    /// Whether the node is dead while groups still depend on it.
+    /// Whether the node is dead without having left cleanly, and still holds replicas or may do so.
     pub fn is_missing(&self) -> bool {
         !self.alive && !self.responds && !self.left && self.replicas != Some(0)
     }
@@ -129,14 +129,15 @@ impl GroupStatus {
         self.leader.is_none() && self.gossiped_leader.is_none()
     }
 
-    /// Whether the node has a replica, as the leader reports.
+    /// Whether `node` is a voter or learner of this Raft group, as the group's leader reports.
     pub fn holds(&self, node: &String) -> bool {
         self.voters.contains(node) || self.learners.contains(node)
     }
 }
 
 impl ClusterStatus {
-    /// Every group, including the directory.
+    /// Returns every Raft group: those that hold tasks, and the directory (the group that holds tokens, flows and
+    /// quotas).
     pub fn all_groups(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().chain(&self.directory)
     }
@@ -181,7 +182,8 @@ impl ClusterStatus {
         self.nodes.iter().map(|node| &node.id).chain(members).collect()
     }
 
-    /// How many groups have the node as a member, including the directory. `None` unless all leaders have responded.
+    /// Counts the Raft groups that have `node` as a member, including the directory (the group for cluster settings).
+    /// `None` unless the leaders of all groups have responded.
     pub fn replicas_on(&self, node: &String) -> Option<usize> {
         let holds = |group: &GroupStatus| group.holds(node) || group.leader.as_ref() == Some(node);
         self.all_groups()

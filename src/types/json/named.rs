@@ -9,10 +9,12 @@ pub fn one_of(names: &[&str]) -> String {
     }
 }
 
-/// Declares an enum with a name for each variant: `Variant = "name"`. It gets `ALL`, `name`, `Display`, `FromStr`, serde's traits, and
-/// a schema that is a plain `enum`. The derived schema would be a union of constants, from which generators make poor types.
+/// Declares an enum with a name for each variant: `Variant = "name"`. The enum gets `ALL`, `name`, `Display`,
+/// `FromStr`, serde's traits, and a JSON schema that is a plain `enum`. A derived schema would be a union of constants,
+/// from which client generators make poor types.
 ///
-/// An enum in responses may end with `_ => Unknown,`. That variant stands for the names of later releases, and is not in `ALL` or the schema.
+/// An enum that appears in responses may end with `_ => Unknown,`. Any name that a later release adds is deserialized
+/// as that variant, which is not in `ALL` or the schema.
 #[macro_export]
 macro_rules! named_enum {
     (

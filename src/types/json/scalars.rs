@@ -152,8 +152,8 @@ impl FromStr for ScheduleTime {
 crate::as_text!(ScheduleTime, or a number);
 
 impl JsonSchema for ScheduleTime {
-    // Reuse the `date-time` schema, so that generated clients keep their date type. They send a local time by omitting
-    // the offset.
+    // Reuse the `date-time` schema, so that generated clients keep their date type. Such clients send a local time by
+    // omitting the offset.
     inline_schema!("ScheduleTime", generator => Timestamp::json_schema(generator));
 }
 
@@ -264,7 +264,8 @@ impl JsonSchema for RawJson {
     inline_schema!("RawJson", _ => json_schema!({}));
 }
 
-/// An integer that a node accepts from `MIN` to `MAX`. The range is checked when it is deserialized, and shows in the schema.
+/// An integer in a request that must be from `MIN` to `MAX`. The range is checked only on deserialization, and appears
+/// in the JSON schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub struct Bounded<const MIN: u64, const MAX: u64>(pub u64);

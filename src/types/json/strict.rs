@@ -87,7 +87,7 @@ impl<'de> Deserializer<'de> for Object<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // The visitor rejects duplicate fields itself.
+        // Check only for unknown fields here, because serde's derived visitor rejects duplicate fields itself.
         let mut names = self.members.as_slice().iter().map(|(name, _)| &**name);
         if let Some(name) = names.find(|name| !fields.contains(name)) {
             return Err(Error::unknown_field(name, fields));

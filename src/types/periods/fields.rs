@@ -32,7 +32,7 @@ pub struct PeriodPolicy {
     #[serde(default, skip_serializing_if = "is_default")]
     pub offset: Option<i32>,
     /// The label of the first period to process, at most ten years back. Can be corrected until the task has opened its
-    /// first period. Default: the period of the first due time.
+    /// first period, that is, recorded it as due. Default: the period of the first due time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first: Option<String>,
     /// The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
@@ -82,7 +82,7 @@ pub struct ExportedLedger {
     #[serde(default, skip_serializing_if = "is_default")]
     pub end: Option<Timestamp>,
     /// A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a`
-    /// unfinished after being run with `again`, `-` not opened.
+    /// unfinished after being run with `again`, `-` not opened (never recorded as due).
     pub states: String,
     /// If the task's next run was rescheduled: the new time, and the due time that it replaces.
     #[serde(default, skip_serializing_if = "is_default")]

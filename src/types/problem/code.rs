@@ -20,7 +20,8 @@ macro_rules! codes {
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
             $(#[doc = $explanation] $variant,)*
-            /// A code of a later release. Use the `status` and `title` of its problem document.
+            /// A code that a later release has added. This variant has no real status or title, so read `status` and
+            /// `title` from the problem document instead.
             Other(String),
         }
 

@@ -81,7 +81,8 @@ object! {
 
     /// A task with every field that a client can set. Start with [`TaskSpec::new`], and add options with the `with_` methods.
     ///
-    /// New fields are added only here. [`Definition`] and [`NewTask`] are frozen, and convert into this type.
+    /// New fields are added only to this type. [`Definition`] and [`NewTask`] never gain fields, because that would
+    /// break existing programs, and both convert into this type.
     #[non_exhaustive]
     pub struct TaskSpec {
         /// Runs the task once for each day, business day, week or month.

@@ -49,7 +49,8 @@ named_enum! {
     }
 }
 
-/// The name of a built-in retry policy, or a policy of your own. Responses always show the policy.
+/// The name of a built-in retry policy, or a policy of your own. Responses always show the policy's fields, never a
+/// name.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]

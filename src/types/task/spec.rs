@@ -1,4 +1,4 @@
-//! The builder of [`TaskSpec`], and its conversion from the released [`NewTask`].
+//! The builder methods of [`TaskSpec`], and its conversion from [`NewTask`], the older type for creating a task.
 
 use crate::json::{Duration, Patch, RawJson};
 use crate::periods::{Needs, PeriodPolicy};
@@ -20,7 +20,7 @@ macro_rules! setters {
 }
 
 impl TaskSpec {
-    /// The fields of a definition that the frozen [`Definition`] lacks.
+    /// The names of the task fields that were added after [`Definition`] was released, and that it therefore lacks.
     pub const LATER_FIELDS: &[&str] = &["period", "needs", "overdue_after"];
 
     /// A task with a generated id, and the defaults for everything else.

@@ -1,4 +1,5 @@
-//! A stored task with all of its fields. The released [`Task`] is frozen, so new fields are added only here.
+//! A stored task with all of its fields. New fields are added only here, because adding them to the released [`Task`]
+//! would break programs that use it.
 
 use std::borrow::Cow;
 
@@ -69,7 +70,8 @@ pub struct UnfinishedWork {
     /// The number of the task's runs or periods that are overdue. Omitted if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overdue: u64,
-    /// The number of the task's open failures. Omitted if there are none.
+    /// The number of the task's open failures: failed runs whose work is not done, and that nobody has resolved.
+    /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_failures: u64,
 }
@@ -103,7 +105,8 @@ where
     }
 }
 
-/// Generated clients know this object as `Task`, so the OpenAPI document adds the later fields to that schema.
+/// Reuses the schema of `Task`, because generated clients know this object by that name. The OpenAPI document adds the
+/// fields that `Task` lacks to that schema separately.
 impl<O: JsonSchema> JsonSchema for TaskInfo<O> {
     fn schema_name() -> Cow<'static, str> {
         Task::<O>::schema_name()

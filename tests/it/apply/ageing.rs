@@ -11,7 +11,8 @@ use crate::failures::Setup;
 use crate::harness::node::Place;
 use crate::harness::random;
 
-/// A schedule with a part that ends in 2027. Runs are rare, so that years pass quickly.
+/// Builds a schedule of the given `kind` with random dates, most of which expire in 2027. Runs are rare, so that the
+/// test clock can advance by years quickly.
 fn schedule(kind: usize, random: &mut StdRng) -> Value {
     let (month, day) = (random.random_range(2..=12), random.random_range(2..=28));
     let date = format!("2027-{month:02}-{day:02}T09:00:00");
@@ -27,7 +28,8 @@ fn schedule(kind: usize, random: &mut StdRng) -> Value {
         7 => json!({"cron": quarterly, "exclude": [{"cron": format!("* * * * {month} ? 2027")}]}),
         8 => json!({"cron": quarterly, "exclude": [{"from": date, "to": "2040-01-01"}], "end_at": "2039-01-01"}),
         9 => json!({"cron": once, "calendar": {"name": "c", "on_holiday": "next"}}),
-        // The two runs that are closer than the jitter are too far away for the check of a new task to see them.
+        // On 1 June 2030, two runs are 10 minutes apart, which is less than the jitter. Validation would reject that,
+        // but it does not look so far ahead when the task is created.
         _ => json!({"any": [{"cron": "0 0 8 1 6 ?"}, {"at": "2030-06-01T08:10:00"}], "jitter": "20m"}),
     };
     if schedule["at"].is_null() {

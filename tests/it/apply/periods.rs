@@ -1,4 +1,4 @@
-//! Replaces, plans and renames of tasks with `period`. The clock starts on 1 January 2027.
+//! Tests replacing, planning and renaming tasks that have `period`. The test clock starts on 1 January 2027.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use crate::harness::sink::Sink;
 const APPLY: &str = "apply --owner o --prune --yes";
 const NOBODY: &str = "http://127.0.0.1:9/";
 
-/// A daily task, changed by a merge patch.
+/// Builds a task that processes one day at 01:00 every night, and applies the JSON merge patch `patch` to it.
 fn daily(id: &str, url: &str, patch: &Value) -> Value {
     let task = json!({"id": id, "schedule": {"cron": "0 1 * * *"}, "period": {"unit": "day"}, "retry": "none",
         "callback": {"url": url, "template": true}});
@@ -38,7 +38,7 @@ impl Setup {
         setup
     }
 
-    /// Whether the child has `period`, and whether it has `needs`.
+    /// Returns whether the task `child` has `period`, and whether it has `needs`.
     async fn child_fields(&self) -> [bool; 2] {
         let child = self
             .node
@@ -50,7 +50,8 @@ impl Setup {
         [child.period.is_some(), child.needs.is_some()]
     }
 
-    /// Replaces the child with a plain task that has these further fields. Returns the response.
+    /// Replaces the task `child` with a `PUT` of the fields in `task`, plus a fixed schedule and callback. Returns the
+    /// response's body.
     async fn replace_child(&self, headers: &[(&'static str, &'static str)], mut task: Value) -> String {
         (task["schedule"], task["callback"]) = (json!({"cron": "0 2 * * *"}), json!({"url": NOBODY}));
         let address = self

@@ -1,4 +1,4 @@
-//! Backup directories that lack hard links or permissions.
+//! Tests backups to a directory whose file system has no hard links, or that the service may not write to.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -38,7 +38,8 @@ fn setup_refuses_a_directory_that_the_service_cannot_write() {
         fs::create_dir(directory).expect("writable");
     }
     fs::set_permissions(&backup, fs::Permissions::from_mode(0o555)).expect("the owner");
-    // The service runs as the owner of the data directory, and root could write anywhere.
+    // The service runs as the owner of the data directory. If that is root, which can write anywhere, give the
+    // directory to `nobody` so that the backup directory is really unwritable.
     if fs::metadata(&data).expect("there").uid() == 0 {
         chown(&data, NOBODY, NOBODY).expect("root");
     }

@@ -31,7 +31,7 @@ impl Follower {
         Self { child, lines }
     }
 
-    /// Waits for a line of the follower's log that contains one of `parts`.
+    /// Waits until the `xcron backup follow` process logs a line that contains one of `parts`, and returns that line.
     pub(super) async fn says(&mut self, parts: &[&str]) -> String {
         let mut said = Vec::new();
         let search = async {
@@ -47,7 +47,8 @@ impl Follower {
         found.unwrap_or_else(|| panic!("the follower did not say {parts:?}, but {said:?}"))
     }
 
-    /// Waits for a new base in a directory, and for its first log object. Returns the path of the series.
+    /// Waits until `xcron backup follow` has saved a new base (a full copy) to a local directory, and the first file of
+    /// the change log after it. Returns the path of the series, the directory that holds both.
     pub(super) async fn saves_base(&mut self) -> PathBuf {
         let line = self.says(&["saved a base"]).await;
         let series = Path::new(line.split_once(" in ").expect("a path").1);
@@ -101,7 +102,8 @@ impl Site {
         Follower::spawn(command)
     }
 
-    /// Creates a task and saves a new backup series that contains it. Returns the path of the series.
+    /// Creates the task `id`, and saves a new backup series (a full copy with its change log) that contains it. Returns
+    /// the path of the series.
     pub(super) async fn save(&self, id: &str, backup: &str) -> PathBuf {
         order(self.node.client(), id).await;
         let mut follower = self.follow(&format!("{backup} --new-base"));
@@ -116,7 +118,7 @@ pub(super) async fn order(mut client: Client, id: &str) {
     call(&mut client, Method::PUT, &format!("/v1/tasks/{id}"), task).await;
 }
 
-/// Waits until the health report contains `part`, or no longer does.
+/// Waits until the health report contains `part` or, if `is_shown` is false, until it does not.
 pub(super) async fn health_shows(node: &Node, part: &str, is_shown: bool) {
     let mut client = node.client();
     eventually(part, async || {

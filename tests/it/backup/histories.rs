@@ -1,4 +1,5 @@
-//! Several clusters at one backup location, the order of series, and rehearsals.
+//! Tests several clusters that back up to one location, which backup series (a full copy with its change log) counts as
+//! the latest, and restores with `--rehearsal`.
 
 use std::fs;
 use std::process::Command;

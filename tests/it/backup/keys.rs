@@ -1,4 +1,5 @@
-//! The key of a backup: PEM files, and rotation while the follower runs.
+//! Tests the encryption key of a backup: PEM files that are given as the key, and rotating the key while
+//! `xcron backup follow` runs.
 
 use std::fs;
 
@@ -50,7 +51,8 @@ async fn a_running_follower_reports_a_bad_key_file_and_switches_to_a_good_one() 
     health_shows(&site.node, "previous key stays", false).await;
 }
 
-/// Commit 63e48a6, whose follower is that of 0.3.0, wrote the fixture with [`PEM`] as its key file.
+/// The archive `follow-pem.tar.gz` holds a continuous backup that has [`PEM`] as its key file. It was written by commit
+/// 63e48a6, whose `xcron backup follow` is that of release 0.3.0.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_with_a_pem_key_opens_continues_and_can_be_rotated() {
     let place = Place::new();

@@ -1,4 +1,4 @@
-//! Four nodes in three zones.
+//! Tests that a cluster of four nodes in three zones survives the loss of its largest zone.
 
 use crate::harness::client::one_shot;
 use crate::harness::cluster::Cluster;
@@ -17,7 +17,8 @@ async fn a_cluster_that_says_it_can_lose_any_zone_survives_the_loss_of_the_large
     for index in 0..4 {
         cluster.ready(index).await;
     }
-    // `at_rest` cannot be used here, because it waits for replicas to be spread evenly over the nodes.
+    // The usual helper `at_rest` waits for replicas to be spread evenly over the nodes, which never happens when the
+    // zones differ in size.
     eventually("every group has its planned voters", async || {
         let view = cluster.view(2).await?;
         let is_planned = view

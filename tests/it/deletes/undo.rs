@@ -1,4 +1,5 @@
-//! `xcron import --revive`, mostly on the test clock, which starts on Friday, 1 January 2027.
+//! Tests undoing deletes with `xcron import --revive`. Most tests use the test clock, which starts on Friday, 1 January
+//! 2027.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -36,7 +37,8 @@ impl<'s> Backup<'s> {
     }
 }
 
-/// Creates a task whose requests have their day in the query. Without `patch`, the task is a 30-minute timer.
+/// Creates a task whose callback URL has the due date as its query, such as `?0101`. The task runs once after 30
+/// minutes, unless the merge patch `patch` sets a schedule.
 async fn create(setup: &Setup, id: &str, path: &str, patch: Value) {
     let mut task = json!({"callback": {"url": setup.sink.url(path) + "?{{due:%m%d}}", "template": true}});
     if patch["schedule"].is_null() {

@@ -84,7 +84,8 @@ async fn export(url: &str) -> String {
     .await
 }
 
-/// Completes the repairs that operators have begun, and then repeats the deploys that were refused.
+/// Lets the operators who are repairing retry or resolve their unfinished periods, and then repeats the deploys that
+/// `xcron apply` had refused.
 async fn repair(operators: &mut [Operator], clock: &mut Client, now: Timestamp) {
     for _ in 0..REPAIR_ROUNDS {
         advance(clock, now).await;
@@ -119,7 +120,7 @@ async fn play_together(scripts: &[&Script]) -> Vec<Option<Transcript>> {
         let now = time_of(tick);
         each(&mut operators, async |one| one.bank.lock().now = now).await;
         advance(&mut Client::new(address), now).await;
-        // Nothing comes due between noon and midnight.
+        // Check only at the even ticks, which are at 12:30. Nothing comes due between then and the next tick at 00:30.
         if tick.is_multiple_of(2) {
             let report = health(address, "").await;
             each(&mut operators, async |one| one.check_listing(&report).await).await;
@@ -147,6 +148,7 @@ async fn play_together(scripts: &[&Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_deploy_repeats_or_drops_a_period() {
-    // In these seeds, the calendar drops a holiday just before the move.
+    // The listed seeds are regression cases, in which the calendar drops a holiday just before the team moves to a new
+    // cluster.
     judge(draw, play, &FAULTS, WORTH_REACHING, &[261, 398, 423, 427]).await;
 }

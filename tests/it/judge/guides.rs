@@ -1,4 +1,5 @@
-//! The commands that the manual gives an operator. They are read from its pages, so the judge fails if the advice stops working.
+//! Extracts an operator's commands from the pages of the manual, so that the randomised tests that run them fail if the
+//! manual's advice stops working.
 
 const PAGES: [&str; 4] = [
     include_str!("../../../doc/guides/clearing.md"),
@@ -7,7 +8,8 @@ const PAGES: [&str; 4] = [
     include_str!("../../../doc/api/failures.md"),
 ];
 
-/// The arguments of a command line that starts with `xcron`. `--wait` is left out, because the test clock stands still meanwhile.
+/// Splits a command line into its arguments, without the leading `xcron`. Drops `--wait`, because the test clock does
+/// not advance while a command is waiting.
 pub fn arguments(line: &str) -> Vec<String> {
     let words = line.split('\'').enumerate().flat_map(|(index, part)| {
         let is_quoted = index % 2 == 1;
@@ -42,7 +44,8 @@ fn adapt(start: &str, task: &str, period: Option<&str>) -> Vec<String> {
     words
 }
 
-/// The two commands that set up alerts, for a chat at this URL. The digest is short, so that a tick need not wait for it.
+/// Returns the manual's two commands that create an alert channel for the chat at `url`, and an alert rule. The rule
+/// collects events into a digest for only a second, so that the test need not wait long for alerts.
 pub fn set_up_alerts(url: &str) -> [Vec<String>; 2] {
     let (mut channel, mut rule) = (find("xcron channel set "), find("xcron alert set "));
     url.clone_into(channel.iter_mut().find(|word| word.starts_with("http")).expect("a URL"));

@@ -1,8 +1,10 @@
-//! The judge of overdue work: at every tick, if the receiver's records show overdue work, then the chat has been told and the health
-//! report is not green. No overdue alert comes otherwise.
+//! Randomised test of overdue alerts. At every tick (a checkpoint on the test clock), if the receiver's records show
+//! overdue work, then an alert must have reached the chat channel and the health report must not be `ok`. No overdue
+//! alert may be sent otherwise.
 //!
-//! A seed draws a few mishaps for the tasks of the three guides (`overdue/script.rs`), and the operator (`overdue/operator.rs`) repairs
-//! them with the guides' commands. `overdue/work.rs` decides what is overdue, and `overdue/law.rs` compares that with what xcron says.
+//! A seed generates a few incidents for the tasks of the manual's three guides (`overdue/script.rs`), and a simulated
+//! operator (`overdue/operator.rs`) repairs them with the guides' commands. `overdue/work.rs` decides what is overdue,
+//! and `overdue/law.rs` compares that with what xcron says.
 
 mod law;
 mod operator;
@@ -61,7 +63,8 @@ impl Receive for Receivers {
             }
             "last" => 500,
             _ => {
-                // The clock stands still until the response.
+                // The test clock does not advance until this request has its response, so the node's current time is
+                // the time of the attempt.
                 let clock = Api::new(self.node, "default".to_owned()).get("/v1/clock").await;
                 let now = time(&clock.expect("a test clock")["now"]).expect("a time");
                 records.lock().receive(now, &head.headers)
@@ -74,8 +77,8 @@ impl Receive for Receivers {
     }
 }
 
-/// Waits in real time until `has_arrived` holds for every script, and returns whether it does.
-/// Meanwhile the clock creeps from `from` towards `to`, so that digests end.
+/// Waits in real time until `has_arrived` holds for every operator's records. Returns `false` on a timeout. Meanwhile
+/// the test clock advances second by second from `from` towards `to`, so that alerts held for a digest are sent.
 async fn wait_for(
     clock: &mut Client,
     [from, to]: [Timestamp; 2],
@@ -134,18 +137,21 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
         each(&mut operators, async |one| one.records.lock().check_chat(tick)).await;
         now = tick + TURN;
         advance(clock, now).await;
-        // The runs that one step starts have ended before the next step, so that a seed always plays the same.
+        // Let the runs that one step starts end before taking the next step, so that a seed always gives the same
+        // result.
         let steps = scripts.iter().map(|script| script.steps_at(number).len()).max();
         for index in 0..steps.unwrap_or(0) {
             each(&mut operators, async |one| one.act(number, index, now).await).await;
-            // An advance alone would not wait for the runs that a paused flow has held.
+            // Wait for the expected requests explicitly, because advancing the clock does not wait for runs that were
+            // queued in a paused flow.
             wait_for(clock, [now; 2], &operators, |records| records.unstarted(now).is_none()).await;
             advance(clock, now).await;
             each(&mut operators, async |one| one.records.lock().check_started(now)).await;
         }
         each(&mut operators, async |one| one.finish_jobs(now).await).await;
     }
-    // With one group, alerts arrive in order. Once the alert for this final failure arrives, all earlier ones have too.
+    // Cause one final failure as an end marker. The node has a single Raft group, so alerts arrive in order: once this
+    // failure's alert arrives, all earlier ones have too.
     each(&mut operators, Operator::cause_last_failure).await;
     let is_failing = HAS_WAITED_IN_VAIN.load(Ordering::Relaxed);
     let has_ended = wait_for(clock, [now, now + TURN], &operators, |records| {
@@ -160,8 +166,9 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn overdue_work_is_reported_and_nothing_else_is() {
-    // In 263, 811 and 1794 the parent of an overdue child starts late. In 572 and 1298 a failed period is retried before its deadline.
-    // In 760 and 1623 a due attempt is resolved while its flow is paused.
+    // The listed seeds are regression cases. In 263, 811 and 1794, an overdue task waits for a task in its `needs` that
+    // starts late. In 572 and 1298, a failed period is retried before it becomes overdue. In 760 and 1623, the operator
+    // resolves a run whose next attempt is due but held by a paused flow.
     judge(
         draw,
         play,

@@ -12,7 +12,8 @@ use crate::harness::setting;
 use crate::judge::{NODES_AT_ONCE, SEEDS};
 
 const SCRIPTS_PER_NODE: usize = 128;
-/// Operators start processes, so only a few of one node act at the same time.
+/// The maximum number of simulated operators that act on one node at the same time. It is small because they start
+/// `xcron` processes.
 const OPERATORS_AT_ONCE: usize = 8;
 
 /// A scenario generated from a seed. Any subset of its steps must be valid too, so that failures can be shrunk.
@@ -76,7 +77,7 @@ impl Transcript {
     }
 }
 
-/// Lets every operator of a node take one step.
+/// Calls `step` for every simulated operator, for at most `OPERATORS_AT_ONCE` of them at a time.
 pub async fn each<T>(operators: &mut [T], step: impl AsyncFn(&mut T)) {
     let operators = stream::iter(operators);
     operators
@@ -84,7 +85,8 @@ pub async fn each<T>(operators: &mut [T], step: impl AsyncFn(&mut T)) {
         .await;
 }
 
-/// Panics if a seed breaks the law, or if the default seeds miss one of the comma-separated situations in `worth_reaching`.
+/// Plays the script that `draw` generates for each seed. Panics if any script violates an invariant, or if the default
+/// seeds never reach one of the comma-separated situations in `worth_reaching`.
 ///
 /// `play` plays scripts on one node. It returns `None` for a script that cannot be judged, because a write got no clear response.
 pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(

@@ -1,4 +1,5 @@
-//! The server's support for the SDKs' transactional timers.
+//! Tests the server's support for transactional timers: one-shot tasks that an SDK stores in the application's own
+//! database transaction.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -10,7 +11,8 @@ use crate::overdue::total;
 
 const ID: &str = "timer-0123456789abcdef0123456789abcdef-0";
 
-/// The timer with the key `order:7` has been failing for 24 minutes. Its last attempt comes after an hour.
+/// Starts a node on which the timer with the key `order:7` failed its first attempt 24 minutes ago. Its second and last
+/// attempt is due an hour after the first.
 async fn stuck_timer() -> Setup {
     let setup = Setup::new().await;
     setup.alert(Value::Null).await;
@@ -46,7 +48,8 @@ async fn redrives_of_a_failed_timer_raise_no_new_alert() {
     }
     assert_eq!(setup.health().await["open_failures"], 1);
     assert_eq!(setup.reported().await, [1, 0]);
-    // `reported` causes one failure of its own.
+    // One `failed` event is the timer's. The other comes from the helper `reported`, which makes a task fail to flush
+    // earlier alerts.
     assert_eq!(total(&setup.sink, "failed"), 2);
 }
 

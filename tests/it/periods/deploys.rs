@@ -1,4 +1,5 @@
-//! A change of a task's definition, its calendar or its cluster never destroys or contradicts its ledger.
+//! Tests that changing a task's definition, its calendar or its cluster never destroys or contradicts the task's ledger
+//! (its record of which periods are done).
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -8,7 +9,8 @@ use crate::harness::node::Place;
 use crate::periods::says;
 
 impl Setup {
-    /// Task `t` has failed 31 December and delivered 1 January. It is 02:00 on 2 January.
+    /// Starts a node with a daily task `t` whose period 31 December has failed, and whose period 1 January has
+    /// succeeded. The test clock stands at 02:00 on 2 January.
     async fn with_failed_period() -> Self {
         let setup = Self::new().await;
         for (path, time) in [("/fail/", "2h"), ("/ok/", "1d")] {
@@ -41,7 +43,8 @@ impl Setup {
         self.types(&format!("import {}", place.path("export").display()), code, part);
     }
 
-    /// Task `t` has cleared the business days up to Tuesday, 5 January. Monday was a holiday.
+    /// Starts a node with a task `t` that has processed the business days up to Tuesday, 5 January. Monday, 4 January,
+    /// is a holiday in its calendar.
     async fn with_business_days() -> Self {
         let setup = Self::new().await;
         setup.put("calendars/c", json!({"holidays": ["2027-01-04"]})).await;

@@ -1,4 +1,5 @@
-//! Period tests that cannot use the test clock: a restore, and the per-group limit on retired ledgers.
+//! Tests of periods that cannot use the test clock: a restore, and each Raft group's limit on retired ledgers (the
+//! period records of tasks that were deleted or lost their `period`).
 
 use hyper::Method;
 use serde_json::json;

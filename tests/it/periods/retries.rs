@@ -7,7 +7,8 @@ use crate::failures::Setup;
 use crate::harness::eventually;
 use crate::periods::says;
 
-/// Task `t` has failed once, its receiver is fixed, and its next attempt is hours away.
+/// Starts a node with a task `t` whose first attempt has failed. The task now points at a working receiver, but its
+/// next attempt is hours away.
 async fn between_attempts(has_period: bool) -> Setup {
     let setup = Setup::new().await;
     let mut patch =

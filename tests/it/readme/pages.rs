@@ -24,7 +24,8 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PROGRAM: &str = env!("CARGO_BIN_EXE_xcron");
 /// The receiver's address in the manual.
 const RECEIVER: &str = "http://127.0.0.1:9000";
-/// Commands that must not be repeated. All others are repeated until they match, because reads can lag writes.
+/// Prefixes of the commands that may write, and so are run only once. Any other command is repeated until its output
+/// matches the page, because reads can lag behind writes.
 const WRITES: [&str; 2] = ["curl", "xcron backup create"];
 
 /// Pages with a console block that this module does not run, each with the reason.
@@ -126,7 +127,7 @@ async fn needs() {
     example.check().await;
 }
 
-/// Uses `xcron serve`, because the page shows the default number of groups.
+/// Uses `xcron serve` instead of a test-clock node, because the page's output shows the default number of Raft groups.
 #[tokio::test(flavor = "multi_thread")]
 async fn operations() {
     let place = Place::new();
@@ -254,7 +255,8 @@ impl Example {
         std::fs::write(self.place.path("xcron.yaml"), yaml).expect("the file can be written");
     }
 
-    /// Replaces the manual's two addresses. Panics on any other URL, so that an edited page cannot call a real host.
+    /// Replaces the manual's API and receiver addresses with those of this test. Panics on any other URL, so that an
+    /// edited page cannot call a real host.
     fn with_test_urls(&self, text: &str) -> String {
         let known = text.matches(README_API).count() + text.matches(RECEIVER).count();
         assert_eq!(text.matches("://").count(), known, "an unknown URL in: {text}");

@@ -1,4 +1,5 @@
-//! Uses what release 359c0a0 was the first to store: ledgers of periods, open failures, claims of jobs, and continuous backups.
+//! Tests that this build can still use the data that release 359c0a0 was the first to store: ledgers (records of which
+//! periods are done), open failures, workers' claims on long jobs, and continuous backups.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use crate::harness::eventually;
 use crate::harness::node::Node;
 use crate::harness::sink::Sink;
 
-/// How the release's data has reached the node.
+/// How the old release's data got into the node under test.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Directory,
@@ -31,7 +32,8 @@ async fn states(node: &Node, id: &str) -> Value {
         .collect()
 }
 
-/// Drops the saved answers that a restore changes by design: it fails the unfinished periods, and starts a new cluster.
+/// Removes those API responses recorded from the old release that are expected to differ after a restore. A restore
+/// marks unfinished periods as failed, and gives the cluster a new id.
 pub fn allow_for_restore(fixture: &mut Fixture) {
     let Value::Array(changed) = fixture.saved["changed_by_a_restore"].take() else {
         return;
@@ -46,7 +48,8 @@ pub fn allow_for_restore(fixture: &mut Fixture) {
     }
 }
 
-/// Finishes the periods and runs that the release left open, if it had ledgers, and checks what the receiver gets.
+/// Finishes the periods and runs that the old release left unfinished, and checks what the receiver gets. Does nothing
+/// for a release that did not support periods.
 pub async fn go_on(fixture: &Fixture, node: &Node, sink: &Sink, source: Source) {
     let saved = &fixture.saved;
     let Some(ledgers) = saved["periods"].as_object() else {
@@ -55,7 +58,8 @@ pub async fn go_on(fixture: &Fixture, node: &Node, sink: &Sink, source: Source) 
     for (id, periods) in ledgers {
         let mut wanted = periods.clone();
         for state in wanted.as_object_mut().expect("states by label").values_mut() {
-            // The old cluster may have run a waiting period since.
+            // A restore or an import marks a waiting period as failed, because the old cluster may have run it after
+            // the data was saved.
             if state == "waiting" && source != Source::Directory {
                 *state = json!("failed");
             }
@@ -64,7 +68,7 @@ pub async fn go_on(fixture: &Fixture, node: &Node, sink: &Sink, source: Source) 
         eventually(&format!("{id} has the periods {wanted}"), has_states).await;
     }
     retries_the_failed_period(saved, node, sink, source).await;
-    // The release exported neither failures, nor deleted tasks, nor running jobs.
+    // The remaining checks need failures, deleted tasks and running jobs, which the old release did not export.
     if source == Source::Export {
         return;
     }
@@ -93,7 +97,8 @@ pub async fn go_on(fixture: &Fixture, node: &Node, sink: &Sink, source: Source) 
     }
 }
 
-/// A closed period stays closed. The failed one is sent under its old id, and its child follows.
+/// Checks that a finished period cannot be run again, that retrying the failed period reuses its old `webhook-id`, and
+/// that the task `p-child`, which waits for that period, then runs it too.
 async fn retries_the_failed_period(saved: &Value, node: &Node, sink: &Sink, source: Source) {
     let run = async |id: &str, day: &Value| post(node, &format!("/v1/tasks/{id}/run"), json!({"period": day})).await;
     let [day, id, body] = [0, 1, 2].map(|index| &saved["failed_period"][index]);
@@ -113,8 +118,8 @@ async fn retries_the_failed_period(saved: &Value, node: &Node, sink: &Sink, sour
     );
 }
 
-/// Restores the release's continuous backup and checks the result. The backup's base is empty, so every logged
-/// operation is replayed.
+/// Restores the old release's continuous backup and checks the result. The backup's initial full copy is empty, so all
+/// data comes from replaying its change log.
 async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
     fixture.unpack(name);
     let backup = format!("{} {key_option}", fixture.place.path(name).display());

@@ -1,5 +1,6 @@
-//! Uses the stored data of releases 7924237 and later: secrets of channels, running jobs, verdicts of deletes, apply files and a
-//! worker's state. Reading the API does not show whether these have survived.
+//! Tests that this build can still use data stored by release 7924237 and later ones: the secrets of alert channels,
+//! running jobs, the recorded responses to deletes, apply files and a worker's state. Merely reading the API would not
+//! show whether these have survived an upgrade.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +21,7 @@ use crate::worker::fixture::{Worker, written};
 /// The receiver address in the URLs of the fixtures' tasks and channels.
 const RECEIVER: &str = "127.0.24.9:9000";
 
-/// Declares each test once for each of these releases.
+/// Declares each of the given tests twice: for the stored data of release 7924237, and for that of 359c0a0.
 macro_rules! for_each_release {
     ($($test:ident,)*) => {
         for_each_release!(of_7924237, "7924237": $($test)*);
@@ -48,7 +49,8 @@ for_each_release! {
     a_worker_reports_its_open_runs_and_repeats_none,
 }
 
-/// Starts an empty node at the fixture's time. The node has its own secret, so it initialises a new cluster.
+/// Starts a node without data, with its clock set to when the old release wrote the fixture. The node has its own
+/// secret, so it initialises a new cluster.
 async fn start_empty(fixture: &Fixture) -> Node {
     fixture
         .clock
@@ -57,7 +59,8 @@ async fn start_empty(fixture: &Fixture) -> Node {
         .await
 }
 
-/// The output of a command that succeeds, at the fixture's time.
+/// Runs an `xcron` command against `node`, with the clock set to when the old release wrote the fixture. Returns its
+/// output, and panics if it fails.
 pub(super) fn command(fixture: &Fixture, node: &Node, line: &str) -> String {
     let variables = [
         &fixture.clock.variables()[..],
@@ -69,7 +72,7 @@ pub(super) fn command(fixture: &Fixture, node: &Node, line: &str) -> String {
     output
 }
 
-/// Runs `plan` or `apply` on the release's file.
+/// Runs `line`, a `plan` or `apply` command, on the `apply.yaml` that was saved with the old release's data.
 fn with_file(fixture: &Fixture, node: &Node, line: &str) {
     let file = fixture.file("apply.yaml");
     command(
@@ -79,7 +82,7 @@ fn with_file(fixture: &Fixture, node: &Node, line: &str) {
     );
 }
 
-/// The status and the JSON of the response.
+/// Sends a request, and returns the JSON array `[status, body]`. The body is null if it is not JSON.
 pub(super) async fn call(mut client: Client, method: Method, path: &str, body: &str) -> Value {
     let reply = client.request(method, path, body.to_owned()).await.expect("a response");
     json!([reply.status.as_u16(), serde_json::from_slice::<Value>(&reply.body).ok()])
@@ -100,7 +103,8 @@ async fn ends_as(node: &Node, id: &str, reason: &str) {
     .await;
 }
 
-/// Checks that channels and callbacks are sent with their stored secrets, and that the file of tasks has nothing to change.
+/// Checks that alerts and callbacks are sent with the secrets that the old release stored, and that `xcron plan` finds
+/// nothing to change for that release's apply file.
 async fn sends_the_same(fixture: &Fixture, node: &Node, sink: &Sink) {
     with_file(fixture, node, "plan --prune --exit-code");
     let sent = async |request: &str, path: &str| {
@@ -129,7 +133,8 @@ async fn sends_the_same(fixture: &Fixture, node: &Node, sink: &Sink) {
     assert_kept("sent", &fixture.saved["use"], &found);
 }
 
-/// Checks that the clients and receivers of the release can finish what they have begun.
+/// Checks that work begun under the old release can be finished under this build, such as repeating a delete or
+/// reporting the outcome of a running job.
 pub(super) async fn goes_on(fixture: &Fixture, node: &Node, source: Source) {
     let saved = &fixture.saved;
     for (id, verdict) in saved["deletes"].as_object().expect("responses by id") {
@@ -177,7 +182,8 @@ pub(super) fn by_name(export: &str) -> BTreeMap<String, Value> {
     export.lines().map(entry).collect()
 }
 
-/// Checks that the node exports exactly those lines of the release's export whose names are wanted.
+/// Checks that the node's export equals the old release's export, limited to the lines whose `by_name` key passes
+/// `is_wanted`.
 fn exports(fixture: &Fixture, node: &Node, is_wanted: fn(&str) -> bool) {
     let mut saved = by_name(&fs::read_to_string(fixture.file("export.ndjson")).expect("a fixture"));
     saved.retain(|name, _| is_wanted(name));

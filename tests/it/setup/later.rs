@@ -112,7 +112,8 @@ async fn only_a_current_join_file_works_after_the_keys_have_changed() {
             .contains("--print-join-file")
     );
 
-    // The cluster secret alone must be enough.
+    // Remove the user's home directory, with any saved login: the cluster secret alone must be enough to print a join
+    // file.
     fs::remove_dir_all(first.0.path("home")).expect("there");
     let (path, mut file) = first.print_join_file().await;
     later.install(&join(&path), 0);

@@ -1,4 +1,5 @@
-//! Fails each call to the store in turn. No command may then report success with a wrong or an empty backup.
+//! Makes each call to the S3 store fail in turn, and checks that no backup command then reports success with a wrong or
+//! an empty backup.
 
 use super::{Bucket, Fault, Stage};
 use crate::backup::follower::{Follower, Site, order};
@@ -6,9 +7,11 @@ use crate::harness::node::Place;
 use crate::harness::setting;
 
 impl Stage {
-    /// Repeats `run` on the same objects: with its first call failing, then its second, until a run has no failed call.
+    /// Repeats `run`, each time from the same bucket contents: first with its first S3 call failing, then its second,
+    /// until it finishes before reaching the failing call. Calls `check` after each repeat.
     ///
-    /// The client does not retry these statuses. It reports 400 as it does a 503 that has outlasted all retries.
+    /// The calls fail with 400 or 403, which the S3 client does not retry. The client reports a 400 in the same way as
+    /// a 503 that has outlasted all retries, so 400 covers that case too.
     async fn fail_each_call(&self, run: impl AsyncFn(), check: impl Fn()) {
         let objects = self.bucket.lock().objects.clone();
         let statuses = usize::try_from(setting("XCRON_TEST_STORE_STATUSES", 1)).expect("a small number");
@@ -40,7 +43,8 @@ impl Stage {
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs a follower until it has saved a base or met an error, and returns that line of its log.
+    /// Runs `xcron backup follow` until it has saved a base (a full copy) or met an error, and returns that line of its
+    /// log.
     async fn follow(&self, api: &str) -> String {
         let mut follower = Follower::spawn(self.command(&format!("follow s3://b/x --new-base {api}")));
         let said = follower.says(&["saved a base", "retrying", "xcron:"]).await;
@@ -52,7 +56,8 @@ impl Stage {
         format!("--api {}", self.node.address())
     }
 
-    /// A store with two series. The older one is empty, and the newer one has a task.
+    /// Starts a node and an S3 store with two backup series (each a full copy with its change log). The older series
+    /// has no tasks, and the newer one has one.
     async fn with_series() -> Self {
         let stage = Self::start().await;
         stage.follow(&stage.api()).await;
@@ -72,7 +77,7 @@ async fn a_restore_has_the_latest_history_or_fails() {
     stage.follow(&restored.api()).await;
     stage.ends("verify s3://b/x", &[], 0, " 2 tasks");
     let run = async || {
-        // `verify` reads the store exactly as a restore does, and writes less to the disk.
+        // Use `verify` in place of `restore`: it reads the store in exactly the same way, and writes less to the disk.
         let said = stage.success("verify s3://b/x");
         assert!(said.as_ref().is_none_or(|said| said.contains(" 2 tasks")), "{said:?}");
     };

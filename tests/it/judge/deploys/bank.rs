@@ -1,5 +1,6 @@
-//! A model receiver that checks the invariants: each owed period is booked once, a statement runs after its days, and
-//! xcron lists every unfinished period.
+//! A model bank that receives the callbacks and checks three invariants: each period that must run is booked
+//! (processed) exactly once, a weekly or monthly statement runs only after its days are booked, and xcron lists every
+//! unfinished period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -48,10 +49,11 @@ pub struct Job {
 pub struct Bank {
     /// The test clock's current time, or the time that it is advancing to.
     pub now: Timestamp,
-    /// The file that is deployed.
+    /// The tasks and the calendar that the team last deployed with `xcron apply`.
     pub file: File,
     pub mood: Mood,
-    /// The `webhook-id` under which each label was booked. Days, weeks and months have different labels.
+    /// The `webhook-id` of the request that processed each period, by period label. One map serves both tasks, because
+    /// the labels of days, weeks and months never collide.
     booked: BTreeMap<String, String>,
     /// Periods that xcron knows are done. These must never be sent again, even under the same id.
     confirmed: BTreeSet<String>,
@@ -102,7 +104,8 @@ impl Bank {
         if self.confirmed.contains(label) || self.booked.get(label).is_some_and(|booked| booked != id) {
             self.fail(TWICE, label);
         }
-        // Only tasks with `period` guarantee that the work is owed and that its dependencies are done.
+        // Skip this check for a run without a period: xcron guarantees only for tasks with `period` that the date needs
+        // a run and that the tasks in `needs` have finished it.
         if !period.is_empty() {
             self.check_start(task, label);
         }
@@ -147,8 +150,9 @@ impl Bank {
         }
     }
 
-    /// Compares the books with the periods that are `listed` for a task under all its names, up to the due time `until`.
-    /// Returns whether a period is unfinished.
+    /// Compares the periods that the bank has processed with those that xcron has `listed` for `task`, under its
+    /// current and former ids. Every unprocessed period that was due by `until` must be listed. Returns whether there
+    /// is such a period.
     pub fn check_listing(&mut self, task: &str, listed: &[Value], until: Timestamp) -> bool {
         let owed = self.file.owed(task);
         for period in listed {

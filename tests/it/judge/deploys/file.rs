@@ -18,10 +18,10 @@ pub struct File {
     pub has_clearing: bool,
     pub has_statement: bool,
     pub has_periods: bool,
-    /// The clearing's `period.first` and `end_at`.
+    /// The `period.first` of the daily clearing task. The next field is the `end_at` of that task's schedule.
     pub first: Option<Date>,
     pub end_at: Option<Timestamp>,
-    /// The calendar lacks the holidays before this date.
+    /// The deployed calendar lists only the holidays on or after this date.
     pub holidays_from: Date,
 }
 
@@ -65,8 +65,8 @@ impl File {
             }
     }
 
-    /// Returns whether `day` must be cleared. A holiday stays a day off even after it is removed from the deployed
-    /// calendar.
+    /// Returns whether the clearing task must process `day`. A holiday stays a day off even after it is removed from
+    /// the deployed calendar.
     fn is_working_day(&self, day: Date) -> bool {
         !self.settings.has_calendar || day.weekday().to_monday_zero_offset() < 5 && !HOLIDAYS.contains(&day)
     }
@@ -76,7 +76,8 @@ impl File {
         later.find(|day| self.is_working_day(*day)).expect("every week has one")
     }
 
-    /// The days that must be cleared, which are those that lie wholly before `end_at`, with their due times.
+    /// Returns the days that the clearing task must process, each with the due time of its run. These are the working
+    /// days that lie wholly before `end_at`.
     pub fn owed_days(&self) -> impl Iterator<Item = (Date, Timestamp)> {
         let is_before_end = |day: &Date| self.end_at.is_none_or(|end| midnight_before(*day + 1.day()) <= end);
         let owed = days().filter(|day| self.is_working_day(*day)).filter(is_before_end);
@@ -91,7 +92,7 @@ impl File {
         day.strftime(self.statement_format()).to_string()
     }
 
-    /// The labels of the periods that a task owes, with their due times.
+    /// Returns the labels of the periods that the task `id` must process, each with its due time.
     pub fn owed(&self, id: &str) -> Vec<(String, Timestamp)> {
         if id != STATEMENT {
             return self.owed_days().map(|(day, due)| (day.to_string(), due)).collect();
@@ -109,7 +110,8 @@ impl File {
             "id": id,
             "labels": {"edit": self.edits.to_string()},
             "schedule": {"cron": cron, "timezone": ZONE.0},
-            // The timeout is in real time, and must not pass on a busy machine.
+            // The timeout runs in real time, not on the test clock, so it is long enough not to expire on a busy
+            // machine.
             "callback": {"url": url, "timeout": "10m", "template": true, "body": {"label": plain_label}},
             "retry": "none",
         });

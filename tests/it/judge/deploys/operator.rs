@@ -1,6 +1,8 @@
-//! The team's operator, who deploys with `xcron apply` and repairs with the commands of the guides.
+//! A simulated operator, who deploys a team's tasks with `xcron apply`, and repairs unfinished periods with the
+//! commands from the manual's guides.
 //!
-//! The operator trusts xcron: only a period that is listed as in doubt is looked up in the bank's books before it is retried.
+//! The operator trusts xcron: before a retry, it asks the model bank whether a period was already processed only if
+//! xcron lists the period as in doubt (possibly done).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ use super::script::{MOVE_TICK, Mood, Script, Step, midnight_before};
 use crate::judge::api::{Api, ZONE, items, text};
 use crate::judge::guides;
 
-/// The fields of these tasks that a client of release 0.2.0 knows.
+/// The task fields that this test uses and that a client of release 0.2.0 knows. Such a client drops all others when it
+/// reads a task and writes it back.
 const OLD_FIELDS: [&str; 9] = [
     "owner", "labels", "schedule", "callback", "retry", "delivery", "history", "misfire", "overlap",
 ];
@@ -28,7 +31,8 @@ pub struct Operator {
     pub bank: Arc<Mutex<Bank>>,
     script: Script,
     url: String,
-    /// When the clearing and the statement last had `period`. Their ledgers must list what was due by then.
+    /// The last time at which the clearing task and the statement task, in this order, were seen to have `period`.
+    /// xcron must list every unfinished period that was due by then.
     watched_until: [Timestamp; 2],
     pub is_repairing: bool,
     /// A file that `apply` has refused. It is deployed again once the unfinished work is repaired.
@@ -102,13 +106,16 @@ impl Operator {
         }
     }
 
-    /// Takes the step, if it makes sense for the file that is deployed.
+    /// Carries out one step of the script. Skips the step if it does not apply to the tasks that are currently
+    /// deployed.
     pub async fn take(&mut self, step: Step) {
         let Bank { mut file, now, .. } = *self.bank.lock();
         let is_complete = file.has_clearing && file.has_statement && file.has_periods;
-        // `apply` does not create a task that has ended, so a team keeps such a parent as it is.
+        // Once the clearing task has `end_at`, it is not renamed, pruned or rolled back, because `apply` does not
+        // create a task whose schedule has ended.
         let is_endless = file.end_at.is_none();
-        // A statement whose parent is gone may be refused at its next change.
+        // Skip edits while the statement task exists without the clearing task that it needs, because xcron may refuse
+        // them.
         let is_valid = file.has_clearing || !file.has_statement;
         self.bank.lock().log(format_args!("{step:?}"));
         match step {
@@ -128,7 +135,8 @@ impl Operator {
             Step::End(hours) if is_complete && file.end_at.is_none_or(|end| now < end) => {
                 let end = midnight_before(ZONE.1.to_datetime(now).date()) + SignedDuration::from_hours(hours);
                 file.end_at = Some(end);
-                // An edit that leaves no run is refused as a likely mistake.
+                // Skip this step if no run would be left before `end_at`, because xcron refuses such an edit as a
+                // likely mistake.
                 if !file.owed_days().any(|(_, due)| now < due && due < end) {
                     return;
                 }
@@ -143,7 +151,8 @@ impl Operator {
     }
 
     async fn replace_as_old_client(&mut self) {
-        // The file gets the same edit. Otherwise an import would rightly refuse the task as different from the applied one.
+        // Make the same label edit in the team's apply file. Otherwise a later import would rightly refuse the exported
+        // task, because it would differ from the one that the file creates.
         self.bank.lock().file.edits += 1;
         for id in [&self.file().clearing_id(), STATEMENT] {
             let path = format!("/v1/tasks/{id}");
@@ -165,14 +174,16 @@ impl Operator {
         }
     }
 
-    /// Imports the team's lines of the export into the new cluster. Running jobs finish, but cannot report there.
+    /// Moves the team to the new cluster at `address`, by importing its namespace's lines of `export`. Running jobs
+    /// finish their work, but cannot report it to the new cluster.
     pub async fn move_to(&mut self, address: SocketAddr, export: &str) {
         self.api.move_to(address);
         let (file, jobs) = (self.file(), self.take_jobs());
         for job in jobs {
             self.bank.lock().book(&job.label, &job.id, false);
         }
-        // This may fail, for a statement whose parent is gone or has ended.
+        // Ignore the result of this `apply`: it may fail if the statement task needs a clearing task that is deleted or
+        // has ended.
         if let [Step::Move { applies_first: true }] = self.script.steps_at(MOVE_TICK)[..] {
             self.apply(file).await;
         }
@@ -242,8 +253,8 @@ impl Operator {
                 .lock()
                 .check_listing(&ids[0], &listed, self.watched_until[index]);
         }
-        // A tick comes many hours after the latest due time, so unfinished work must be reported unless a job is
-        // running.
+        // This check runs many hours after the latest due time, so the health report must show any unfinished work,
+        // unless a job is still running.
         if has_unfinished && self.bank.lock().jobs.is_empty() {
             let report = self.api.own_part(health);
             let is_warning = |finding: &Value| finding["kind"] == "overdue" || finding["kind"] == "open_failures";
@@ -273,7 +284,8 @@ impl Operator {
             let Some(period) = unfinished.find(|period| period["waits_for"]["cause"] != "parent") else {
                 continue;
             };
-            // A deploy that broke off may have changed one of the tasks.
+            // Read the task from the node instead of trusting the file, because an `apply` that failed halfway may have
+            // changed one of the tasks.
             let task = self.api.get(&format!("/v1/tasks/{id}")).await.unwrap_or_default();
             let label = text(&period["period"]);
             let is_booked = period["in_doubt"] == true && self.bank.lock().has_booked(label);
@@ -305,13 +317,14 @@ impl Operator {
         self.is_repairing = false;
     }
 
-    /// Deploys again the file that was refused before the repair. A second refusal is a fault.
+    /// Deploys the file that `xcron apply` refused earlier, now that the unfinished periods are repaired. A second
+    /// refusal is recorded as a fault.
     pub async fn deploy_again(&mut self) {
         let (old, Some(mut file)) = (self.file(), self.refused.take()) else {
             return;
         };
-        // Open failures of plain runs block adding `period` again, so resolve them. Their days return as periods in
-        // doubt.
+        // xcron refuses to add `period` to a task that has open failures, so resolve the runs that failed while the
+        // task had no `period`. xcron then lists their days as periods in doubt (possibly done).
         for failure in self
             .api
             .open_failures()

@@ -11,12 +11,13 @@ use crate::judge::api::ZONE;
 use crate::judge::script::pick;
 use crate::judge::trial;
 
-/// The first day that is owed, a Monday.
+/// The first day that the clearing task must process, a Monday.
 pub const FIRST: Date = date(2100, 3, 22);
 pub const HOLIDAYS: [Date; 2] = [date(2100, 3, 24), date(2100, 3, 30)];
 /// The tick at which teams move to a new cluster: noon on Monday, 29 March.
 pub const MOVE_TICK: usize = 14;
-/// On 3 April the team deploys its complete file for the last time.
+/// The tick, on 3 April, at which the team deploys its complete file for the last time. No random steps happen from
+/// then on.
 pub const CALM_TICK: usize = 24;
 pub const LAST_TICK: usize = 28;
 
@@ -24,7 +25,8 @@ pub fn midnight_before(day: Date) -> Timestamp {
     ZONE.1.to_timestamp(day.into()).expect("in range")
 }
 
-/// Ticks alternate between 12:30 and 00:30, when yesterday has ended but is not due yet.
+/// Returns the time of a tick. Even ticks are at 12:30. Odd ticks are at 00:30, when the previous day has ended but its
+/// run at 01:00 is not due yet.
 pub fn time_of(tick: usize) -> Timestamp {
     midnight_before(FIRST) + SignedDuration::from_mins(750 + 720 * i64::try_from(tick).expect("small"))
 }
@@ -35,11 +37,11 @@ pub fn days() -> impl Iterator<Item = Date> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// The clearing's unit is the business day rather than the day.
+    /// Whether the clearing task's `period.unit` is `business_day` rather than `day`.
     pub has_calendar: bool,
-    /// The statement's unit is the week rather than the month.
+    /// Whether the statement task's `period.unit` is `week` rather than `month`.
     pub is_weekly: bool,
-    /// The file names the first period.
+    /// Whether the tasks in the apply file set `period.first`.
     pub has_first: bool,
     pub attempts: u32,
 }
@@ -48,9 +50,9 @@ pub struct Settings {
 pub enum Mood {
     Works,
     Refuses,
-    /// The bank books the request, and a proxy responds with 502.
+    /// The bank processes the request, but xcron gets a 502, as if a proxy had lost the response.
     LosesResponse,
-    /// The bank starts a job, which reports just after the team's next step.
+    /// The bank responds with 202 and starts a long job, which reports success just after the team's next step.
     IsSlow,
 }
 
@@ -59,16 +61,17 @@ pub enum Step {
     Bank(Mood),
     /// Changes a label in the file.
     Edit,
-    /// Changes the clearing's id in the file. If `apply` refuses, the operator follows the manual's safe way.
+    /// Changes the clearing task's id in the apply file. If `apply` refuses, the operator follows the manual: finishes
+    /// the open periods, pauses the old task, and sets `period.first` of the new one.
     Rename,
     /// Removes these tasks from the file.
     Prune {
         clearing: bool,
         statement: bool,
     },
-    /// Deploys the file from before the tasks had `period`.
+    /// Deploys the tasks without `period` and `needs`, as if rolling back to an older version of the apply file.
     RollBack,
-    /// Deploys the complete file again.
+    /// Deploys both tasks with `period` again, which undoes `Prune` and `RollBack`.
     RollForward,
     /// A client of release 0.2.0 reads both tasks and writes them back.
     OldClient,

@@ -38,21 +38,26 @@ const DAY: SignedDuration = SignedDuration::from_hours(24);
 
 pub struct Records {
     pub work: Work,
-    /// Each earlier form of `work`, with the time at which it was changed. An alert is judged by what held when it was raised.
+    /// Each earlier version of `work`, with the time at which it was replaced. An alert can arrive late, so it is
+    /// checked against the version that was current when it was raised.
     history: Vec<(Timestamp, Work)>,
-    /// The report paths of the running jobs, by the index of their item.
+    /// The URL path at which each running job reports its outcome, by the job's index in `work.items`.
     pub jobs: BTreeMap<usize, String>,
-    /// The items that the operator's latest step must start at once.
+    /// The runs and periods, as indexes into `work.items`, that xcron must send at once after the operator's latest
+    /// step.
     pub must_start: BTreeSet<usize>,
-    /// How many alerts have named each item.
+    /// The number of alerts about each run or period, by its index in `work.items`.
     told: BTreeMap<usize, usize>,
-    /// When the chat last heard of each task's unfinished work, and when it was last reminded.
+    /// When the latest alert or reminder about each task's unfinished work was raised. The next field counts only
+    /// reminders (`still_overdue` events).
     told_at: [Option<Timestamp>; Task::ALL.len()],
     reminded_at: [Timestamp; Task::ALL.len()],
-    /// Items whose alert has been counted as missing.
+    /// The indexes in `work.items` whose missing alert or reminder has already been recorded as a fault, so that it is
+    /// not recorded again.
     given_up: BTreeSet<usize>,
     message_ids: BTreeSet<String>,
-    /// A message had more events than it shows in full, so the chat's records are incomplete.
+    /// Whether an alert message reached the limit on the events that it lists individually. Some events may then be
+    /// missing from these records, so the script cannot be checked.
     has_overflowed: bool,
     pub has_heard_last_failure: bool,
     pub log: Transcript,
@@ -123,7 +128,8 @@ impl Records {
         status
     }
 
-    /// Records and judges a message to the chat.
+    /// Records an alert message that xcron sent to the chat channel, and records a fault for each needless alert or
+    /// reminder in it.
     pub fn hear(&mut self, message: &Value) {
         if !self.message_ids.insert(text(&message["id"]).to_owned()) {
             return;
@@ -159,7 +165,8 @@ impl Records {
         }
     }
 
-    /// The items that an event is about: the first periods in its text, or else its run and those after it.
+    /// Returns the indexes in `work.items` that an alert event is about, at most the event's `runs`. These are the
+    /// periods named in its text or, if there are none, the run with its `fire_id` and the unfinished runs after it.
     fn named_by(&self, task: Task, event: &Value, at: Timestamp) -> Vec<usize> {
         let words = text(&event["excerpt"]).split(|letter: char| letter != '-' && !letter.is_ascii_digit());
         let periods = words.filter_map(|word| self.work.of(task).find(|(_, item)| item.period == Some(word)));
@@ -196,7 +203,8 @@ impl Records {
         }
         for &index in named {
             let item = &self.work.items[index];
-            // The redrive of a plain run is a new item. A period stays the same item.
+            // A run without a period may be reported again after each manual retry (redrive), which counts as new work.
+            // A period stays the same work, so it gets no second `overdue` alert.
             let allowed = if item.period.is_some() { 0 } else { 2 * item.redrives };
             if !self.had_verdict(index, at, &[Verdict::Either, Verdict::Overdue]) {
                 self.log.fail(at, NEEDLESS_ALERT, format_args!("{item:?}"));
@@ -223,7 +231,8 @@ impl Records {
         self.told.contains_key(&index) || self.given_up.contains(&index)
     }
 
-    /// The items for which the chat still lacks an alert or a reminder.
+    /// Returns the runs and periods, as indexes into `work.items`, for which an alert or a reminder should have arrived
+    /// by `now` but has not. Each comes with the kind of fault.
     pub fn untold(&self, now: Timestamp) -> Vec<(usize, &'static str)> {
         let is_muted = self.work.settings.is_muted;
         let lacking = self.work.items.iter().enumerate().filter_map(|(index, item)| {
@@ -235,7 +244,8 @@ impl Records {
             if !self.is_known(index) {
                 return Some((index, MISSING_ALERT));
             }
-            // If a period failed before its deadline, the 24 hours until its reminder may count from the deadline.
+            // A reminder is due 24 hours after the last alert. If the period failed before it became overdue, those
+            // hours may count from when it became overdue.
             let is_stale =
                 self.told_at[item.task as usize]?.max(item.due[1] + self.work.overdue_after()) + DAY + SLACK <= now;
             (is_stale && item.period.is_some() && !is_muted).then_some((index, MISSING_REMINDER))
@@ -259,7 +269,8 @@ impl Records {
                 let its = findings.filter(|finding| finding["task"] == task.id() && finding["kind"] == kind);
                 its.filter_map(|finding| finding["count"].as_u64()).sum()
             };
-            // How many items must be listed in some way, and how many as overdue.
+            // The health report must list `unfinished` items as either overdue or failed, and between `at_least` and
+            // `at_most` of the task's items as overdue.
             let (mut unfinished, mut at_least, mut at_most) = (0, 0, 0);
             for (_, item) in self.work.of(task) {
                 match self.work.verdict(item, now) {
@@ -287,7 +298,8 @@ impl Records {
         }
     }
 
-    /// An item that the operator's latest step should have started.
+    /// Returns a run or period that the operator's latest step should have started, but for which no request has
+    /// arrived.
     pub fn unstarted(&self, now: Timestamp) -> Option<&Item> {
         let mut items = self.must_start.iter().map(|index| &self.work.items[*index]);
         items.find(|item| self.work.is_free(item, now))

@@ -1,6 +1,8 @@
-//! The operator of one team. Mishaps go through the API, and repairs use the commands of the guides.
+//! A simulated operator of one team, who causes incidents through the API, and repairs them with the commands from the
+//! manual's guides.
 //!
-//! A step can start a request before its response arrives, so each step updates the records first.
+//! A step can trigger a callback before the step's own API response arrives, so each step updates the test's expected
+//! state (`Records`) before it calls xcron.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ pub struct Operator {
     pub records: Arc<Mutex<Records>>,
     script: Script,
     url: String,
-    /// The hour in each task's schedule.
+    /// The hour of the day at which each task is currently scheduled, in the order of `Task::ALL`.
     hours: [i64; Task::ALL.len()],
     now: Timestamp,
 }
@@ -50,7 +52,8 @@ impl Operator {
             let mut definition = json!({
                 "schedule": schedule(task, 1),
                 "flow": task.id(),
-                // The timeout is in real time, and must not pass on a busy machine.
+                // The timeout runs in real time, not on the test clock, so it is long enough not to expire on a busy
+                // machine.
                 "callback": {"url": format!("{url}/work"), "timeout": "10m"},
                 "retry": {"max_attempts": settings.attempts, "initial_delay": delay, "max_delay": delay, "jitter": "0%"},
             });
@@ -115,7 +118,8 @@ impl Operator {
         }
     }
 
-    /// Takes one of the steps of this tick, if it makes sense in the task's present state.
+    /// Carries out the script's step number `index` of `tick`. Skips the step if it does not apply to the task's
+    /// current state.
     pub async fn act(&mut self, tick: usize, index: usize, now: Timestamp) {
         let Some(&(task, action)) = self.script.steps_at(tick).get(index) else {
             return;
@@ -152,7 +156,8 @@ impl Operator {
         }
     }
 
-    /// The health report's command for the task, and the action that it amounts to. A command that only shows something is run here.
+    /// Returns the command that the health report suggests for the task's overdue work, with the equivalent `Action`. A
+    /// command that only displays information is run at once, and `None` is returned.
     async fn advice(&mut self, task: Task) -> Option<(Action, Vec<String>)> {
         let report = self.api.health().await;
         let mut findings = items(&report["findings"]).iter();
@@ -164,7 +169,8 @@ impl Operator {
             ["flow", "resume", ..] => Action::ResumeFlow,
             ["task", "retry" | "run", id, ..] if id == task.id() => Action::Retry,
             ["task", "resolve", id, ..] if id == task.id() => Action::Resolve,
-            // The parent has a finding of its own.
+            // The command is for another task, which this one needs. Ignore it here, because the health report lists
+            // that task separately.
             ["task", "resume" | "retry" | "run" | "resolve", ..] => return None,
             _ => {
                 let refusal = self.api.command(&words).await.err()?;
@@ -214,7 +220,8 @@ impl Operator {
                 (controls.paused_until, controls.timed_pause_end) = (now, controls.timed_pause_end.min(now));
                 post("resume", Value::Null)
             }
-            // The receiver cannot tell which runs of the nightly report a paused flow holds.
+            // Never pause the flow of the `Report` task. The model learns of its runs only when they arrive, so it
+            // could not tell which ones a paused flow is holding.
             Action::PauseFlow | Action::ResumeFlow if task != Task::Report => {
                 let is_paused = matches!(action, Action::PauseFlow);
                 if std::mem::replace(&mut controls.is_flow_paused, is_paused) == is_paused {
@@ -251,7 +258,7 @@ impl Operator {
 }
 
 enum Request {
-    /// The step concerns only the receiver.
+    /// The step changes only the test receiver's behaviour, so nothing is sent to xcron.
     None,
     Call(Method, String, Value),
     Command(Vec<String>),
@@ -269,7 +276,9 @@ fn expect_catch_up(records: &mut Records, task: Task, action: Action, now: Times
     records.must_start.extend(passed.map(|(index, _)| index));
 }
 
-/// Retries, resolves or cancels the item that the advice names, or else the task's oldest unfinished item.
+/// Records a retry, resolve or cancel in the model, and returns the request that performs it. Acts on the run or period
+/// named in `advice` (the health report's suggested command), or else on the task's oldest unfinished one. Returns
+/// `None` if the action does not apply.
 fn settle(
     records: &mut Records,
     task: Task,
@@ -313,7 +322,7 @@ fn settle(
         }
         _ => return None,
     };
-    // The manual asks for the id if the task has several unfinished runs.
+    // If the task has several unfinished runs, add the run's id to the command, as the manual instructs.
     words.extend(item.id.clone().filter(|_| !is_alone && item.period.is_none()));
     Some(Request::Command(words))
 }

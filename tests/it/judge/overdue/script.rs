@@ -11,7 +11,8 @@ use crate::judge::trial;
 /// Noon on 30 March 2100. All times are in UTC.
 pub const START: Timestamp = Timestamp::constant(4_110_091_200, 0);
 pub const NIGHTS: i64 = 3;
-/// Work is due at 01:00, so these hours and minutes lie on both sides of each deadline.
+/// The times, as hour and minute, at which the test checks and acts in each night. Work is due at 01:00, so they fall
+/// both before and after each time at which it can become overdue.
 const TICKS_OF_A_NIGHT: [(i64, i64); 7] = [(0, 30), (1, 10), (1, 20), (1, 50), (2, 20), (3, 30), (9, 0)];
 pub const JOB_TIMEOUT: SignedDuration = SignedDuration::from_hours(2);
 
@@ -28,9 +29,9 @@ pub fn ticks() -> Vec<Timestamp> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Has a period for each day.
+    /// A nightly task that processes one day per run.
     Clearing,
-    /// Has a period for each month, and needs the clearing.
+    /// A task that processes one month per run, and waits until `Clearing` has finished that month's days.
     Statement,
     /// A nightly task without periods.
     Report,
@@ -59,9 +60,10 @@ pub struct Settings {
     pub attempts: u32,
     pub retry_mins: i64,
     pub is_in_order: bool,
-    /// The clearing and the price change are long jobs that take at least this long.
+    /// If set, the `Clearing` and `Price` tasks are long jobs (they report their outcome later) that take at least this
+    /// many minutes.
     pub job_mins: Option<i64>,
-    /// The alert rule has turned `overdue` off.
+    /// Whether the alert rule has `overdue` alerts turned off.
     pub is_muted: bool,
 }
 
@@ -124,7 +126,7 @@ pub fn draw(seed: u64) -> Script {
     Script { seed, settings, steps }
 }
 
-/// Something that goes wrong, and what the operator then does.
+/// Generates the actions of one random incident: something goes wrong with a task, and the operator reacts.
 fn mishap(random: &mut StdRng) -> Vec<Action> {
     use Action::{
         Break, Cancel, Delete, Fix, FollowAdvice, Move, Pause, PauseFlow, PauseFor, Redrive, Relabel, Resolve, Resume,

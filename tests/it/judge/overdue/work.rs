@@ -8,7 +8,7 @@ use super::script::{JOB_TIMEOUT, NIGHTS, Settings, Task, time_of};
 const DEFAULT_OVERDUE_MINS: i64 = 15;
 /// The default of `needs.alert_after`.
 const PARENT_WAIT: SignedDuration = SignedDuration::from_hours(1);
-/// Allowance for the interval between two checks.
+/// How late xcron may notice overdue work, because it checks for it only at intervals.
 pub const SLACK: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,11 +20,12 @@ pub enum State {
     Running(Timestamp),
     /// The attempts are used up, or the job has timed out.
     Failed,
-    /// A period whose run the operator has ended. It is still owed.
+    /// A period whose run the operator has cancelled. The period's work must still be done.
     Cancelled,
     /// The operator has asked for another try after a failure, and no request has arrived yet.
     Redriven,
-    /// Done, resolved or called off, at this time.
+    /// The item needs no more work since this time: it succeeded, the operator resolved it, or a cancel or a delete
+    /// made it unnecessary.
     Closed(Timestamp),
 }
 
@@ -39,7 +40,7 @@ pub struct Item {
     /// The earliest and latest acceptable due time of the item. The two can differ after an edit or a redrive.
     pub due: [Timestamp; 2],
     pub state: State,
-    /// When the next attempt is due, while it is `Retrying`.
+    /// When the next attempt is due. Meaningful only in the state `Retrying`.
     pub retry_at: Timestamp,
     /// Number of times the operator has restarted the item after a failure.
     pub redrives: usize,
@@ -78,7 +79,8 @@ impl Item {
         if matches!(self.state_at(now), State::Failed | State::Cancelled) {
             (self.redrives, self.due[1]) = (self.redrives + 1, self.due[1].max(now));
         }
-        // A job that has timed out goes on until its redrive arrives.
+        // A job that has timed out is still running at the receiver, so it keeps the state `Running` until the retry's
+        // request arrives.
         if matches!(self.state, State::Failed | State::Cancelled) {
             self.state = State::Redriven;
         }
@@ -106,12 +108,14 @@ pub struct Controls {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     OnTime,
-    /// Late, but excused under the default `overdue_after`, for this reason.
+    /// The item is late, but does not count as overdue unless `overdue_after` is set explicitly. The string is the
+    /// reason: `job`, `pause` or `parent`.
     Exempt(&'static str),
-    /// Both overdue and not overdue are acceptable, for example within the check interval.
+    /// xcron may or may not report the item as overdue, for example just after the deadline, before its next periodic
+    /// check.
     Either,
     Overdue,
-    /// Reported as a failure rather than as overdue.
+    /// xcron must report the item as a failure rather than as overdue.
     Failed,
 }
 
@@ -155,7 +159,8 @@ impl Work {
         }
     }
 
-    /// A delete calls off plain runs and future periods. The periods that are due stay owed.
+    /// Models deleting the task. Runs without a period, and periods that are not due yet, no longer need to run.
+    /// Periods that are already due must still be done.
     pub fn delete(&mut self, task: Task, now: Timestamp) {
         let controls = &mut self.controls[task as usize];
         (controls.is_deleted, controls.timed_pause_end) = (true, controls.timed_pause_end.min(now));
@@ -238,7 +243,9 @@ impl Work {
         }
     }
 
-    /// The verdict for late work that the default `overdue_after` excuses, or may excuse.
+    /// Returns the verdict for a late item that xcron excuses, or may excuse, while the task has no explicit
+    /// `overdue_after`: for example a running job, a pause with an end time, or a wait for another task. `None` if no
+    /// excuse applies.
     fn exemption(&self, item: &Item, state: State, now: Timestamp) -> Option<Verdict> {
         let is_recent = |at: Timestamp| now < at + self.overdue_after() + SLACK;
         let controls = self.controls[item.task as usize];
@@ -246,8 +253,9 @@ impl Work {
             return Some(Verdict::Exempt("job"));
         }
         if is_recent(controls.timed_pause_end) {
-            // The end of a pause does not start a cancelled period, and does not end a wait for a parent.
-            // A pause does not hold a redrive at all.
+            // A pause with an end time is a sure excuse only for an item that will start at that end. That excludes a
+            // cancelled period, an item that waits for another task, and a manual retry, which a pause does not hold at
+            // all.
             let will_start = state != State::Cancelled && item.redrives == 0 && !self.waits_for_parent(item);
             let is_paused = now < controls.timed_pause_end;
             return Some(if will_start && is_paused {
@@ -261,7 +269,8 @@ impl Work {
                 .parents(item)
                 .map(|day| day.due[1])
                 .fold(item.due[1], Timestamp::max);
-            // A child that was paused or skipped, or whose flow is paused, is late for a reason of its own.
+            // Waiting for another task is a sure excuse only if nothing else delays the item: its own task was not
+            // paused or skipped, and its flow is not paused.
             let only_waits = controls.paused_until < item.due[0] && !controls.has_skipped && !controls.is_flow_paused;
             if only_waits && now < item.due[0] + PARENT_WAIT {
                 return Some(Verdict::Exempt("parent"));
