@@ -17,7 +17,9 @@ use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
 
 const ROWS: usize = 10;
-/// The list filters under which the search page looks for a transactional timer's key, which is the task's name.
+/// The task list filters that the search page combines with a search by name, one request per filter. They serve to
+/// find a transactional timer (a one-shot stored in the user's own database transaction) by its key, which is the
+/// task's name.
 ///
 /// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last filter
 /// covers healthy timers too, and scans only until the list request reaches its time limit.

@@ -28,8 +28,8 @@ pub(crate) fn tone(verdict: impl Arg<Verdict>) -> &'static str {
     }
 }
 
-/// Whether a history entry is a real run, and not an `on_result` notification or a future due time that an update
-/// cancelled.
+/// Whether an entry of a task's history is a real run. Two kinds of entry are not: an `on_result` notification, and a
+/// future due time that an update of the task cancelled.
 pub(crate) fn is_run(outcome: &Outcome) -> bool {
     let is_replaced = outcome.verdict == Verdict::Cancelled && outcome.due_at > outcome.at;
     outcome.trigger != Trigger::Result && !is_replaced

@@ -39,13 +39,14 @@ struct TaskDetails<'a> {
     definition: DefinitionText,
     task: TaskInfo,
     periods: Option<Periods>,
-    /// The server's explanation of the task. `None` if the page fell back to a stale read because the task's Raft group
-    /// has no leader.
+    /// The response of the API's `explain` route for the task. `None` if that or another request failed with a server
+    /// error, as when the task's Raft group has no leader, so that the page shows a possibly stale copy of the task.
     explanation: Option<Explanation>,
     in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
     open: Vec<TrackedOutcome>,
-    /// The month view of the task's runs. Only recurring tasks without periods have one.
+    /// The month view of the task's runs. Only recurring tasks have one, and it is left out if the page shows the
+    /// task's periods (the days, weeks or months that its runs process) instead.
     month: Option<Month>,
 }
 

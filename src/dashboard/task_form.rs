@@ -1,4 +1,4 @@
-//! The fields of the form for a new or an edited task: one for each value of a definition.
+//! The fields of the form that creates or edits a task. Each setting in a task's definition has one field.
 
 use crate::form::{CUSTOM, Field, Form, Kind, Section};
 use crate::visit::Visit;

@@ -37,7 +37,8 @@ pub(crate) const FILTERS: &[&str] = &[
 /// The query parameters that are set by clicking a tab above a task list.
 const TABS: &[&str] = &["status", "health", "failed"];
 const ROWS: usize = 30;
-/// The count on each tab of `/timers` stops at this number, because there may be millions of timers.
+/// Each tab of `/timers` shows how many timers match it. Counting stops at this number, because there may be millions
+/// of timers.
 const TIMERS_COUNTED: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

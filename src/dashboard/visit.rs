@@ -160,15 +160,16 @@ impl Visit {
     /// Builds a link to `path` that stays in the current namespace.
     pub(crate) fn to(&self, path: impl Display) -> String {
         let path = path.to_string();
-        // Keep even `namespace=default`: without it, a token bound to another namespace would get its own.
+        // Keep the parameter even if it is `namespace=default`. Without it, a visitor whose token is bound to another
+        // namespace would be taken to that namespace.
         match self.fields.given("namespace") {
             None => path,
             Some(name) => with_parameter(&path, "namespace", name),
         }
     }
 
-    /// Like [`Self::to`], but drops a namespace that is invalid or may be forbidden, so that navigation links lead to
-    /// working pages.
+    /// Builds a link to `path` like [`Self::to`], but omits the current namespace if its name is invalid or the visitor
+    /// may lack access to it, so that navigation links lead to working pages.
     pub(crate) fn away_to(&self, path: &str) -> String {
         if self.sees_cluster() && Namespace::parse(self.namespace()).is_ok() {
             self.to(path)
@@ -239,7 +240,7 @@ impl Visit {
         self.to(format!("/tasks?{filter}={}", encoded(&value.to_string())))
     }
 
-    /// The `--api` flag that points an example CLI command at this node.
+    /// The `--api` flag, with this node's address, for the example CLI commands that pages show.
     pub(crate) fn api_flag(&self) -> String {
         flag("api", &self.origin).trim_start().to_owned()
     }

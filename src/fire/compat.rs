@@ -1,4 +1,5 @@
-//! Public functions of earlier releases that the product no longer calls.
+//! Public functions that xcron itself no longer calls. They remain so that code written for earlier releases still
+//! compiles.
 
 use std::hash::Hash;
 use std::time::Duration;
@@ -17,21 +18,21 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.push_for(target, &FlowOwner { namespace, host }, item);
     }
 
-    /// [`Self::pop_at`] for queues without rates, which need no time.
+    /// Like [`Self::pop_at`], but without the current time, so it suits only queues that have no rate limits.
     pub fn pop(&mut self) -> Option<(K, T)> {
         self.pop_at(Duration::ZERO)
     }
 }
 
 impl CreatePace {
-    /// [`Self::wait_in`] for the namespace `default`.
+    /// Calls [`Self::wait_in`] with the namespace `default`.
     pub fn wait(&self, items: usize, now: Duration) -> Duration {
         self.wait_in(DEFAULT, items, now)
     }
 }
 
 impl ReportUrls {
-    /// The headers that tell a receiver where and when to report.
+    /// Builds the headers that tell the receiver of a long job where and when to report the job's result.
     pub fn headers(&self, ticket: &JobTicket) -> ReportTo {
         self.headers_in(None, ticket)
     }

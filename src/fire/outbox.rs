@@ -30,7 +30,8 @@ pub(crate) struct Outbox<T> {
     unrecorded_max: usize,
     of_backlog: usize,
     is_calm: bool,
-    /// Allows one write per tick beyond `WRITING_MAX`, so that stuck writes do not block the rest.
+    /// Whether one more write may start in this tick even if `WRITING_MAX` is reached, so that stuck writes do not
+    /// block the rest.
     has_turn: bool,
     is_watched: bool,
 }
@@ -57,7 +58,8 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Adds an outcome that must not wait. `true` if the group needs a writer, which calls [`Self::take_ready`].
+    /// Adds an outcome that must be written without delay. Returns `true` if the caller must start a writer for the
+    /// Raft group, which then calls [`Self::take_ready`].
     pub(crate) fn push(&mut self, group: GroupId, outcome: T) -> bool {
         let ready = self.ready.entry(group).or_default();
         ready.push(outcome);
@@ -112,7 +114,8 @@ impl<T> Outbox<T> {
         }
         let rank = |(group, held): (&GroupId, &Held<T>)| Some((held.hurried == 0, held.outcomes.front()?.0, *group));
         let (is_unhurried, since, group) = self.held.iter().filter_map(rank).min()?;
-        // Start writing at three quarters full, so that sending can continue meanwhile.
+        // Start writing outcomes when the buffer is three quarters full, so that callbacks can still be sent, and their
+        // outcomes held, during the write.
         let is_full = self.held_count > self.unrecorded_max / 4 * 3;
         if is_unhurried && !self.is_calm && !is_full && now < since + HELD_MAX {
             return None;

@@ -16,10 +16,11 @@ use xcron_types::measured::LearnedLimits;
 const BURST_RUNS_MIN: u64 = 256;
 /// Each response has a weight of `1 / SMOOTHING` in the moving average of response times.
 const SMOOTHING: u64 = 8;
-/// How long a failed connection is reported, in milliseconds.
+/// How long a target is shown as unreachable after connecting to it in advance has failed, in milliseconds.
 const UNREACHABLE_MS: u64 = 60_000;
-/// How long a batch size limit learned from a 413 is kept: past the next daily burst. A target that rejects even a
-/// single run may be misconfigured, so its limit expires after `BATCH_SIZE_DOUBTED`.
+/// How long a batch size limit learned from an HTTP 413 response is kept. Over a day, so that the limit still applies
+/// to the next daily burst. A target that rejects even a single run may be misconfigured, so its limit expires after
+/// `BATCH_SIZE_DOUBTED`.
 const BATCH_SIZE_KEPT: Duration = Duration::from_hours(25);
 const BATCH_SIZE_DOUBTED: Duration = Duration::from_mins(1);
 

@@ -34,9 +34,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const STUCK_AFTER: Duration = Duration::from_millis(1_500);
 /// Longest wait for due times to follow a calendar change. Exceeds the longest sleep of the calendar loop.
 const MOVES_TIMEOUT: Duration = Duration::from_mins(1);
-/// While due times are close together, an advance searches for overdue work only this often.
+/// While the test clock advances through closely spaced due times, it searches for overdue work only once per this many
+/// milliseconds of test time.
 const OVERDUE_SEARCH_MS: u64 = 60_000;
-/// Rows that are read at once.
+/// Number of index rows that one read from the store returns.
 const PAGE: usize = 1_024;
 
 type Timer = (u64, TaskKey);
@@ -48,7 +49,8 @@ pub struct TestClock {
     pub surveys: Arc<Surveys>,
     pub dispatcher: Dispatcher,
     pub observed: Arc<ObservedDeliver>,
-    /// Blocked timers that later advances do not wait for. The lock also ensures that only one advance runs at a time.
+    /// Timers that are due but cannot run, for example because their flow is paused. Later advances of the clock do not
+    /// wait for them. The lock also ensures that only one advance runs at a time.
     pub stuck: Mutex<BTreeSet<Timer>>,
 }
 
@@ -65,7 +67,8 @@ struct Outlook {
     due: BTreeSet<Timer>,
     jobs: BTreeSet<TaskKey>,
     next_ms: Option<u64>,
-    /// Whether some window has due fires that are not queued yet.
+    /// Whether some Raft group has due runs among its in-memory timers that it has not yet passed to the dispatcher's
+    /// queues.
     is_taking: bool,
 }
 
@@ -138,8 +141,8 @@ impl TestClock {
                 self.windows.of(group.id()).wake();
                 self.look_at(&group, is_last, &mut outlook)?;
             }
-            // Check the dispatcher after the index. A run leaves the index only while it is active, so this order
-            // misses none.
+            // Check whether the dispatcher is active only after reading the due index. A run is removed from the index
+            // only while the dispatcher is active, so this order misses no run.
             let is_active = self.dispatcher.idle().now_or_never().is_none();
             let attempts = self.observed.take();
             if is_active || !attempts.is_empty() || (&outlook.due, &outlook.jobs) != (&before.due, &before.jobs) {
@@ -157,7 +160,8 @@ impl TestClock {
                 silent.clone_from(&outlook.jobs);
             }
             silent.retain(|key| outlook.jobs.contains(key));
-            // Require two matching snapshots, to catch commits made during the first.
+            // Trust the next due time only if two consecutive snapshots agree on it, because a write may have been
+            // committed while the first was being taken.
             let is_stable = outlook.next_ms == before.next_ms && (!outlook.is_taking || unchanged > STUCK_AFTER);
             if events.is_closed()
                 || is_quiet && is_stable && outlook.due.is_subset(stuck) && outlook.jobs.is_subset(silent)
@@ -171,7 +175,8 @@ impl TestClock {
 
     fn look_at(&self, group: &Group, has_expiry: bool, outlook: &mut Outlook) -> Result<(), StoreError> {
         let (store, now_ms) = (group.store(), self.clock.wall_ms());
-        // Ask the window too, because deferred runs are known only there.
+        // Ask the window (the group's in-memory timers) as well as the stored due index, because only the window knows
+        // the new times of postponed runs.
         let mut next_ms = self
             .windows
             .of(group.id())

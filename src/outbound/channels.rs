@@ -17,9 +17,9 @@ mod post;
 
 /// Sends the messages of alert rules. The simulation has its own implementation.
 pub trait Messenger: Debug + Send + Sync {
-    /// Tries once to send a message, within the callback timeout or the SMTP timeouts. `key` and `channel` come from
-    /// the directory, so the secrets may still be encrypted. The service may have received the message even if this
-    /// fails.
+    /// Tries once to send a message, within the callback timeout or the SMTP timeouts. `channel` and its `key` are
+    /// passed as stored in the cluster settings, so the channel's secrets may still be encrypted. The service may have
+    /// received the message even if this fails.
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent>;
 }
 

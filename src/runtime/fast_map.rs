@@ -1,4 +1,5 @@
-//! A hash map for the hot path of every run, where the standard hasher would take a tenth of the time.
+//! A hash map with a fast hasher, for code that executes for every run. There, the standard hasher would account for a
+//! tenth of the processing time.
 //!
 //! The seed is random even in a simulation, so no result may depend on the iteration order.
 

@@ -13,7 +13,8 @@ use crate::fair_queue::{FairPermit, FairQueue};
 use xcron_schedule::steps;
 use xcron_types::limits::SEARCH_WAIT_MS_MAX;
 
-/// The limit's name in the error for a request that timed out in the search queue.
+/// The name that an API error gives for the exceeded limit when a request has waited too long in the queue for schedule
+/// searches.
 pub const LIMIT: &str = "schedule_searches";
 /// How long a request may wait in the search queue.
 pub const WAIT_MAX: Duration = Duration::from_millis(SEARCH_WAIT_MS_MAX);

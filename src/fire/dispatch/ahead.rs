@@ -1,5 +1,6 @@
-//! Scans the fires of the next few seconds, once a second, to open their connections in advance and to let limited
-//! flows request their rate-limit slots early.
+//! Once a second, scans the fires (runs) that are due in the next few seconds. The scan lets the node open their
+//! connections in advance, and lets rate-limited flows (sets of tasks that share a queue) request their rate-limit
+//! slots early.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,8 +97,8 @@ impl Dispatcher {
         flows
     }
 
-    /// Publishes the upcoming due times of limited flows, in monotonic time, and wakes the loop that enforces flow
-    /// limits.
+    /// Stores the upcoming due times of each flow that has limits, and wakes the loop that enforces those limits, so
+    /// that it can request rate-limit slots early. `due` converts a wall-clock time in milliseconds to monotonic time.
     fn expect(&self, flows: &BTreeMap<Target, Flow>, due: impl Fn(u64) -> Duration) {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
@@ -183,7 +184,9 @@ impl Dispatcher {
     }
 }
 
-/// Selects the due times, with their request counts, that need more connections than earlier requests will leave open.
+/// Selects the due times for which connections must be opened in advance: those that need more connections than the
+/// requests of earlier due times will leave open. `instants` and the result pair each due time with its number of
+/// requests.
 fn waves(instants: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
     let (mut open, mut last_ms) = (0, 0);
     let needs_more = move |&(at_ms, count): &(u64, usize)| {

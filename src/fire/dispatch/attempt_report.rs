@@ -1,4 +1,5 @@
-//! What is left to do for a task after its attempts, or instead of them.
+//! Types that tell the dispatcher which outcome to record for a task, and how to schedule the task next, after its
+//! attempts have been made or have been blocked.
 
 use crate::dispatch::Queued;
 use crate::dispatch::fired::Settled;
@@ -12,10 +13,11 @@ pub(super) struct Requeue;
 /// What remains to be done after the attempts of one task.
 #[derive(Default)]
 pub(super) struct AttemptReport {
-    /// The last outcome, which is not reported yet.
+    /// The outcome of the task's last attempt, which has yet to be written to the Raft log.
     pub(super) settle: Option<Settled>,
     pub(super) next_step: NextStep,
-    /// The claim of an at-most-once run. It is held until the outcome is recorded, so that a stopping node waits for that.
+    /// A guard that counts an at-most-once run as in progress after its claim (the log entry written before sending).
+    /// The guard is held until the outcome is recorded, so that a stopping node waits for the outcome.
     pub(super) claim: Option<FireGuard>,
     /// Whether recording the outcome may wait for the end of a burst.
     pub(super) may_wait: bool,
@@ -35,7 +37,7 @@ impl AttemptReport {
 pub(super) enum NextStep {
     #[default]
     Nothing,
-    /// The task is not due yet, so these entries of the due index go back into the timer window.
+    /// The task is not due yet, so these timers go back into the window (the in-memory part of the due index).
     PutBack(Vec<(u64, DueEntry)>),
     /// The task has further attempts that are due, so it is queued again.
     Requeue,
@@ -44,11 +46,12 @@ pub(super) enum NextStep {
 }
 
 pub(super) enum Blocked {
-    /// The leadership has ended, or the task was deleted or updated.
+    /// This node no longer leads the task's Raft group, or the task was deleted or updated.
     Ended,
     /// The attempt is not due yet.
     Early,
-    /// This node does not know the time or whether it leads, or it is transferring leadership.
+    /// This node does not trust its clock, is not sure that it still leads the task's Raft group, or is transferring
+    /// that leadership.
     Unsure,
 }
 

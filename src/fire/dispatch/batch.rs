@@ -26,7 +26,7 @@ const READ_AT_ONCE: usize = 64;
 /// A batch with at least this many runs counts as a burst, so recording its outcomes may be delayed.
 const RUNS_OF_A_BURST: usize = 64;
 
-/// A fire in its flow's queue.
+/// A fire (a due run) that waits in its flow's queue, with what is known about the batches that it can join.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiting {
     pub(super) fire: Queued,
@@ -111,8 +111,9 @@ struct Gathered {
 }
 
 impl Dispatcher {
-    /// Takes enough candidates to fill the batch led by `first`, which already contains `has` runs. Candidates come
-    /// from the flow's queue, then from the groups' windows, which may hold due fires that are not queued yet.
+    /// Takes enough candidate runs to fill the batch whose first task is `first`, and which already contains `has`
+    /// runs. Candidates come from the flow's queue, then from each Raft group's window (its in-memory timers), which
+    /// may hold due runs that are not queued yet.
     pub(super) fn candidates(&self, fire: Queued, first: &Fired, has: usize) -> Vec<Waiting> {
         let (parts, own) = (&self.0.parts, first.joins());
         let most = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(has);
@@ -238,8 +239,8 @@ impl Dispatcher {
         None
     }
 
-    /// Turns the task's next attempt into a batch member. If there is nothing to send now, ends the fire and returns
-    /// `None`.
+    /// Turns the task's next attempt into a batch member. If there is nothing to send now, finishes handling the task,
+    /// including recording a skipped run, and returns `None`.
     async fn member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
         let report = match self.step(&begun.group, begun.fire, &task).await {
             Step::Due { attempt, is_last } => {

@@ -20,8 +20,9 @@ use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
 const SCAN_ROWS: usize = 512;
-/// Decides when a search for a burst gives up: once it has found nothing in so many groups that a burst lasting one
-/// second would have about this many runs in them.
+/// Threshold for giving up the search for a burst. The search reads one Raft group after another. It stops if it has
+/// found no run, although a burst that takes one second to send would have about this many runs in the groups read so
+/// far.
 const EXPECTED_RUNS: u64 = 8;
 /// How far before a new task's due second to look for runs that could still be queued ahead of it, in milliseconds.
 const EARLIER_MS: u64 = 3_600_000;
@@ -56,7 +57,8 @@ impl Dispatcher {
             parts.windows.count(),
             groups.partition_point(|group| group.leads().is_some()),
         );
-        // Reading a follower first applies its pending log entries, and a create request should not wait for that.
+        // With `only_slow`, read only the Raft groups that this node leads. Reading any other group first applies its
+        // pending log entries, and a request that creates a task should not wait for that.
         groups.truncate(if only_slow { led } else { all });
         let limits = directory.flows.get(flow_key);
         let mut capacity = Capacity {
@@ -140,7 +142,7 @@ impl Sample {
         let (mut from, mut rows) = ((span_ms.start, TaskKey([0; 16])), 0);
         let mut instants = BTreeMap::<u64, f64>::new();
         loop {
-            // The last row is the first of the next scan.
+            // Read one extra row, which is not counted here but gives the position at which the next scan starts.
             let mut scanned = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
             let last = scanned.found.drain(SCAN_ROWS.min(scanned.found.len())..).next();
             for (at_ms, key, entry) in &scanned.found {
@@ -156,7 +158,8 @@ impl Sample {
             };
             (from, rows) = (next, rows + SCAN_ROWS);
             if rows >= rows_max {
-                // Keys with the same due time are sorted hashes, so the last key shows what fraction has been read.
+                // The scan stops partway through one due time, so extrapolate that time's run count. Its task keys are
+                // hashes in sorted order, so the key reached shows what fraction has been read.
                 instants.entry(from.0).and_modify(|runs| *runs /= share_below(from.1));
                 self.is_cut = true;
                 break;

@@ -27,8 +27,8 @@ impl Dispatcher {
         let (seen, later) = (task.calendar()?, || {
             Some(Step::Done(AttemptReport::nothing(NextStep::Requeue)))
         });
-        // Check pending proposals before the stored calendar. A change stays pending until it is applied, so this order
-        // cannot miss one.
+        // Look for a calendar change that is proposed in the Raft log before reading the stored calendar. A change
+        // counts as proposed until it is stored, so this order cannot miss one.
         let proposed = group.proposed_calendar(seen.id, fire.generation, now_ms);
         let Ok(Some(CalendarCopy { calendar, .. })) = CalendarCopy::read(group.store().as_ref(), seen.id) else {
             return later();
@@ -44,7 +44,8 @@ impl Dispatcher {
             move |table: &Option<Timetable>, state: &TaskState| catch_up(key, table.as_ref()?, state, expire_ms);
         let input = (&task.rules.timetable, &task.state);
         let moved = self.searches().patiently(task.id.namespace(), input, compute).await?;
-        // Most calendar changes do not move this run, which then need not wait for a log write.
+        // Most calendar changes leave the task's next due time as it is. The attempt can then proceed without waiting
+        // for a write to the Raft log.
         let stays = (moved.next_due_ms, moved.moved_from_ms) == (task.state.next_due_ms, task.state.moved_from_ms);
         if stays && task.state.pause.is_none() {
             return None;

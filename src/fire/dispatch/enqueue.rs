@@ -1,5 +1,6 @@
-//! Moves a group's due fires into the flow queues. The due index does not record a flow's namespace or host, so these
-//! are read from the flow's first task.
+//! Moves a Raft group's due fires (runs) into the queues of their flows (sets of tasks that share limits). The due
+//! index, which lists timers by time, does not record a flow's namespace or host, so these are read from the flow's
+//! first task.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,7 +23,8 @@ impl Dispatcher {
             by_group.entry(fire.group).or_default().push(Queued { target, ..fire });
         }
         for (id, fires) in by_group {
-            // If the group has left this node, its window is gone and the fires can be dropped.
+            // If this node no longer has a replica of the Raft group, the group's in-memory timers are gone too, so its
+            // fires can be discarded.
             if let Some(Err(fault)) = self.0.parts.groups.get(id).map(|group| self.queue_of(&group, fires)) {
                 self.0.parts.failure.report(fault.to_string());
             }
@@ -85,7 +87,8 @@ impl Dispatcher {
     }
 }
 
-/// Reads the namespace and host that the fire's flow is charged to. Returns `None` if the task was deleted.
+/// Reads from the fire's task the namespace and host whose share of the concurrency permits the fire's flow uses.
+/// Returns `None` if the task was deleted.
 fn read_owner(group: &Group, fire: &Queued) -> Result<Option<FlowOwner<Target>>, StoreError> {
     Ok(group.store().task(fire.key)?.map(|task| {
         let namespace = task.id.namespace();

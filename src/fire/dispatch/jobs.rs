@@ -63,11 +63,12 @@ impl Dispatcher {
         watch: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
         let store = group.store();
-        // Without the leader lease this node rejects job reports, so it must not time jobs out either.
+        // A node without the Raft group's leader lease rejects the reports of jobs. It must not time jobs out then,
+        // because a job may have tried to report in time.
         if let (true, Some(state), Some(task)) = (group.may_act(), store.state(key)?, store.task(key)?) {
             let view = TaskView { task, state };
             if let Some(op) = decide_release(&view, watch) {
-                // If the proposal fails, the timer stays in the index and triggers another try.
+                // A failed proposal can be ignored: the job's timer stays in the due index and triggers another try.
                 let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
             }
             for op in decide_overdue(&view, watch, self.defaults(group)) {
@@ -137,7 +138,8 @@ impl JobHost for Dispatcher {
             }
         };
         match op {
-            // This heartbeat may have recorded the job's acceptance, which also skips earlier due times.
+            // If the receiver's 202 was not recorded yet, this heartbeat has recorded the job's acceptance, and with it
+            // the skipping of earlier due times. So publish the task's events here too.
             JobOp::Heartbeat { ticket, report } if ticket.expected_ms < ticket.fire.due_ms => {
                 tell((ticket.key, ticket.fire), ticket.expected_ms, (report.at_ms, None));
             }
@@ -162,7 +164,8 @@ impl JobHost for Dispatcher {
                     tell((*key, *fire), fire.due_ms, (stamp.at_ms, Some(Reason::Cancelled)));
                 }
             }
-            // A late report may have ended a run that was waiting to be rerun.
+            // A report that arrived late may have ended a run that was waiting to be rerun, so publish the run's
+            // events.
             JobOp::Late { key, attempt, report } => tell(
                 (*key, attempt.fire),
                 attempt.fire.due_ms,

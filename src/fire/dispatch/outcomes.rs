@@ -1,4 +1,5 @@
-//! Tracks a fire from its start until its task is released to the group's window.
+//! Tracks a fire (a run) from its start until its task is released, that is, handed back to the Raft group's window
+//! (its in-memory timers) for further scheduling.
 //!
 //! A queued fire becomes `Begun` when it starts, and `Pending` once it has an outcome to record. The task is released
 //! after the log write, or at once if there is no outcome. For example, after a 200 response the task stays busy until
@@ -19,7 +20,8 @@ use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::op::EncodedOps;
 
-/// A fire that has started. Leadership transfer and shutdown both wait until the fire is released.
+/// A fire (a run) that has left its queue and started. Leadership transfer and shutdown both wait until this value is
+/// dropped, which happens when the dispatcher has finished with the task.
 pub(super) struct Begun {
     pub(super) fire: Queued,
     pub(super) group: Group,
@@ -83,7 +85,8 @@ impl Dispatcher {
         }
     }
 
-    /// Writes delayed outcomes to the log as the outbox releases them. Returns when none are left.
+    /// Writes the run outcomes that were held back during a burst to the Raft log, as the outbox (their buffer)
+    /// releases them. Returns when none are left.
     async fn write_held(self) {
         let mut tick = pin!(tokio::time::sleep(TICK));
         loop {
@@ -110,8 +113,8 @@ impl Dispatcher {
         }
     }
 
-    /// Tells the outbox which groups to flush now, because a client, a leadership transfer or shutdown is waiting for
-    /// their outcomes.
+    /// Tells the outbox (the buffer of unwritten run outcomes) which Raft groups' outcomes to write now, because a
+    /// client, a leadership transfer or shutdown is waiting for them.
     fn tick(&self) {
         let groups: Vec<Group> = (self.0.outbox.lock().groups())
             .map(|(_, pending)| pending.begun.group.clone())
@@ -150,7 +153,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the task to its group's window, which schedules it according to `next_step`.
+    /// Returns the task to its Raft group's window (its in-memory timers), which schedules it according to `next_step`.
     fn release(&self, begun: Begun, next_step: NextStep, now_ms: u64) {
         let (fire, target) = (begun.fire, begun.fire.target);
         let kind = if fire.is_result {
@@ -161,7 +164,8 @@ impl Dispatcher {
         let next = match next_step {
             NextStep::Nothing => Next::Nothing,
             NextStep::PutBack(entries) => Next::PutBack(entries),
-            // A frozen test clock would never reach `now_ms + 1`.
+            // Make the task due at `now_ms`. The usual minimum of `now_ms + 1` would never be reached while the test
+            // clock stands still.
             NextStep::Defer(0) if self.0.parts.trusted_clock.is_frozen() => {
                 Next::Defer(now_ms, DueEntry { kind, target })
             }

@@ -11,8 +11,8 @@ use xcron_outbound::deliver::{Pacing, Precedence};
 /// A flow with at most this many attempts in flight gets priority, so that it does not wait behind another flow's
 /// burst.
 const QUIET_FLOW_MAX: usize = 4;
-/// Cap on the estimated number of sending nodes. A node that leads very few groups, as after a restart, would
-/// overestimate it.
+/// Cap on the estimated number of nodes that send callbacks. The estimate is the number of all Raft groups divided by
+/// those that this node leads, so it is far too high on a node that leads very few, as after a restart.
 const SENDING_NODES_MAX: usize = 16;
 
 impl Dispatcher {

@@ -28,7 +28,8 @@ const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 struct LeftOut {
     from: DuePosition,
     namespace: String,
-    /// When to give up resuming. A burst that has freed no space by then is too slow to benefit from prefetching.
+    /// The time after which prefetching no longer resumes from this position. A burst that has freed no cache space by
+    /// then is sent too slowly to benefit from prefetching.
     until_ms: u64,
 }
 
@@ -103,7 +104,8 @@ impl Preparing {
     /// Runs the prefetch round with blocking disk reads. Returns where to resume if some tasks did not fit.
     fn run(mut self) -> Result<Option<(GroupId, LeftOut)>, StoreError> {
         let mut left_out = self.left_out.take();
-        // Resume only when half of the space is free, because rows read together share storage blocks.
+        // Resume an interrupted prefetch only when half of the namespace's cache space is free. Reading many tasks at
+        // once is cheaper, because their rows share storage blocks.
         let has_room = |left: &mut LeftOut| {
             let room = self.group.store().room_to_prepare(self.reserve(&left.namespace, 0));
             room.free >= room.used.max(1)

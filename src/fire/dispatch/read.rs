@@ -84,8 +84,8 @@ impl Dispatcher {
         }))
     }
 
-    /// Opens due periods in the task's ledger, and returns the step to take instead of an attempt. `None` means that
-    /// the ledger needs no change.
+    /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which
+    /// periods are done. Returns the step to take instead of an attempt, or `None` if the ledger needs no change.
     async fn open_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
         let later = Step::Done(AttemptReport::nothing(NextStep::Requeue));
         let Ok(restored) = RestoredLedgers::read(group.store().as_ref()) else {
@@ -113,14 +113,14 @@ impl Dispatcher {
             return Step::Done(AttemptReport::nothing(NextStep::Requeue));
         };
         let look = |window: &mut Window| window.may_start(&fire.ticket()).then(|| window.note_firing(now_ms));
-        // Find since when this node has been able to fire the group. Stop if leadership has ended or the task has
-        // changed.
+        // Get the time since which this node has been able to start the Raft group's runs, which decides whether a due
+        // time counts as missed. Stop if the node no longer leads the group or the task has changed.
         let Some(firing_since_ms) = self.0.parts.windows.of(fire.group).with(look).flatten() else {
             return Step::Done(AttemptReport::default());
         };
         if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
-            // The claimed attempt ended without a recorded outcome. If it were still running, the task would be marked
-            // busy.
+            // The task has a claim (the log entry written before an at-most-once attempt), but no outcome for it. That
+            // attempt has ended: if it were still running, the task would be marked busy and would not be read here.
             let withheld = self.withhold(group, fire, task, DueAttempt::of(claim, &task.state));
             return Step::Done(withheld.unwrap_or_else(|| AttemptReport {
                 settle: Some(self.unknown(fire, task, claim).into()),
@@ -165,7 +165,8 @@ impl Dispatcher {
             return Step::Done(AttemptReport::nothing(next_step));
         };
         if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
-            // A task with a ledger sends only periods, never plain scheduled runs.
+            // A task with a ledger (a record of the days, weeks or months that it has processed) runs only for the
+            // periods in that ledger. So never send an ordinary scheduled run for it.
             return Step::Done(AttemptReport::nothing(NextStep::Requeue));
         }
         if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {

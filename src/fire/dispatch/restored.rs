@@ -1,4 +1,5 @@
-//! Marks or withholds the runs that the old cluster may have done between a backup and its restore.
+//! After a restore from a backup, handles the runs that the original cluster may have sent since that backup. Such a
+//! run is either sent with a header that warns the receiver, or recorded as failed without being sent.
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::Fired;
@@ -21,7 +22,8 @@ impl Dispatcher {
         *self.0.restored.write() = restored;
     }
 
-    /// Adds `xcron-restored-from` if any of the request's runs is in doubt.
+    /// Adds the header `xcron-restored-from`, with the backup's time, if this cluster was restored from a backup and
+    /// the original cluster may already have sent or deleted any of the request's runs.
     pub(super) fn marked<'t>(
         &self,
         mut request: Attempt,
@@ -62,7 +64,9 @@ impl Dispatcher {
         self.withhold(group, fire, task, *due.attempts.first()?)
     }
 
-    /// Returns an open failure to record instead of sending the attempt, if a restore requires the run to be withheld.
+    /// Returns a failure to record instead of sending the attempt, if the run must not be sent because the cluster was
+    /// restored from a backup. The failure stays open until a user retries or resolves it. `None` means that the
+    /// restore does not affect the attempt.
     pub(super) fn withhold(
         &self,
         group: &Group,

@@ -35,11 +35,13 @@ pub async fn keep_alerts(parts: AlertParts) {
     supervise("alerts", &shared.parts.groups, &shared.parts.failure, &start).await;
 }
 
-/// Returns the alert loop of one group. A plain function, so that the loop is compiled with this crate's optimisation.
+/// Returns the alert loop of one Raft group. This is a plain function that boxes the future, so that the loop is
+/// compiled here, with this crate's optimisation level, and not in the calling crate.
 fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
     Box::pin(async move {
         let leader = Leader { shared, group };
-        // The health report and the metric need the search for overdue work even if there is no rule.
+        // Search for overdue work even if there is no alert rule, because the health report and the metric of overdue
+        // work need the results.
         tokio::select! {
             biased;
             ended = work(&leader) => ended,
@@ -52,7 +54,8 @@ async fn work(leader: &Leader) -> Result<Infallible, StoreError> {
     let (mut relay, mut directory) = (relay::Relay::new(leader), leader.shared.parts.directory.clone());
     loop {
         if relay.keep_rules().await? {
-            // Boxed, so that a group without rules holds little memory.
+            // The futures are boxed, so that a Raft group without alert rules, which never gets here, holds little
+            // memory.
             tokio::select! {
                 biased;
                 ended = Box::pin(relay.run()) => ended?,

@@ -29,10 +29,11 @@ mod sweep;
 
 /// How often a leader looks at the calendars that have changed lately.
 const TICK: Duration = Duration::from_secs(1);
-/// Replaces [`TICK`] on the test clock. Short, because an advance waits for calendar changes to take effect.
+/// Replaces [`TICK`] when the node uses the test clock. Short, because a request to advance that clock waits for
+/// calendar changes to take effect.
 const FROZEN_TICK: Duration = Duration::from_millis(10);
-/// Polling interval when no calendar has changed recently. A run that began before a change may record an outdated due
-/// time much later.
+/// Polling interval when no calendar has changed recently. Polling cannot stop, because a run that began before a
+/// calendar change may store a next due time from the old calendar much later.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const LATELY_MS: u64 = 120_000;
 /// Maximum number of tasks read in one step and rescheduled by one log entry.
@@ -66,7 +67,8 @@ pub async fn keep_calendars(parts: CalendarParts) {
     supervise("calendars", &parts.groups, &parts.failure, &start).await;
 }
 
-/// Returns the calendar loop of one group. A plain function, so that the loop is compiled with this crate's optimisation.
+/// Returns the calendar loop of one Raft group. This is a plain function that boxes the future, so that the loop is
+/// compiled here, with this crate's optimisation level, and not in the calling crate.
 fn leader_loop(parts: Arc<CalendarParts>, group: LedGroup) -> LeaderLoop {
     Box::pin(async move { Leader { parts, group }.work().await })
 }
@@ -126,14 +128,16 @@ impl Leader {
             if let Ok(true) =
                 tokio::time::timeout(interval, async { directory.wait_for(has_news).await.is_err() }).await
             {
-                // The node is stopping.
+                // The channel of cluster settings has closed, so the node is stopping. Wait until this future is
+                // dropped.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Copies calendar changes from the directory into the group, and removes deleted calendars that no task uses.
-    /// Returns whether any update was proposed.
+    /// Copies calendar changes from the directory (the replicated cluster settings) into this Raft group, and removes
+    /// deleted calendars that no task uses. `copies` are the calendars that the group stores now. Returns whether any
+    /// update was proposed.
     async fn follow(&self, directory: &Directory, copies: &BTreeMap<String, CalendarCopy>) -> Result<bool, StoreError> {
         let version_of = |key| copies.get(key).map_or(0, |copy: &CalendarCopy| copy.calendar.version);
         let newer = directory
@@ -146,7 +150,8 @@ impl Leader {
         for (key, copy) in copies.iter().filter(|(key, _)| !directory.calendars.contains_key(*key)) {
             let (id, version) = (CalendarId::of_key(key), copy.calendar.version);
             if !copy.is_deleted {
-                // Mark the calendar as deleted, unless this node's directory is simply older than the group's copy.
+                // The cluster settings lack this calendar, so mark it as deleted. The exception is when this node's
+                // settings are not newer than the calendar stored in the Raft group, and so may not have it yet.
                 updates.extend((version < directory.calendar_version).then_some((
                     key,
                     directory.calendar_version,

@@ -1,5 +1,6 @@
-//! Background work of group leaders for periods: polls the parent tasks of waiting periods, marks restored periods as
-//! in doubt, and counts open periods.
+//! Background work of Raft group leaders for periods (the days, weeks or months that runs process). A leader polls the
+//! parent tasks (listed in `needs`) that periods wait for, and counts unfinished periods. After a restore from a
+//! backup, it marks unfinished periods as in doubt, because their work may already be done.
 //!
 //! Child tasks that wait for the same dates of a parent share one query (`Question`), and are read again only when its
 //! result changes.
@@ -32,7 +33,7 @@ use xcron_types::id::{GroupId, TaskKey};
 mod silence;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Number of polling rounds between two counts of the open periods.
+/// Number of polling rounds between two counts of the unfinished periods, which are exported as metrics.
 const ROUNDS_PER_COUNT: u64 = 8;
 /// Maximum number of tasks checked together. `QUESTIONS_AT_ONCE` limits concurrent queries to parent tasks.
 const TASKS_AT_ONCE: usize = 256;
@@ -50,7 +51,8 @@ pub struct PeriodParts {
 
 struct Shared {
     parts: PeriodParts,
-    /// For each group, the number of open periods and the end time of the oldest.
+    /// For each Raft group, the number of periods that have come due but are not finished, and the end time of the
+    /// oldest.
     open: Mutex<BTreeMap<GroupId, (u64, Option<u64>)>>,
 }
 
@@ -81,7 +83,8 @@ pub async fn keep_periods(parts: PeriodParts) {
     supervise("periods", &shared.parts.groups, &shared.parts.failure, &start).await;
 }
 
-/// Returns the period loop of one group. A plain function, so that the loop is compiled with this crate's optimisation.
+/// Returns the period loop of one Raft group. This is a plain function that boxes the future, so that the loop is
+/// compiled here, with this crate's optimisation level, and not in the calling crate.
 fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
     let leader = Leader {
         shared,
@@ -105,7 +108,8 @@ impl Leader {
         );
         loop {
             let position = Some(self.group.applied_index());
-            // On the test clock, the advance calls `check_now` instead, so that it sees every period start.
+            // With the test clock, skip the checks here. The code that advances the clock calls `check_now` instead, so
+            // that it notices every period that starts.
             let clock = &self.shared.parts.trusted_clock;
             if let Some(now_ms) = clock.wall_ms().filter(|_| !clock.is_frozen()) {
                 let (mut answers, mut keys) = self.ask_again(round).await;
@@ -164,7 +168,8 @@ impl Leader {
             }
         }
         let (answers, mut children) = (self.ask(questions).await, BTreeSet::new());
-        // Occasionally recheck every child, to stop watching those that were deleted or resolved.
+        // Occasionally recheck every waiting child task, even if its parent's response is unchanged. This ends the
+        // polling for children that were deleted, or whose periods a user has marked as resolved.
         let has_changed = |question: &Question, watched: &mut Watched| {
             round.is_multiple_of(1_800) || answers.get(question).is_some_and(|answer| *answer != watched.answer)
         };
@@ -263,8 +268,9 @@ fn read(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
         .map(|(task, state)| TaskView { task, state }))
 }
 
-/// Decides from the parents' answers which waiting periods may start. If the ledger must be updated first, for example
-/// to put periods in doubt after a restore, the result has that operation instead.
+/// Decides from the parent tasks' responses which of the task's waiting periods may start. If the task's ledger (its
+/// record of which periods are done) must be updated first, for example to mark periods as in doubt after a restore,
+/// the result has that update as its operation instead.
 fn judged(
     group: &Group,
     TaskView { task, state }: &TaskView,
@@ -294,8 +300,9 @@ async fn labelled(store: &GroupStore, label: u64) -> Result<Vec<TaskKey>, StoreE
     Ok(keys)
 }
 
-/// Checks all waiting periods at once for the test clock, whose node holds every group. Returns whether anything
-/// changed, and the next time at which a waiting period raises an alert.
+/// Checks every period that waits for a parent task, for use while advancing the test clock. Parents are read locally,
+/// because a node with the test clock holds every Raft group. Returns whether anything changed, and the next time at
+/// which a waiting period raises an alert.
 pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
     let (mut commits, mut alert_ms, mut answers) = (Vec::new(), None, ParentAnswers::new());
     for group in groups.with_tasks().collect::<Vec<_>>() {

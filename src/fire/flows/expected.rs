@@ -1,5 +1,5 @@
-//! Requests a flow's rate-limit slots one round trip before its fires are due, so that a distant limiter does not delay
-//! them.
+//! Requests a flow's rate-limit slots (permissions to start one run each) one network round trip before its runs are
+//! due. The flow's limiter may be on a distant node, and asking only at the due time would delay the runs.
 //!
 //! Each slot arrives at about the due time and is held only briefly, so the flow still keeps to its rate.
 
@@ -10,7 +10,8 @@ use std::time::Duration;
 const ROUND_TRIP_US_MIN: u64 = 2_000;
 /// Longer round trips are attributed to a leader election and ignored. In microseconds.
 const ROUND_TRIP_US_MAX: u64 = 400_000;
-/// How long after its due time a fire is still expected, in microseconds. It may have been deleted.
+/// How long after its due time a run that has not started is still expected, in microseconds. After that, no rate-limit
+/// slot is requested for it in advance, because its task may have been deleted.
 const PATIENCE_US: u64 = 10_000;
 
 #[derive(Clone, Debug, Default)]
@@ -32,7 +33,8 @@ impl ExpectedFires {
             let seen = seen
                 .into_iter()
                 .map(|(at, count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), count));
-            // Two scans may compute the same due time a millisecond apart.
+            // Skip the due times that were already moved to `near`. Allow one millisecond of difference, because two
+            // scans may compute the same due time that far apart.
             self.later = seen.filter(|(at_us, _)| *at_us > self.near_to_us + 1_000).collect();
         }
         if self.round_trip_us < ROUND_TRIP_US_MIN {

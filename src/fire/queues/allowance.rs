@@ -1,6 +1,7 @@
 //! This node's share of a namespace's callback quota.
 //!
-//! The share is proportional to the number of groups that the node leads, so no callback has to wait for another node.
+//! The share is proportional to the number of Raft groups that the node leads. Each node computes its share locally, so
+//! no callback has to wait for another node's permission.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ pub struct Allowance {
 impl Allowance {
     /// Computes the share of `quota` for a node that leads `led` of `all` groups.
     pub fn of(quota: FireQuota, (led, all): (usize, usize)) -> Self {
-        // Assume at least one group, because a newly won leadership may not be counted yet.
+        // Assume that the node leads at least one Raft group, because a newly won leadership may not be counted yet.
         let [led, all] = [led, all].map(|count| u32::try_from(count).unwrap_or(u32::MAX).max(1));
         let interval = |rate: u32| Duration::from_secs(all.into()) / led / rate.max(1);
         let part = |most: u32| (most as usize * led as usize).div_ceil(all as usize);

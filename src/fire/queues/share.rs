@@ -16,7 +16,8 @@ pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
 /// Hosts or flows waiting for a permit, ordered by permits held, then round-robin position, then key.
 type Line<K> = BTreeSet<(usize, u64, K)>;
-/// Two wait queues per health level: index 0 without priority, and index 1 with priority.
+/// Two wait queues for each level of `Health` (how reliably a flow's target responds). Index 0 is for flows without
+/// priority, and index 1 for flows that may use reserved permits.
 type Lines<K> = [[Line<K>; 2]; Health::ALL.len()];
 
 /// The properties of a flow that determine its position in the wait queues.

@@ -73,7 +73,7 @@ mod tests {
             let limits = QueueLimits { in_flight_max, in_flight_per_target_max };
             let (mut short, mut long) = (Queues::new(limits), Queues::new(limits));
             for (step, (kind, flow)) in steps.into_iter().enumerate() {
-                // The first flow is the busiest.
+                // Map most random values to flow 0, so that it is the busiest flow.
                 let flow = flow.saturating_sub(7);
                 if kind < 2 {
                     for queues in [&mut short, &mut long] {

@@ -1,5 +1,5 @@
-//! Sends callbacks for a node on the test clock. Signatures use real time, and each attempt is recorded for the
-//! advance's output.
+//! Sends callbacks for a node that uses the test clock. Signatures use real time. Each attempt is recorded, so that the
+//! request that advances the clock can list it in its response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use xcron_types::clock::ClockAttempt;
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 
-/// Attempts not yet reported by the running advance, at most those of one clock instant. `None` while no advance runs.
+/// The attempts that the current advance of the test clock has not yet listed in its response, at most those of one
+/// clock instant. `None` while the clock is not being advanced.
 type Record = Arc<Mutex<Option<Vec<ClockAttempt>>>>;
 
 /// A [`Deliver`] wrapper that records attempts for the test clock. Never connects in advance, because a frozen clock

@@ -1,4 +1,5 @@
-//! Look-ahead queries on a window: which tasks to prefetch, and how many fires each lane has at each upcoming due time.
+//! Look-ahead queries on a window (a Raft group's earliest timers, held in memory): which tasks to prefetch, and how
+//! many runs each lane (one flow's queue of timers) has at each upcoming due time.
 
 use crate::window::{DuePosition, Window};
 use xcron_core::apply::{DueEntry, TimerKind};
@@ -24,7 +25,7 @@ pub struct ToPrepare {
     pub added: Vec<(u64, TaskKey, DueEntry)>,
 }
 
-/// The number of first attempts due in one lane at one time.
+/// The number of first attempts that are due at one time in one lane (one flow's queue of timers).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpcomingFires {
     pub lane: Target,
@@ -47,13 +48,14 @@ impl Window {
     pub fn begin_prepare(&mut self, now_ms: u64, to_ms: u64) -> Option<ToPrepare> {
         let from_ms = std::mem::replace(&mut self.ahead.prepared_to_ms, to_ms).max(now_ms + 1);
         let added = std::mem::take(&mut self.ahead.added);
-        // `next_due_ms` ignores lanes that have reached their quota, so a busy window may have more due.
+        // `next_due_ms` ignores each lane (one flow's timers) that has handed out as many runs as it may. So while any
+        // task is busy, assume that more may be due in the range.
         let may_have = self.end.0 < to_ms || !self.busy.is_empty() || self.next_due_ms().is_some_and(|ms| ms < to_ms);
         may_have.then_some(ToPrepare { from_ms, added })
     }
 
-    /// Counts the in-memory fires due between `now_ms` and `to_ms`, by lane and due time. Lanes with a backlog are
-    /// skipped.
+    /// Counts the in-memory fires (runs) due between `now_ms` and `to_ms`, by lane (one flow's queue of timers) and due
+    /// time. Lanes with a backlog are skipped.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {
         let entries = self.lanes.before(to_ms).flat_map(|lane| {
             let of_lane = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);

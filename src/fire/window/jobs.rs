@@ -7,7 +7,7 @@ use crate::window::Window;
 use crate::window::lanes::JOBS;
 use xcron_types::id::TaskKey;
 
-/// Most entries that are taken at once.
+/// Maximum number of overdue job timers that one call of `take_overdue_jobs` takes.
 const TAKEN_MAX: usize = 64;
 
 impl Window {

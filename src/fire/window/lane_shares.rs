@@ -15,29 +15,34 @@ use xcron_core::target::Target;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::TaskKey;
 
-/// Lanes that a namespace may always have.
+/// Number of lanes (in-memory timer queues, one per flow) that a namespace may always have, however many other
+/// namespaces use.
 const LANES_MIN: usize = 16;
-/// A waiting lane needs about three entries. The lanes of all namespaces leave a quarter of the window for its scans.
+/// Divides a window's capacity in entries to give the number of lanes (timer queues, one per flow) that all namespaces
+/// may have together. A lane with waiting runs needs about three entries, so a quarter of the window stays free for
+/// scans of the due index.
 const ENTRIES_PER_LANE: usize = 4;
-/// Interval at which a few dropped fires are reloaded even though their namespace has no room, because their targets
-/// may be healthy. In milliseconds.
+/// Runs are dropped from memory when their namespace has too many flows waiting. At this interval, in milliseconds, a
+/// few are reloaded even though the namespace still has no room, because their targets may be healthy.
 const PROBE_MS: u64 = 1_000;
 const PROBE_ROWS: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct LaneShares {
-    /// The lanes that count towards a share, each with its namespace.
+    /// The lanes (timer queues, one per flow) that count towards a namespace's limit on lanes, each with its namespace.
     admitted: FastMap<Target, Arc<str>>,
     lanes: FairShare<Arc<str>>,
     dropped: BTreeMap<Arc<str>, Dropped>,
-    /// When dropped fires were last reloaded. Outlives a pass, so that fires dropped again also wait for `PROBE_MS`.
+    /// When runs that were dropped from memory were last reloaded, for any namespace. The time is kept after a
+    /// namespace's reload ends, so that runs which are dropped again also wait for `PROBE_MS`.
     read_ms: u64,
 }
 
-/// Positions in the due index from which to reload a namespace's dropped fires.
+/// Positions in the due index from which to reload the runs that were dropped from memory because their namespace had
+/// too many lanes (timer queues, one per flow).
 #[derive(Debug, Default)]
 struct Dropped {
-    /// Position of the earliest dropped fire, where the next pass starts.
+    /// Position of the earliest run that was dropped from memory. The next pass of reloading starts here.
     mark: Option<DuePosition>,
     /// The current pass's resume position and exclusive end time.
     pass: Option<(DuePosition, u64)>,
@@ -45,7 +50,8 @@ struct Dropped {
 }
 
 impl LaneShares {
-    /// Removes a lane from its namespace's share, once the dispatcher holds none of its fires.
+    /// Stops counting a lane (one flow's timer queue) towards its namespace's limit on lanes. Called once the
+    /// dispatcher holds none of the lane's runs.
     pub(super) fn leave(&mut self, lane: Target) {
         if let Some(namespace) = self.admitted.remove(&lane) {
             self.lanes.remove(&namespace, 1);
@@ -66,7 +72,8 @@ impl LaneShares {
         (self.lanes.held_by(namespace), (left / 2).max(LANES_MIN))
     }
 
-    /// Returns how many more lanes the namespace may have, or `None` if that is too few to justify a scan.
+    /// Returns how many more lanes (timer queues, one per flow) the namespace may have. `None` if that is too few to
+    /// justify scanning the due index for the runs that were dropped from memory.
     fn room(&self, namespace: &Arc<str>, entries_max: usize) -> Option<usize> {
         let (has, most) = self.share(namespace, entries_max);
         Some(most.saturating_sub(has)).filter(|room| *room >= most / 4)
@@ -81,8 +88,8 @@ impl LaneShares {
 }
 
 impl Window {
-    /// Counts the lane towards its namespace's share. Returns `false` if the share is full; the caller must then pass
-    /// the lane's queued fires to [`Self::drop_waiting`].
+    /// Counts the lane (one flow's timer queue) towards its namespace's limit on lanes. Returns `false` if the limit is
+    /// reached; the caller must then pass the lane's queued fires to [`Self::drop_waiting`].
     pub fn admit(&mut self, lane: Target, namespace: &Arc<str>) -> bool {
         if self.lane_shares.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
             return true;
@@ -112,13 +119,15 @@ impl Window {
         }
     }
 
-    /// Whether a namespace has dropped fires, and room for them.
+    /// Whether some namespace has runs that were dropped from memory for lack of room, and now has room to reload them.
     pub(super) fn can_read_dropped(&self) -> bool {
         let has_room = |namespace: &Arc<str>| self.lane_shares.room(namespace, self.entries_max).is_some();
         self.lane_shares.dropped.keys().any(has_room)
     }
 
-    /// Begins to read the dropped fires of the namespace that has waited longest.
+    /// Begins to reload runs that were dropped from memory for lack of room. Returns the namespace that has waited
+    /// longest, and the range of the due index that the caller must read and pass to `end_dropped`. `None` if no reload
+    /// is due.
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
         let due = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
             let room = self.lane_shares.room(namespace, self.entries_max);
@@ -141,7 +150,8 @@ impl Window {
         Some((namespace, refill))
     }
 
-    /// Adds reloaded entries to the window. The index has no namespaces, so some entries may already be in the window.
+    /// Finishes a reload started by `begin_dropped`, by adding the `entries` read from the due index to the window. The
+    /// index cannot be filtered by namespace, so some entries may already be in the window.
     pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
         let Some(dropped) = self.lane_shares.dropped.get_mut(namespace) else {
             return;

@@ -1,5 +1,5 @@
-//! Lets a delete fence off a task's requests, and find out whether one may already have been sent
-//! (doc/design/tasks.md#the-delete-verdict).
+//! Lets a delete block a task's further requests by setting a *fence*, and find out whether a request may already have
+//! been sent (doc/design/tasks.md#the-delete-verdict).
 //!
 //! An attempt's pre-send check and a delete's fence both take the window's lock. Either the attempt sees the fence and
 //! sends nothing, or the delete sees that the attempt is in flight.
@@ -13,9 +13,11 @@ use xcron_types::limits::UNRECORDED_TASKS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Sends {
-    /// Number of deletes currently fencing each task. The limits on calls and proposals bound the size of this map.
+    /// For each task, the number of deletes in progress that block its requests. The limits on concurrent calls and
+    /// Raft proposals bound the size of this map.
     bars: BTreeMap<TaskKey, usize>,
-    /// Any fire that was due until this instant may have an unrecorded attempt. `None` until the clock is trusted.
+    /// Any run that was due up to this time may have been sent without its attempt being recorded, for example by an
+    /// earlier leader. `None` until this node trusts its clock and so can determine the time.
     doubted_to_ms: Option<u64>,
     /// Like `doubted_to_ms`, but for individual tasks whose outcome arrived too late to be recorded.
     doubted: BTreeMap<TaskKey, u64>,
@@ -32,8 +34,9 @@ impl Sends {
 }
 
 impl Window {
-    /// Takes over the delete fences of the `former` window if the leadership is unchanged. That window's attempts count
-    /// as an earlier leader's, so they may be unrecorded.
+    /// Takes over the fences (blocks on the requests of tasks that are being deleted) from `former`, the window that
+    /// this one replaces, if both belong to the same leadership. Attempts made under `former` are treated like an
+    /// earlier leader's: they may have been sent without being recorded.
     pub fn continue_bars(&mut self, former: &mut Self) {
         self.sends.doubted_to_ms = None;
         if former.generation == self.generation {
@@ -74,8 +77,9 @@ impl Window {
         }
     }
 
-    /// Sets a fence that blocks the task's requests, even if the task is not in the window, and returns which attempts
-    /// may be unrecorded. Returns `None` and sets no fence until earlier leaders are accounted for.
+    /// Sets a fence that blocks the task's requests during a delete, even if the task is not in the window. Returns
+    /// which attempts may have been sent without being recorded. Returns `None` and sets no fence until
+    /// `note_earlier_leaders` has been called.
     pub fn bar(&mut self, key: TaskKey) -> Option<Unrecorded> {
         let all_ms = self.sends.doubted_to_ms?;
         *self.sends.bars.entry(key).or_default() += 1;
@@ -87,8 +91,8 @@ impl Window {
         Some(Unrecorded::DueUntil(all_ms.max(own_ms)))
     }
 
-    /// Removes one delete fence from the task. An attempt blocked by the fence was deferred, and is retried
-    /// automatically.
+    /// Removes one fence, the block on the task's requests that `bar` set for a delete. An attempt blocked by the fence
+    /// was postponed, and is retried automatically.
     pub fn lift(&mut self, key: TaskKey) {
         if let btree_map::Entry::Occupied(mut bars) = self.sends.bars.entry(key) {
             *bars.get_mut() -= 1;

@@ -79,7 +79,8 @@ pub(super) async fn send(
     Ok(format!("{PARTLY_SENT} {refused}; for the others: {reply}"))
 }
 
-/// Returns the server's reply for each recipient that it does not accept. One full mailbox must not keep the alert from the others.
+/// Sends `RCPT TO` for each recipient, and returns the server's replies for those that it refuses. A refusal is an
+/// error only if all recipients are refused, so that one full mailbox does not keep the alert from the others.
 async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<String, NotSent> {
     let (mut refused, mut is_permanent) = (Vec::new(), true);
     for recipient in to {

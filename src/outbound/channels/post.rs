@@ -31,7 +31,7 @@ pub(super) fn compose(
     let body = match channel.kind {
         ChannelKind::Slack => json!({"text": text(), "mrkdwn": false, "unfurl_links": false, "unfurl_media": false}),
         ChannelKind::Dingtalk | ChannelKind::Wecom => {
-            // Only DingTalk has a secret.
+            // Of these two services, only DingTalk signs requests, so a WeCom channel never has a secret.
             if let Some(secret) = secret {
                 let sign = hmac_sha256_base64(secret.as_bytes(), format!("{now_ms}\n{secret}").as_bytes());
                 let signed = [("timestamp", now_ms.to_string()), ("sign", sign)];

@@ -19,9 +19,9 @@ use crate::deliver::limiter::Demand;
 use crate::deliver::site::Site;
 use xcron_types::id::TaskId;
 
-/// An attempt begins this long after its due time at most, if the node is not busy.
+/// The longest expected delay between a due time and the start of its attempt, on a node that is not busy.
 const SLACK: Duration = Duration::from_millis(5);
-/// A connection that is not used this long after its due time is closed.
+/// A connection that was opened in advance is closed if it is still unused this long after the due time.
 const UNUSED: Duration = Duration::from_millis(500);
 /// Safety margin for connecting in advance. The lead time is at least three times the last connect time, plus this
 /// margin, plus `HANDSHAKE` per connection.
@@ -168,7 +168,8 @@ impl Ahead<'_> {
             );
             Ok(())
         });
-        // Attempts wait for these connections, so give up if they take much longer than fresh ones would.
+        // Attempts wait for these connections instead of opening their own. So give up if the connections take much
+        // longer than new ones would.
         let opening = opening.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
         let results = timeout(
             left + connect_time + self.grace + BUSY_FACTOR * self.handshake_work(count),

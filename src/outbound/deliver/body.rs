@@ -72,7 +72,7 @@ fn in_utf8(bytes: Vec<u8>, charset: &str, is_whole: bool) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// The body of a response from either client.
+/// The body of a response from either HTTP client: xcron's own `Connection`, or reqwest.
 pub(super) trait ResponseBody: Body<Data = Bytes, Error: Send> + Send + Unpin {}
 
 impl<B: Body<Data = Bytes, Error: Send> + Send + Unpin> ResponseBody for B {}
@@ -103,7 +103,7 @@ fn is_compression(codings: &[u8]) -> bool {
     codings.split(',').any(|coding| known.contains(&coding.trim()))
 }
 
-/// Reads up to `room` bytes. The error says why they are not the whole body.
+/// Reads up to `room` bytes from `from` into `body`. An error means that `body` is incomplete, and says why.
 async fn read_into(body: &mut Vec<u8>, from: &mut impl ResponseBody, room: usize) -> Result<(), BodyFault> {
     while let Some(chunk) = next_chunk(from).await.map_err(|_| BodyFault::Incomplete)? {
         let fits = chunk.len().min(room - body.len());

@@ -73,7 +73,8 @@ impl Default for Reading {
 }
 
 impl Reading {
-    /// `default` applies if the callback does not set `capture`.
+    /// Takes the settings from a task's callback. `default` is the capture mode to use if the callback does not set
+    /// `capture`.
     pub fn of(callback: &Callback, default: Capture) -> Self {
         Self {
             capture: callback.capture().unwrap_or(default),
@@ -89,7 +90,7 @@ impl Reading {
         self.is_job && status == ACCEPTED
     }
 
-    /// Whether this status delivers a run, or accepts its job.
+    /// Whether this HTTP status means that the run succeeded, or that the receiver accepted it as a long job.
     pub fn is_success(&self, status: u16) -> bool {
         self.success.includes(status) || self.accepts_job(status)
     }

@@ -37,7 +37,7 @@ pub(super) struct Connection {
     /// Bytes read since the last request began.
     read_bytes: usize,
     decoder: Decoder,
-    /// The last request was written to its end.
+    /// Whether the last request was written completely.
     is_written: bool,
     /// Deadline timer, reused across requests because postponing a timer takes no lock, whereas creating one does.
     timer: Pin<Box<Sleep>>,
@@ -69,7 +69,7 @@ impl Connection {
         unconstrained(self.io.read(&mut [0])).now_or_never().is_none()
     }
 
-    /// Whether any byte has come since the last request.
+    /// Whether the target has sent any byte since the last request began.
     pub(super) fn has_heard(&self) -> bool {
         self.read_bytes > 0
     }
@@ -126,7 +126,8 @@ impl Connection {
         }
     }
 
-    /// Reads more of the response, or its end.
+    /// Reads more bytes of the response into `input`. If the stream ends before the response is complete, returns an
+    /// error.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         if self.read_bytes >= ANSWER_WIRE_BYTES_MAX {
             return Poll::Ready(Err(Failure::new(NoAnswer::BadAnswer, "it is too large")));

@@ -68,7 +68,8 @@ impl Connector {
         }
     }
 
-    /// A connection to one of the host's addresses that the rules allow.
+    /// Resolves `host` and connects to one of its addresses, skipping those that the node's rules for callback targets
+    /// forbid.
     pub(super) async fn open(&self, host: &str, port: u16, time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
         let mut addresses = self.addresses(host, port).await?;
         addresses.retain(|address| self.names.rules.permits(host, address.ip()));
@@ -89,7 +90,8 @@ impl Connector {
         Ok(found.iter().map(|address| (*address, port).into()).collect())
     }
 
-    /// A TCP connection or a tunnel to one of these addresses. If some are exceptions from the proxy, only those are tried.
+    /// Connects to one of `addresses`, directly or through a proxy tunnel. If some of the addresses are exempt from the
+    /// proxy, only those are tried.
     async fn reach(&self, host: &str, addresses: &[SocketAddr], mut time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
         let mut direct = addresses.to_vec();
         direct.retain(|address| (self.proxy.as_ref()).is_none_or(|proxy| proxy.is_exception(host, *address)));

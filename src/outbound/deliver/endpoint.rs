@@ -72,7 +72,8 @@ struct Waiter {
 pub(super) enum RequestSlot {
     Send(Link, Permit),
     Connect(Permit),
-    /// The attempt opens a probe, and queues again.
+    /// The attempt opens an empty connection to test whether the target has a free worker, and then waits in the queue
+    /// again.
     Probe(Probe),
 }
 
@@ -127,7 +128,9 @@ impl Permit {
             .connect(&mut self.ticket, self.endpoint.has_tls);
     }
 
-    /// How long the TCP handshake should take. `None` for the first requests after a pause, which must find out whether the target is down.
+    /// The expected duration of the TCP handshake, taken from the latest connection. A much slower handshake is
+    /// restarted. `None` if there was no connection yet, or for the first requests after an idle period, which must
+    /// wait to find out whether the target is down.
     pub(super) fn usual_tcp_time(&self) -> Option<Duration> {
         let (tcp, _) = self.endpoint.state.lock().connect_times?;
         (!self.ticket.is_baseline).then_some(tcp)
@@ -220,7 +223,8 @@ impl Endpoint {
         self.limits(Demand::ORDINARY)[0]
     }
 
-    /// Adds the attempts that wait for this target's adaptive limit to the counts of their flows.
+    /// Counts the attempts that are waiting because of this target's adaptive concurrency limit, and adds them to
+    /// `held`, by flow.
     pub(super) fn count_held(&self, held: &mut BTreeMap<Target, HeldAttempts>) {
         let state = self.state.lock();
         let is_held = |waiter: &&Waiter| waiter.demand.precedence != Precedence::Exempt && !waiter.slot.is_closed();
@@ -354,7 +358,8 @@ impl Endpoint {
         }
     }
 
-    /// Takes a connection back after a response. The permit is dropped last, so that the next attempt finds the connection.
+    /// Returns a connection to the pool after a response, or closes it if it cannot be kept. The permit is dropped
+    /// last, because that admits the next attempt, which should find the connection in the pool.
     pub(super) fn responded(&self, mut link: Link, mut permit: Permit) {
         permit.outcome = Outcome::Response {
             is_new_connection: !link.was_idle(),

@@ -15,7 +15,7 @@ use xcron_core::reason::{Cause, NoAnswer};
 
 type AnyError = dyn Error + 'static;
 
-/// Any error of a request.
+/// A boxed error of any type that occurred while making a request.
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,7 +92,8 @@ impl Failure {
         self.fault == Fault::Failed(NoAnswer::Reset)
     }
 
-    /// Whether an address of the target was tried.
+    /// Whether the attempt got as far as trying one of the target's IP addresses. False if it failed earlier, for
+    /// example at the DNS lookup, the OAuth token request or the connection to the proxy.
     pub(super) fn is_of_the_target(&self) -> bool {
         let Fault::Failed(kind) = self.fault else { return true };
         let is_before = matches!(
@@ -111,13 +112,15 @@ impl Failure {
     }
 }
 
-/// An error with all its causes. The outermost error is only "error sending request".
+/// Formats an error followed by all its causes, because the outermost message alone often says only "error sending
+/// request".
 pub(super) fn chain(error: &AnyError) -> String {
     let errors = std::iter::successors(Some(error), |error| (*error).source());
     errors.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// The resource that this node lacked, if that was the cause.
+/// Returns the local resource, such as file descriptors or ports, whose shortage caused `error`. `None` if the error
+/// has another cause.
 fn local_limit(error: &AnyError) -> Option<LocalLimit> {
     let code = match find::<LookupError>(error).next() {
         Some(LookupError::Local(code)) => *code,
@@ -155,7 +158,7 @@ fn before_sending(error: &AnyError) -> NoAnswer {
         Some(ConnectionRefused) => NoAnswer::Refused,
         Some(HostUnreachable) => NoAnswer::Unreachable,
         Some(ConnectionReset | ConnectionAborted) => NoAnswer::Reset,
-        // TCP alone never fails like this: the target has closed the connection during the handshake.
+        // A TCP connect never fails with `UnexpectedEof`, so the target closed the connection during the TLS handshake.
         Some(UnexpectedEof) => NoAnswer::Caused(Cause::Handshake),
         _ => NoAnswer::Connect,
     }
@@ -213,7 +216,7 @@ fn is_timeout(error: &AnyError) -> bool {
     find(error).any(reqwest::Error::is_timeout) || find(error).any(is_late)
 }
 
-/// Whether the target closed the connection, regularly or not.
+/// Whether the error means that the target closed the connection, either gracefully or with a reset.
 fn is_closed(error: &AnyError) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let is_over = |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();

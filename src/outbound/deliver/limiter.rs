@@ -20,7 +20,8 @@ const CAPACITY_FIRST: u64 = 32 * UNIT;
 /// Number of priority requests that may exceed the capacity, so that a hanging flow does not block the target's other
 /// flows.
 const RESERVE: u64 = 2;
-/// Response times are counted in thousandths of their request's timeout, so that different tasks can be compared.
+/// A request's whole timeout, in the unit that the limiter uses for response times. They are counted in thousandths of
+/// the timeout, so that tasks with different timeouts can be compared.
 const TIMEOUT: u64 = 1_000;
 /// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
 /// if it is the fastest that this node has seen.
@@ -34,9 +35,10 @@ pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 pub enum Precedence {
     #[default]
     Normal,
-    /// The request goes before those of a burst.
+    /// The request is queued ahead of `Normal` ones, so that it does not wait behind another flow's burst.
     Priority,
-    /// The request has a limit of its own. It neither waits for the adaptive limit nor counts towards it.
+    /// The request is already limited in another way, for example by its flow's explicit `concurrency`. It neither
+    /// waits for the target's adaptive limit nor counts towards it.
     Exempt,
 }
 

@@ -1,5 +1,5 @@
-//! Requests and connections for alert channels and the watchdog. They obey the same rules for targets as callbacks, and use the same names, proxy and
-//! certificates. The credentials file is only for callbacks.
+//! Requests and connections for alert channels and the watchdog. They obey the same rules about allowed targets as
+//! callbacks, and use the same DNS resolver, proxy and certificates. The credentials file applies only to callbacks.
 
 use std::io;
 use std::pin::pin;

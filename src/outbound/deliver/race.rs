@@ -14,7 +14,8 @@ use crate::deliver::failure::{Failure, Fault};
 use xcron_core::reason::NoAnswer;
 use xcron_types::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
 
-/// The first connection that `connect` makes before `time` is over, and its address. The others are dropped.
+/// Calls `connect` for the `addresses` with staggered starts, and returns the first connection that succeeds before
+/// `time` expires, with its address. The other connection attempts are dropped.
 pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     addresses: &[SocketAddr],
     mut time: Pin<&mut Sleep>,

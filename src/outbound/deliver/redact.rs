@@ -19,7 +19,8 @@ mod unescape;
 
 /// The most bytes that one escape takes for one byte, as in `&#x002f;`.
 const ESCAPED_BYTES_MAX: usize = 8;
-/// A shorter part of a secret is left alone: it would match ordinary words, such as the `en` of a cookie `lang=en`.
+/// Minimum length at which a part of a secret, such as one cookie's value, is redacted by itself. A shorter part would
+/// match ordinary words, such as the `en` of a cookie `lang=en`.
 const PART_BYTES_MIN: usize = 4;
 
 /// Redacts the task's secrets and the target's `credentials` from a text in a job report, and truncates it to `limit`
@@ -41,7 +42,7 @@ pub fn redact_report(callback: &Callback, credentials: &[(String, String)], text
     secrets.redact_text(text.as_bytes(), limit)
 }
 
-/// The texts that must not be stored.
+/// The secret values of a request, which are redacted from a response or an error before it is stored.
 #[derive(Default)]
 pub(super) struct Secrets(BTreeSet<Vec<u8>>);
 
@@ -77,7 +78,8 @@ impl Secrets {
         }
     }
 
-    /// Adds a report URL, and its token, which is its longest part and works with any origin.
+    /// Adds a long job's report URL as a secret. The URL's token (its longest part) is added separately, because the
+    /// token alone is enough to report to any node.
     pub(super) fn add_report_url(&mut self, url: &str) {
         self.add(url);
         let parts = url.split(['/', '?', '&', '=']).skip(3);
@@ -152,7 +154,8 @@ impl Secrets {
         }
         let is_cut = !is_whole || text.len() > limit || kept.len() > limit;
         kept.truncate(limit);
-        // Half a character would make the text look binary.
+        // If truncation split a UTF-8 character, remove the partial character. Otherwise the text would be treated as
+        // binary.
         if is_cut
             && let Err(error) = str::from_utf8(&kept)
             && error.error_len().is_none()

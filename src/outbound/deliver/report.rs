@@ -46,7 +46,8 @@ impl Reports {
             Fault::Lacks(limit) => return Delivered::NotTried(limit),
             Fault::Failed(NoAnswer::Caused(cause)) => {
                 self.log(url, cause, &failure.text);
-                // Release 0.1.0 would show the cause as a status.
+                // Record the exact cause only if every node can read it, and otherwise its general kind. Release 0.1.0
+                // would misread the cause as an HTTP status.
                 let is_understood = self
                     .release
                     .get()
@@ -64,7 +65,7 @@ impl Reports {
     }
 
     fn log(&self, url: &str, cause: Cause, text: &str) {
-        // Without path and query, which may contain secrets.
+        // Log only the URL's origin, because the path and query may contain secrets.
         let target = origin_of(url).map(|url| url.origin().ascii_serialization());
         let target = target.unwrap_or_default();
         if let Some(left_out) = self.lines.line((target.clone(), cause.name()), self.clock.monotonic()) {

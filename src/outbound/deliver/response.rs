@@ -12,7 +12,7 @@ use httparse::{Header, Status};
 use crate::deliver::answer::READ_HEADERS;
 use xcron_types::limits::ANSWER_HEADERS_MAX;
 
-/// The longest chunk size with its extensions, and the longest trailer.
+/// Maximum length of a chunk size line, including its extensions, or of a trailer line.
 const LINE_BYTES_MAX: usize = 16 << 10;
 
 const CONNECTION: &str = "connection";
@@ -54,7 +54,7 @@ enum Next {
 pub(super) struct Decoder {
     next: Next,
     is_for_head_request: bool,
-    /// The target takes no further request on this connection.
+    /// Whether the current response is the last on this connection, so that no further request may be sent.
     is_last: bool,
 }
 
@@ -64,7 +64,7 @@ impl Decoder {
         (self.next, self.is_for_head_request) = (Next::Head { searched: 0 }, is_head_request);
     }
 
-    /// The response has been read to its end.
+    /// Whether the response has been read to its end.
     pub(super) fn is_done(&self) -> bool {
         self.next == Next::Nothing
     }
@@ -73,7 +73,7 @@ impl Decoder {
         self.is_done() && !self.is_last
     }
 
-    /// The target has closed the connection. Returns whether the response is complete.
+    /// Records that the target has closed the connection. Returns whether the response is complete.
     pub(super) fn closed(&mut self) -> bool {
         self.is_last = true;
         if self.next == Next::BodyUntilClose {
@@ -140,7 +140,8 @@ impl Decoder {
         Ok(Some(head))
     }
 
-    /// Takes the next part of the body from `input`. `None` if it needs more, or [is done](Self::is_done).
+    /// Takes the next part of the body from `input`. Returns `None` if more input is needed, or the response [is
+    /// done](Self::is_done).
     pub(super) fn body(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, Malformed> {
         while !input.is_empty() {
             let (length, next) = match self.next {
@@ -248,10 +249,12 @@ fn after_line(expected: Next, line: &[u8]) -> Result<Next, Malformed> {
     }
 }
 
-/// Status and headers, and the body if it is whole. `None` if there is no response.
+/// A decoded response: its status, its headers, and its body if that is complete. `None` if no response head was
+/// decoded.
 type Read = Option<(StatusCode, HeaderMap, Option<Vec<u8>>)>;
 
-/// Reads `wire` in pieces of `step` bytes, and then the end of the stream. Also returns whether another request could have followed.
+/// Decodes a response for tests and fuzzing: feeds `wire` to the decoder in pieces of `step` bytes, and then ends the
+/// stream. Returns the response, and whether the connection could have been reused for another request.
 pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (Read, bool) {
     let (mut decoder, mut input, mut head, mut body) = (Decoder::default(), BytesMut::new(), None, Vec::new());
     decoder.begin(is_head_request);

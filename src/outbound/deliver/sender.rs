@@ -1,4 +1,4 @@
-//! One attempt from its request to the end of its response.
+//! Performs one attempt of a callback, from building the HTTP request to reading the end of the response.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::CAPTURED_BYTES_MAX;
 use xcron_types::task::Capture;
 
-/// How often a probe checks whether its name lookup has ended.
+/// How often `Sender::probe`, which tests whether a target is reachable, checks whether its DNS lookup has ended.
 const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -143,7 +143,8 @@ impl Sender {
         let connected = self.clients.connector().clone().connect(site.uri.clone(), || ()).await;
         match connected.err().map(|failure| failure.fault) {
             None => Some(true),
-            // The target has answered, even if it wants a client certificate that probes do not have.
+            // A TLS failure still proves that the target is reachable. The target may just want a client certificate,
+            // which probes do not have.
             Some(Fault::Failed(NoAnswer::Caused(cause))) if cause.of() == NoAnswer::Tls => Some(true),
             Some(Fault::Failed(kind)) => kind.is_connect_failure().then_some(false),
             Some(Fault::Lacks(limit)) => (limit == LocalLimit::Route).then_some(false),
@@ -247,7 +248,8 @@ impl Sending<'_> {
             Some(RequestSlot::Send(link, permit)) if !link.is_on_trial => Some((link, permit)),
             taken => {
                 let (clients, deadline) = (self.clients, &mut self.deadline);
-                // Boxed, so that the future of all other attempts stays small.
+                // Box this slow path, so that it does not enlarge the future of every attempt that finds an open
+                // connection.
                 Box::pin(
                     Acquiring {
                         clients,
@@ -267,7 +269,8 @@ impl Sending<'_> {
             return Ok(None);
         };
         let (start, rest) = self.request(site, headers, link.may_be_kept())?;
-        // There must be no await between the pre-send check and writing the first byte.
+        // There must be no await between this check and writing the first byte. Otherwise the node could lose the right
+        // to send in between, for example by losing its Raft leadership.
         if !(self.may_send)() {
             endpoint.give_back(link);
             return Ok(None);
@@ -307,7 +310,8 @@ impl Sending<'_> {
 
     /// Derives the attempt's result from the response's status and headers. A 401 also discards the OAuth token.
     fn answer<B>(&self, response: &Response<B>) -> TargetAnswer {
-        // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
+        // After a 401, discard the OAuth token so that the next attempt fetches a new one. Do not resend the request
+        // here, because the target may have acted on it.
         if response.status() == StatusCode::UNAUTHORIZED
             && let Some(tokens) = self.credential.and_then(|credential| credential.tokens.as_ref())
             && let Some(token) = &self.token
@@ -335,7 +339,8 @@ fn bad_url() -> Failure {
     Failure::new(NoAnswer::BadUrl, "invalid callback URL")
 }
 
-/// Everything secret in the request of an attempt. `token` is the header with an OAuth token.
+/// Collects the secret values in an attempt's request, so that they can be redacted from what is stored. `token` is the
+/// `Authorization` value with an OAuth token, if any.
 fn secrets(
     attempt: &Attempt,
     extras: &Extras,

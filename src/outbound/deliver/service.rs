@@ -1,4 +1,4 @@
-//! One request to a service: a token endpoint, a chat or the watchdog.
+//! Sends one HTTP request that is not a callback: to an OAuth token endpoint, an alert channel or the watchdog URL.
 
 use std::pin::pin;
 
@@ -55,7 +55,8 @@ impl ServiceRequest<'_> {
             })?;
             return Ok(self.read(Response::from(response), clients, time).await);
         }
-        // reqwest would give the proxy a name, which it might resolve to an address that the rules forbid.
+        // With a proxy, use xcron's own client. reqwest would give the proxy a host name, which the proxy might resolve
+        // to an address that the node's rules for targets forbid.
         let parts = Site::of(self.url.as_str()).zip(path_of(self.url.as_str()));
         let (site, path) = parts.ok_or_else(|| (Failure::new(NoAnswer::BadUrl, "invalid URL"), false))?;
         let opened = Box::pin(Connection::open(clients.connector().clone(), site.uri.clone(), || ())).await;

@@ -21,7 +21,7 @@ pub(super) struct Site {
     /// The origin to connect to. `name` is the same origin as text.
     pub(super) uri: Uri,
     pub(super) name: Arc<str>,
-    /// The header `host`.
+    /// The value of the `Host` header for requests to this origin.
     pub(super) host: HeaderValue,
 }
 

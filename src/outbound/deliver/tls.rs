@@ -13,7 +13,8 @@ use xcron_runtime::trust::{Trust, certificates_in};
 /// A client certificate with its chain, and its key.
 pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Trusts the root certificates of the machine, and the certificates in these PEM files.
+/// Builds a TLS client configuration that trusts the machine's root certificates and the certificates in the PEM
+/// `files`. `identity` is the client certificate to present, if any.
 ///
 /// Without root certificates there is a warning and no error: http targets work, and https targets fail.
 pub(super) fn tls(

@@ -37,7 +37,7 @@ impl Proxy {
         is_misread || self.exceptions.includes(host, address.ip(), address.port())
     }
 
-    /// Turns a connection to the proxy into one to this address.
+    /// Asks the proxy, over the open connection `stream`, for a tunnel to `address`, and returns the tunnel.
     pub(super) async fn tunnel(&self, stream: Stream, address: SocketAddr) -> Result<Opened, Failure> {
         let broken = |error: BoxError| Failure::caused(Cause::ProxyFailed, format!("the proxy: {}", chain(&*error)));
         self.ask(stream, address).await.map_err(broken)?.map_err(|status| {

@@ -45,7 +45,8 @@ impl OwnAddresses {
 
 fn interfaces() -> io::Result<Vec<IpNet>> {
     let network = |interface: Interface| match interface.addr {
-        // Linux answers at the whole network of an IPv4 address on its loopback interface.
+        // Linux treats the whole subnet of an IPv4 address on the loopback interface as local, such as all of
+        // 127.0.0.0/8.
         IfAddr::V4(own) if interface.name == "lo" => {
             Ipv4Net::new(own.ip, own.prefixlen).unwrap_or(own.ip.into()).into()
         }

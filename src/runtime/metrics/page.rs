@@ -48,7 +48,7 @@ pub enum PageFormat {
     Prometheus,
 }
 
-/// A metric with its series.
+/// One metric, with the output lines of its time series (one per combination of labels).
 #[derive(Debug, Default)]
 struct Family<'a> {
     name: &'a str,

@@ -1,7 +1,7 @@
 //! Sends a batch, and derives a separate result for each of its runs.
 //!
-//! The pre-send check covers every run. If any run fails the check, nothing is sent: that run is removed, and the
-//! request is rebuilt and signed again.
+//! The pre-send check, made just before the request is written, confirms for every run that it may still be sent. If
+//! any run fails the check, nothing is sent: that run is removed, and the request is rebuilt and signed again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,8 @@ use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, MaySend, Read
 use xcron_types::id::FireId;
 use xcron_types::task::Capture;
 
-/// Maximum number of times a batch request is built before its unsent runs return to their windows.
+/// Maximum number of times a batch request is built. It is rebuilt whenever one of its runs fails the check just before
+/// sending. After this many builds, the unsent runs are requeued for later.
 const ROUNDS_MAX: usize = 8;
 const TOO_LARGE: u16 = 413;
 
@@ -36,7 +37,7 @@ pub(super) struct Member {
     next_step: NextStep,
 }
 
-/// The runs of a batch that belong to one group, as input for the pre-send check.
+/// The runs of a batch that belong to one Raft group. They are checked together just before the request is sent.
 struct Checked {
     group: Group,
     runs: Vec<(Queued, DueAttempt)>,

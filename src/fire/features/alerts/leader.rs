@@ -33,7 +33,8 @@ pub struct AlertParts {
     pub groups: Groups,
     pub router: Arc<Router>,
     pub directory: KnownDirectory,
-    /// The groups' firing windows, used to check whether a task has a request in flight.
+    /// Each Raft group's window (its in-memory timers and started runs), used to check whether a task has a request in
+    /// flight.
     pub windows: Windows,
     pub messenger: Arc<dyn Messenger>,
     pub clock: Arc<dyn Clock>,
@@ -47,7 +48,7 @@ pub(super) struct Shared {
     pub parts: AlertParts,
 
     pub log_limit: LogLimit<&'static str>,
-    /// The rules of the latest directory.
+    /// The alert rules from the latest known version of the directory (the replicated cluster settings).
     wanted: Mutex<Arc<RuleSet>>,
     /// Cache of decoded rule sets, keyed by their stored bytes. Most groups store identical rules.
     copies: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
@@ -68,13 +69,14 @@ impl Shared {
         self.parts.directory.borrow().clone()
     }
 
-    /// Returns the cluster directory, or `None` if it is not known yet or all firing is on hold.
+    /// Returns the directory (the replicated cluster settings), or `None` if it is not known yet or says that no node
+    /// may send callbacks now.
     pub fn directory_if_firing(&self) -> Option<Arc<Directory>> {
         self.directory().filter(|directory| !directory.holds_firing())
     }
 
-    /// Returns the rules that every group should have, according to this node's copy of the directory. `None` until the
-    /// directory is known.
+    /// Returns the alert rules that every Raft group should store, according to this node's copy of the directory (the
+    /// replicated cluster settings). `None` until the directory is known.
     pub fn wanted(&self) -> Option<Arc<RuleSet>> {
         let (directory, mut wanted) = (self.directory()?, self.wanted.lock());
         if wanted.version != directory.revision {
@@ -91,7 +93,8 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    /// The group's copy of the rules.
+    /// Reads the alert rules stored in this Raft group. They are a copy of the cluster-wide rules, and may lag behind
+    /// them.
     pub fn rules(&self) -> Result<Arc<RuleSet>, StoreError> {
         let store = self.group.store();
         let key = RuleSet::row(store.home());

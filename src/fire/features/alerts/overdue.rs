@@ -1,7 +1,10 @@
-//! A leader's search for overdue work. It raises the alerts, and keeps the counts for the health report and the metric.
+//! A Raft group leader's search for overdue work: runs and periods that are still not done some time after their due
+//! time. The search raises the alerts, and keeps the counts for the health report and the metric of overdue work.
 //!
-//! Each index of candidates has its own pass, with the same budget as the conditions in `sweep.rs`. A million stuck timers make one pass
-//! take minutes, so meanwhile the leader also reads the oldest due runs, the recurring tasks, and each watched namespace's own tasks.
+//! Several indexes list tasks that may be overdue. Each is scanned in its own repeated pass, with the same budget of
+//! tasks per second as the scans in `sweep.rs`. A million stuck timers make one pass take minutes, so meanwhile the
+//! leader also reads the oldest due runs, the recurring tasks, and the tasks of each namespace that has an alert rule
+//! for overdue work.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -25,11 +28,12 @@ use xcron_types::health::HealthFinding;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
 
-/// After a pass through an index, the search pauses this many steps for each step that the pass took, up to
-/// [`PAUSE_STEPS_MAX`].
+/// After a full scan of an index, the search for overdue work leaves that index alone for this many steps (iterations
+/// of the search loop) per step that the scan took, up to [`PAUSE_STEPS_MAX`].
 const PAUSE_STEPS: u64 = 5;
 const PAUSE_STEPS_MAX: u64 = 30;
-/// Number of assessed runs and periods that cost as much of a step's budget as one task.
+/// Each step of the search for overdue work may read a limited number of tasks. Checking this many runs or periods
+/// within tasks counts as reading one task.
 const ITEMS_PER_TASK: usize = 32;
 /// Interval between backlog snapshots. Growth is measured against a snapshot that is one to two intervals old.
 const TREND_MS: u64 = 5 * 60_000;
@@ -73,7 +77,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     tokio::time::sleep(STEP_INTERVAL * u32::from(leader.group.id().0 % 64) / 64).await;
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
-        // Every waiting run of a burst is a candidate, so the search would take a large share of the processor from the callbacks.
+        // Skip the search during a burst. It would have to inspect every waiting run, and so would take much processor
+        // time away from sending callbacks.
         if parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen() {
             continue;
         }
@@ -88,8 +93,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let Some(context) = now_ms.and_then(|now_ms| parts.router.surveys().overdue_context(now_ms)) else {
             continue;
         };
-        // On the test clock, the advance raises overdue alerts instead. This loop could wrongly report a run between a
-        // clock jump and its attempt.
+        // With the test clock, the code that advances the clock raises overdue alerts instead. This loop could wrongly
+        // report a run as overdue after the clock has jumped but before the run is attempted.
         let may_report = leader.group.store().has_started_ledgers()
             && parts.router.supports(Feature::Overdue)
             && !parts.trusted_clock.is_frozen();
@@ -111,7 +116,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         search.look_ahead(is_slow, &mut reporter).await?;
         reporter.propose().await;
         search.publish();
-        // Long ledgers can cost several steps' budget, so sleep for those steps.
+        // Checking tasks with many unfinished runs or periods can use up the budget of several steps, so sleep for that
+        // many steps.
         let spent = PAUSE_STEPS_MAX.min((reporter.items / (ITEMS_PER_TASK * search.limit())) as u64);
         for _ in 0..spent {
             tokio::time::sleep(STEP_INTERVAL).await;
@@ -273,7 +279,8 @@ struct Reporter<'g> {
 }
 
 impl Reporter<'_> {
-    /// Reports the task's overdue work, and returns its findings if `is_wanted` asks for them.
+    /// Adds the task's overdue work to the pending alert report. Returns the task's findings for the health report if
+    /// `is_wanted` returns true for the task, and otherwise an empty list.
     async fn inspect(
         &mut self,
         key: TaskKey,

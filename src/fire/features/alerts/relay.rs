@@ -1,5 +1,6 @@
-//! Syncs a group's copy of the alert rules, removes the rows of deleted rules, and forwards events to their namespace's
-//! home group, which sends the messages.
+//! Keeps the alert rules stored in a Raft group equal to those in the directory (the replicated cluster settings), and
+//! removes the rows of deleted rules. Also forwards alert events to their namespace's home group, the one Raft group
+//! that sends that namespace's messages.
 
 use std::time::Duration;
 
@@ -17,17 +18,20 @@ use xcron_core::op::alert::AlertOp;
 use xcron_core::task::RuleId;
 use xcron_storage::store::StoreError;
 
-/// Maximum number of outboxes forwarded concurrently.
+/// Maximum number of outboxes (stored queues of alert events) that are forwarded concurrently to the Raft groups that
+/// send the messages.
 const OUTBOXES_AT_ONCE: usize = 32;
-/// How long a group's rules may be newer than this node's directory before the directory's leader is asked for the
-/// current rules.
+/// How long the alert rules stored in a Raft group may be newer than this node's copy of the directory (the replicated
+/// cluster settings). After that, the directory's leader is asked for the current rules.
 const AHEAD_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Relay<'l> {
     leader: &'l Leader,
-    /// The versions of the group's rules and of the directory when their rules last matched.
+    /// The version of the alert rules stored in this Raft group, and the version of the cluster-wide rules, when the
+    /// two sets were last found equal.
     agreed: Option<(u64, u64)>,
-    /// Monotonic time since which the group's rules have been newer than this node's directory.
+    /// Monotonic time since which the alert rules stored in this Raft group have been newer than this node's copy of
+    /// the cluster-wide rules.
     ahead_since: Option<Duration>,
     /// The rule version for which obsolete rows have already been removed.
     tidied: Option<u64>,
@@ -55,8 +59,8 @@ impl<'l> Relay<'l> {
         Ok(())
     }
 
-    /// Syncs the group's rules with the directory, and removes obsolete rows. Returns whether either of them has any
-    /// rules.
+    /// Updates the alert rules stored in this Raft group from the directory (the replicated cluster settings), and
+    /// removes obsolete rows. Returns whether the group or the directory has any rules.
     pub async fn keep_rules(&mut self) -> Result<bool, StoreError> {
         let shared = &self.leader.shared;
         let (mut copy, wanted) = (self.leader.rules()?, shared.wanted());
@@ -99,8 +103,9 @@ impl<'l> Relay<'l> {
             self.ahead_since = Some(ahead_since);
             return;
         } else {
-            // A recovery can roll the directory back. Rules fetched after reading the group's copy are current even if
-            // their revision is lower.
+            // The group's rules have stayed newer than this node's cluster settings, perhaps because a disaster
+            // recovery rolled the settings back. Rules fetched from the settings' leader after reading the group's
+            // rules are current, even if their version is lower.
             let Some(rules) = parts.router.newest_rules().await.filter(|newest| newest != copy) else {
                 return;
             };
@@ -176,8 +181,8 @@ fn keys<R>(rows: Vec<(AuxKey, R)>) -> Vec<AuxKey> {
     rows.into_iter().map(|(key, _)| key).collect()
 }
 
-/// Forwards one batch of events to the namespace's home group. The batch stays in the outbox until that group has
-/// committed it.
+/// Forwards one batch of alert events to the namespace's home group, the Raft group that sends its messages. The batch
+/// stays in this group's outbox (its stored queue of events) until the home group has committed it.
 async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     let (parts, rules) = (&leader.shared.parts, leader.rules()?);
     let Some(rule) = rules.get(id.rule) else {

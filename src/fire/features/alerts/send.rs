@@ -1,5 +1,5 @@
-//! Composes and sends alert messages for the namespaces whose home is this group. Each channel sends one message at a
-//! time, independently of other channels.
+//! Composes and sends alert messages. Each namespace has one Raft group, its home, whose leader does this for all of
+//! the namespace's rules. Each channel sends one message at a time, independently of other channels.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,12 +25,12 @@ use xcron_runtime::metrics::Held;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::ALERT_MAILBOXES_PER_SECOND;
 
-/// An overdue alert waits until no new event has arrived for this long. Slightly longer than the pause between two
-/// searches for overdue work.
+/// An alert about overdue work is delayed until no new event has arrived for this long, so that the events share one
+/// message. Slightly longer than the pause between two searches for overdue work.
 const GATHERING_QUIET_MS: u64 = 8_000;
 const GATHERING_MAX: Duration = Duration::from_secs(30);
 
-/// Sending state of one alert channel that has a mailbox in this group.
+/// Sending state of one alert channel that has a mailbox (one rule's unsent events for the channel) in this Raft group.
 #[derive(Default)]
 struct Outlet {
     pacer: Pacer,
@@ -43,9 +43,11 @@ struct Sender<'l> {
     leader: &'l Leader,
     outlets: BTreeMap<String, Outlet>,
     sends: JoinSet<()>,
-    /// When the inbox of each namespace may be emptied again, by the monotonic clock.
+    /// For each namespace, the earliest monotonic time at which its newly arrived alert events may next be distributed
+    /// to its channels.
     next_distribution: BTreeMap<String, Duration>,
-    /// Since when each mailbox has been waiting for more overdue work, by the monotonic clock.
+    /// For each mailbox (one rule's unsent events for one channel), the monotonic time since which its message has been
+    /// delayed to collect more events about overdue work.
     gathering: BTreeMap<AuxKey, Duration>,
 }
 
@@ -78,8 +80,9 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 }
 
 impl Sender<'_> {
-    /// Moves events from each namespace's inbox to its channels' mailboxes. To limit writes, the namespace then pauses
-    /// in proportion to the number of mailboxes. Returns whether any inbox had events.
+    /// Moves alert events from each namespace's inbox, where they arrive, to its mailboxes, of which there is one per
+    /// rule and channel. To limit writes, the namespace's next move is delayed in proportion to the number of
+    /// mailboxes. Returns whether any inbox had events.
     async fn distribute(&mut self) -> Result<bool, StoreError> {
         let (leader, mut proposals) = (self.leader, Vec::new());
         let (rules, now) = (leader.rules()?, leader.shared.parts.clock.monotonic());
@@ -119,7 +122,8 @@ impl Sender<'_> {
             by_channel.entry(key).or_default().push(mailbox);
         }
         self.outlets.retain(|key, _| by_channel.contains_key(key));
-        // A send whose result cannot be recorded would be repeated without end.
+        // Send only while the result can be written to the Raft log. Otherwise the message would stay marked as unsent,
+        // and would be sent again without end.
         let may_send = || parts.router.supports_alerts() && leader.group.may_alert();
         let directory = leader.shared.directory();
         for (key, mailboxes) in &by_channel {
@@ -129,7 +133,8 @@ impl Sender<'_> {
             } else if outlet.failing.is_none() {
                 outlet.failing = Some(parts.metrics.alert_channels_failing.hold());
             }
-            // A channel used by a rule always exists, but this node's directory may be out of date.
+            // A channel used by a rule always exists, but this node's copy of the cluster settings may be too old to
+            // have it. In that case a later round sends the message.
             if let Some(channel) = directory.as_ref().and_then(|directory| directory.channels.get(key))
                 && outlet.sending.is_none()
                 && let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms())
@@ -149,8 +154,9 @@ impl Sender<'_> {
             .any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
     }
 
-    /// Whether a message that has only overdue work should wait for the other groups' searches. Work that becomes overdue together, or
-    /// that is found at an upgrade, then makes one message.
+    /// Whether to delay a message whose events are all about overdue work, because other Raft groups may be about to
+    /// report more. Work that becomes overdue together, or that is first found after an upgrade, then results in one
+    /// message.
     fn is_gathering(&mut self, row: &AuxKey, Mailbox { pending, .. }: &Mailbox) -> bool {
         let parts = &self.leader.shared.parts;
         if pending.total_overdue() < pending.total() || parts.trusted_clock.is_frozen() {
@@ -161,7 +167,8 @@ impl Sender<'_> {
         is_arriving && now < *self.gathering.entry(row.clone()).or_insert(now) + GATHERING_MAX
     }
 
-    /// The mailboxes of current rules, after composing the messages that are due.
+    /// Composes the alert messages that are due, and returns the mailboxes (each holds one rule's unsent events for one
+    /// channel) whose rules still exist.
     async fn mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let (leader, store) = (self.leader, self.leader.group.store());
         let mut rows = alert_rows::<Mailbox>(store, &[]).await?;
@@ -208,10 +215,12 @@ impl Sender<'_> {
     }
 }
 
-/// Returns whether the mailbox may send, given any hold on firing.
+/// Returns whether the mailbox (one rule's unsent alerts for one channel) may send, given that the cluster's callbacks
+/// may be suspended.
 ///
-/// While runs are on hold or frozen, messages wait until work becomes overdue, which suggests that the hold was
-/// forgotten. A restore rehearsal never sends, because it has production's channels.
+/// While runs are on hold or the cluster is frozen, messages wait until work becomes overdue, which suggests that an
+/// operator forgot to lift the hold. A cluster that was restored as a rehearsal never sends, because its channels are
+/// those of the production cluster.
 fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
     if directory.is_rehearsal() {
         return false;

@@ -1,9 +1,10 @@
 //! Polls a group for tasks that are late, run too long, or have no recent success. No log operation signals these
 //! conditions.
 //!
-//! Each condition has an index of candidates, which is read in bounded steps while some rule uses the condition. All
-//! namespaces share these indexes. So that one backlog cannot delay everyone's alerts, a pass of several steps also
-//! gives each namespace with such a rule an equal budget to scan its own tasks.
+//! Each condition has an index of candidate tasks, which is read in bounded steps while some alert rule uses the
+//! condition. All namespaces share these indexes, so one namespace's backlog could delay everyone's alerts. To prevent
+//! that, while a scan takes several steps, each namespace with such a rule also gets an equal budget to scan its own
+//! tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,9 +26,10 @@ use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND
 mod late;
 
 pub(super) const STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between passes is the condition's duration divided by this number.
+/// The pause between two scans for an alert condition is the shortest duration that any rule sets for the condition,
+/// divided by this number. For example, "late by 20 s" gives a pause of 1 s.
 const PAUSE_DIVISOR: u64 = 20;
-/// Tasks that are read without yielding to the runs on this thread.
+/// Number of tasks that the scan reads before it yields, so that it does not delay callbacks on the same thread.
 const TASKS_AT_ONCE: usize = 32;
 
 /// One page of candidate tasks, and the position of the next page (`None` at the end of the index).
@@ -82,7 +84,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let (mut late_runs, mut own) = (late::LateRuns::default(), OwnTasks::default());
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
-        // While firing is held, every task would be late.
+        // Skip the scan while the cluster's callbacks are on hold, because every due task would be reported as late.
         let Some(now_ms) = shared.directory_if_firing().and(shared.parts.trusted_clock.wall_ms()) else {
             continue;
         };

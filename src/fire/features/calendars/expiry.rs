@@ -26,7 +26,9 @@ impl Looks {
         let ((namespace, _), seen, store) = (parts_of(&copy.key), seen(copy), leader.group.store());
         let is_due = now_ms >= copy.warned_ms + REMINDER_MS && runs_out_after(&copy.calendar.days, now_ms).is_some();
         let has_end = copy.calendar.days.valid_until.is_some();
-        // `WarnOfMissingYear` needs release 0.4.0 on every replica, which the group's marker for ledgers proves.
+        // A calendar without `valid_until` is reported with `WarnOfMissingYear`, which needs release 0.4.0 on every
+        // replica. `has_started_ledgers` proves that: the group has already applied an operation that older releases
+        // cannot read.
         if !is_due || !(has_end || store.has_started_ledgers()) || store.facet_count(seen.id.users())?.tasks == 0 {
             return Ok(());
         }

@@ -13,7 +13,8 @@ use xcron_core::task::{Task, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 
-/// Tasks that are computed without yielding to the runs on this thread.
+/// Number of tasks whose due times are recomputed before yielding, so that callbacks on the same thread are not
+/// delayed.
 const TASKS_AT_ONCE: usize = 8;
 
 /// Scan progress for each calendar that still has tasks scheduled under an older version.

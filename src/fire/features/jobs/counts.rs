@@ -1,7 +1,8 @@
-//! Counts the running jobs of the flows with a `concurrency`, in the groups that this node leads.
+//! Counts the running long jobs of each flow (a set of tasks that share limits) that has a `concurrency` limit, in the
+//! Raft groups that this node leads.
 //!
-//! Each group stores these numbers, so a new leader has them without reading a task. They are cached here, and read again when a batch
-//! has changed them.
+//! Each group stores these counts, so a new leader has them without reading a task. They are cached here, and read
+//! again when a write to the group's store has changed them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

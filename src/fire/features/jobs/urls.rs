@@ -1,4 +1,4 @@
-//! Makes and checks report URLs.
+//! Builds and verifies report URLs, to which the receiver of a long job sends its heartbeats and its result.
 //!
 //! The last part of the path is a token: the run's `webhook-id`, a dot, and in base64url the cluster's id and a signed [`JobTicket`]. The id is
 //! in clear so that a receiver can tie the URL to a signed request, whose signature covers the id but no other header.
@@ -33,8 +33,9 @@ pub struct ReportUrls {
 }
 
 impl ReportUrls {
-    /// The headers that tell a receiver where and when to report. `namespace` is charged for the reports; pass one
-    /// only if every node supports `Feature::Charging`.
+    /// Builds the headers that tell the receiver of a long job where and when to report. If `namespace` is given, it is
+    /// put in the URL's token, so that the reports count towards that namespace's limits. Pass one only if every node
+    /// supports `Feature::Charging`, because other nodes cannot read such a token.
     pub fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
         let (origins, terms) = ((self.origins)(), ticket.terms);
         let origin = origins.first().map_or("", String::as_str);

@@ -23,7 +23,8 @@ impl SilentParents {
         *first_ms + SILENCE_MS <= now_ms
     }
 
-    /// Drops the parents for which no child waits any more.
+    /// Forgets the parent tasks that have not been queried for `SILENCE_MS`, because no child task waits for them any
+    /// more.
     pub(super) fn forget_unasked(&mut self, now_ms: u64) {
         self.0.retain(|_, (_, latest_ms)| now_ms < *latest_ms + SILENCE_MS);
     }

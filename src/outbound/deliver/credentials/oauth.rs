@@ -93,7 +93,8 @@ pub(in crate::deliver) struct Tokens {
 struct State {
     token: Option<Arc<Token>>,
     running: Option<watch::Receiver<Option<Fetched>>>,
-    /// No request begins before this monotonic time, so that a target that refuses every token does not flood the endpoint.
+    /// No token request begins before this monotonic time. Otherwise a callback target that rejects every token would
+    /// make this node flood the token endpoint.
     next: Duration,
     /// The number of consecutive failed token requests, and the latest failure.
     failed: Option<(u32, Failure)>,
@@ -164,7 +165,8 @@ impl Tokens {
             {
                 return Err(failure.clone());
             }
-            // A request whose task has panicked must not be waited for.
+            // Share the token request that is in progress, unless its Tokio task has panicked and so will never give a
+            // result.
             let running = state.running.take().filter(|running| running.has_changed().is_ok());
             state
                 .running
@@ -284,7 +286,7 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
     if !json["token_type"].as_str().is_none_or(is_bearer) {
         return Err(unusable("a `token_type` other than Bearer"));
     }
-    // Some servers write the number as a string.
+    // Some servers send `expires_in` as a string instead of a number.
     let seconds = &json["expires_in"];
     let seconds = seconds.as_f64().or_else(|| seconds.as_str()?.parse().ok());
     let life = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds.min(LIFE_MAX.as_secs_f64())).ok());

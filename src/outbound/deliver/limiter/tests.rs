@@ -8,7 +8,8 @@ use super::*;
 const IN_FLIGHT_MAX: u64 = 256;
 const SEEDS: std::ops::Range<u64> = 0..3;
 
-/// A handler's time in milliseconds, from a random number and the number of the request.
+/// Models the receiver's request handler: given a random number and the request's sequence number, returns the handling
+/// time in milliseconds.
 type Handler = fn(u64, u64) -> u64;
 
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +21,8 @@ struct Scenario {
     timeout_ms: u64,
     workers: usize,
     handler: Handler,
-    /// A proxy takes every connection at once. Without one, probes wait for a worker too.
+    /// Whether a reverse proxy in front of the workers accepts every connection at once. Without one, the limiter's
+    /// probes (empty test connections) wait for a worker, as requests do.
     has_proxy: bool,
     lost_percent: u64,
 }
@@ -284,7 +286,8 @@ fn a_known_parallel_receiver_gets_its_next_burst_at_once() {
 
 #[test]
 fn delays_on_a_busy_node_do_not_lower_the_limit() {
-    // The node's own work makes responses a hundred times slower under load.
+    // Model a busy sending node: after the first eight requests, its own load makes responses seem about a hundred
+    // times slower.
     let handler: Handler = |random, number| if number < 8 { 1 } else { 50 + random % 100 };
     let scenario = Scenario {
         runs: 40 * IN_FLIGHT_MAX,

@@ -48,8 +48,9 @@ impl<T: Default> Cache<T> {
         self.get_mut(name).expect("it is there now")
     }
 
-    /// Charges a shared name to `namespace` if that has fewer entries than the current owner, so that the owner's many
-    /// names do not evict it. Returns whether the owner changed.
+    /// Makes `namespace` the owner of a host name that several namespaces use, if it has fewer entries than the current
+    /// owner. Eviction hits the namespace with the most entries, so this protects the name. Returns whether the owner
+    /// changed.
     pub(super) fn adopt(&mut self, name: &str, namespace: &str) -> bool {
         let count = |namespace: &str| self.shares.get(namespace).map_or(0, |share| share.entries);
         let has_more = |entry: &Entry<T>| *entry.owner != *namespace && count(&entry.owner) > count(namespace) + 1;

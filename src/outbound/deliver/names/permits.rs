@@ -36,7 +36,7 @@ struct Share {
     slow: BTreeMap<u64, Arc<Notify>>,
 }
 
-/// Leaves the queue or frees the permit when it is dropped.
+/// One DNS lookup's place in the wait queue, or its permit once it runs. Dropping the ticket gives up either.
 struct Ticket<'a> {
     permits: &'a Permits,
     namespace: Arc<str>,
@@ -80,7 +80,7 @@ impl Permits {
         }
     }
 
-    /// The free permits, and the namespaces with lookups.
+    /// Returns the number of free permits, and the number of namespaces that have lookups.
     #[cfg(test)]
     pub(super) fn count(&self) -> (usize, usize) {
         let state = self.0.lock();

@@ -12,7 +12,7 @@ use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{ALERT_SWEEP_ROWS_PER_TASK, WATCHED_FLOWS_MAX};
 
-/// Entries that are read without yielding.
+/// Number of entries of the due index that are read before yielding to other async tasks.
 const ROWS_AT_ONCE: usize = 512;
 
 type Position = (u64, TaskKey);
@@ -33,7 +33,8 @@ impl LateRuns {
         self.next.is_some() || !self.stopped.is_empty()
     }
 
-    /// About `limit` tasks of the `watching` namespaces that were due before `before_ms`.
+    /// Continues the scan, and returns up to about `limit` tasks that were due before `before_ms` and belong to the
+    /// `watching` namespaces, those with a `late` alert rule.
     pub(super) async fn step(
         &mut self,
         store: &GroupStore,
