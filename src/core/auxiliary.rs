@@ -28,42 +28,47 @@ pub enum AuxKind {
     RunCounts,
     /// How much of the list of runs a namespace occupies.
     RunUsage,
-    /// The group's copy of the alert rules.
+    /// The alert rules, copied from the cluster settings into each Raft group so that replicas can read them while
+    /// applying the log.
     AlertRules,
-    /// An outbox: alert events that the home group of their rule has not acknowledged yet.
+    /// An outbox: one rule's alert events that were raised in this Raft group, and that the group which sends the
+    /// namespace's alerts has not acknowledged yet.
     AlertEvents,
     /// The number of the latest batch of alert events that a rule has collected from each group, for detecting
     /// duplicates.
     AlertState,
     /// A mailbox: a rule's events and message that have not reached their channel yet.
     AlertMessage,
-    /// The group's copy of a calendar.
+    /// A calendar, copied from the cluster settings into each Raft group so that replicas can read it while applying
+    /// the log.
     Calendar,
-    /// The latest rate-limit slots of flows with a slow rate.
+    /// When each flow with a slow rate limit was last allowed to send, so that a new leader keeps to the limit.
     FlowTurns,
     /// The latest messages that a rule has sent.
     AlertHistory,
     /// A marker that is written once every node can read [`crate::task::tracking`]. From then on, operations maintain
     /// that state.
     Tracking,
-    /// Events for several rules that the home group of their namespace has not acknowledged.
+    /// An outbox shared by several rules: alert events that the Raft group which sends the namespace's alerts has not
+    /// acknowledged yet.
     SharedEvents,
-    /// Alert events for several rules that the namespace's home group has collected but not yet distributed to
-    /// mailboxes.
+    /// Alert events for several rules that the Raft group which sends the namespace's alerts has collected, but not yet
+    /// distributed to each rule's mailboxes.
     AlertInbox,
     /// The size of one [`Self::AttemptDetail`]. These rows sort in the order in which a namespace's details are
     /// evicted.
     Output,
     /// The total size of a namespace's attempt details.
     OutputUsage,
-    /// The details of a closed period.
+    /// The details of a task's period (a day, week or month) that has succeeded or was marked as resolved.
     ClosedPeriod,
-    /// A marker that the group's period ledgers were restored from a backup.
+    /// A marker that the group's period ledgers (each task's record of which periods are done) were restored from a
+    /// backup.
     RestoredLedgers,
-    /// Whether the group is frozen.
+    /// Whether the group is frozen by `xcron cluster freeze`, so that it refuses writes and starts no callbacks.
     Freeze,
     /// A marker that is written once every node can read [`crate::release::Feature::Ledgers`]. From then on, operations
-    /// upgrade the ledgers that they touch.
+    /// convert the ledgers (records of finished periods) that they touch to the newer format.
     LedgersKept,
     /// The number of a namespace's open failures whose tasks have expired.
     ExpiredFailures,
@@ -155,8 +160,8 @@ impl AuxRow for LedgersKept {
 /// Group-wide counters for run tracking. The row's presence also turns tracking on: see [`AuxKind::Tracking`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTracking {
-    /// The fencing token of the latest job claim. Kept per group, because a task's own counter would restart when its
-    /// id is reused.
+    /// The fencing token (a rising number) given to the worker that most recently claimed a long job. Kept per group,
+    /// because a task's own counter would restart when its id is reused.
     pub(crate) fence: u64,
     /// A lower bound on the generation of the group's next leader.
     pub(crate) generation_min: u64,
@@ -170,7 +175,8 @@ impl AuxRow for GroupTracking {
 /// newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Freeze {
-    /// The directory revision at the time of the request, which orders freezes.
+    /// The revision of the directory (the replicated cluster settings) when the freeze or unfreeze was requested. A
+    /// request with a higher value is the newer one.
     pub epoch: u64,
     pub stage: FreezeStage,
 }

@@ -101,7 +101,8 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
     }
 }
 
-/// Adjusts a batch response for the retry policy so that it cannot end a task, because one response covers many tasks.
+/// Adjusts a batch response before the retry policy sees it, so that the receiver cannot use it to stop a task for good
+/// (as HTTP 410 normally does). One response covers many tasks.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
     let kept = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
     match answer {

@@ -74,7 +74,7 @@ pub struct Counted {
     pub is_estimate: bool,
 }
 
-/// Which of several bursts is wanted.
+/// Selects which burst `pick` describes when a flow's runs form several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhichBurst {
     Largest,

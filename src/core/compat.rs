@@ -32,7 +32,8 @@ impl Schedule {
 }
 
 impl PeriodLedger {
-    /// For a ledger inherited from a deleted task, the label of the next period to open. `None` for any other ledger.
+    /// If this record of periods was inherited from a deleted task, returns the label (such as `2027-03-02`) of the
+    /// first period that no due time has reached yet. `None` for any other ledger.
     pub fn continues_at(&self) -> Option<String> {
         (self.reserved_ms != 0).then(|| self.unit.label(self.next))
     }

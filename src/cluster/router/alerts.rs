@@ -1,5 +1,5 @@
-//! Routes the requests for alerts. Rules go to every group. Events go to their namespace's home group, which also
-//! tracks the delivery status of the namespace's channels.
+//! Routes the requests for alerts. Rules go to every group. Events go to their namespace's home group (the Raft group
+//! that the hash of the namespace's name selects), which also tracks the delivery status of the namespace's channels.
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
@@ -25,8 +25,8 @@ const EDIT_RACES_MAX: usize = 4;
 
 /// The API's access to alerts.
 pub trait AlertCalls: Send + Sync + 'static {
-    /// Sends the directory's alert rules to every group, and returns the groups that did not confirm. The leaders of
-    /// those groups fetch the rules later.
+    /// Sends the alert rules in `directory` (the replicated cluster settings) to every Raft group, and returns the
+    /// groups that did not confirm. The leaders of those groups fetch the rules later.
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>>;
 
     /// Returns the delivery status for each pair of alert rule and channel in the namespace. A rule appears only after
@@ -37,8 +37,8 @@ pub trait AlertCalls: Send + Sync + 'static {
     fn messages<'a>(&'a self, namespace: &'a str, rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>>;
 }
 
-/// Reads all auxiliary rows of type `R` whose keys begin with `prefix`. There is no limit, so use this only for types
-/// with a few rows per rule or namespace.
+/// Reads all auxiliary rows (replicated state outside any task) of type `R` whose keys begin with `prefix`. There is no
+/// limit, so use this only for types with a few rows per rule or namespace.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
     let (mut rows, mut from) = (Vec::new(), Vec::new());
     loop {
@@ -96,7 +96,7 @@ impl AlertCalls for Router {
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>> {
         let (rules, replaces) = (RuleSet::of(directory), None);
         let op = AlertOp::SetRules { rules, replaces };
-        // A group rejects the rules only if it has a later version, so a rejection counts as a confirmation.
+        // A group rejects the rules only if its own are at least as new, so a rejection counts as a confirmation.
         Box::pin(self.tell_all(move |group| ProposeAlert(group, op.clone())))
     }
 
@@ -141,7 +141,7 @@ fn messages(store: &GroupStore, namespace: &str, rule: &str) -> Result<Vec<KeptM
 
 impl Replicas {
     /// Proposes an alert operation, and returns whether it took effect. A new rule set is logged as a diff against the
-    /// group's copy, because most rules belong to other namespaces and are unchanged.
+    /// rules that the Raft group already stores, because most rules belong to other namespaces and are unchanged.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         let propose = async |op| Ok::<_, Refusal>(self.propose(group, &Op::Alert(Box::new(op))).await? == Reply::Done);
         if let AlertOp::SetRules { rules, replaces: None } = op

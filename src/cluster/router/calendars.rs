@@ -15,7 +15,7 @@ use xcron_core::op::calendar::CalendarUpdate;
 use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 
-/// The API's access to the groups' calendars.
+/// The API's access to the copies of calendars that each Raft group stores for its tasks.
 pub trait CalendarCalls: Send + Sync + 'static {
     /// Sends a calendar version to every group, and returns the groups that did not confirm. The leaders of those
     /// groups fetch it later.
@@ -48,8 +48,9 @@ async fn set(Replicas(parts, ..): &Replicas, group: &Group, update: &CalendarUpd
 }
 
 impl Router {
-    /// Turns each "unknown calendar" rejection in `results` into a retryable error, unless the directory confirms that
-    /// the calendar does not exist. The task's group may simply not have received the calendar yet.
+    /// Turns each "unknown calendar" rejection in `results` into a retryable error, unless the directory (the
+    /// replicated cluster settings) confirms that the calendar does not exist. The task's group may simply not have
+    /// received the calendar yet.
     pub(super) async fn check_unknown_calendars(&self, requests: &[Request], results: &mut [CallResult<Written>]) {
         let newest = self.newest_directory().await;
         for (request, result) in requests.iter().zip(results) {

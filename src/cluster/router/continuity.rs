@@ -30,7 +30,8 @@ const GROUPS_AT_ONCE: usize = 32;
 const DRAIN_WAIT: Duration = Duration::from_millis(200);
 const OVERDUE_ROWS_MAX: usize = 256;
 
-/// A position in a group's due index: the group, the due time in milliseconds, and the task's key.
+/// A position in a Raft group's due index (its timers, sorted by time): the group, the due time in milliseconds, and
+/// the task's key.
 pub type OverdueCursor = (GroupId, u64, TaskKey);
 /// A page of overdue runs, and the cursor of the next page. Each run has its task, its due time in milliseconds, and
 /// whether it is withheld until a person decides, because it may have run before a restore.
@@ -38,10 +39,11 @@ pub type OverdueRuns = (Vec<(TaskId, u64, bool)>, Option<OverdueCursor>);
 
 pub trait ContinuityCalls: Send + Sync {
     /// Reads each group's log entries after its index in `positions`, and the oldest release in the cluster. A group
-    /// that does not respond gets an empty slice without a digest.
+    /// that does not respond gets an empty `LogSlice` whose `digest` is `None`, which marks the read as incomplete.
     fn read_logs<'r>(&'r self, positions: &'r [u64]) -> BoxFuture<'r, CallResult<LogRead>>;
 
-    /// Freezes or unfreezes every group. Returns the number of groups that are still waiting for in-flight callbacks.
+    /// Freezes or unfreezes every Raft group. A frozen group refuses writes and starts no callbacks. Returns the number
+    /// of groups that are still waiting for in-flight callbacks.
     fn freeze(&self, is_frozen: bool) -> BoxFuture<'_, CallResult<u32>>;
 
     fn overdue(&self, from: OverdueCursor, restored: Restored) -> BoxFuture<'_, CallResult<OverdueRuns>>;

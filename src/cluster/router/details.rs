@@ -33,7 +33,7 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFire {
     pub live: LiveFire,
-    /// The task revision that is part of the run's `webhook-id`.
+    /// The version of the task's definition from which the run's `webhook-id` header is derived.
     pub revision: u32,
     /// The run's most recent attempts, oldest first.
     #[serde(serialize_with = "send_attempts", deserialize_with = "receive_attempts")]

@@ -26,41 +26,44 @@ use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId};
 
-/// A health report reads an index directly if it has up to about this many tasks in the whole cluster. For a larger
-/// index it uses the latest background scan.
+/// A health report reads an index of tasks with unfinished work (a `WorkIndex`) directly if it has up to about this
+/// many tasks in the whole cluster. For a larger index it uses the latest background scan.
 const FRESH_TASKS: usize = 2_048;
 /// Maximum number of namespaces per group that are checked for a missing alert rule.
 const NAMESPACES_MAX: usize = 128;
 /// How long the health report waits for the groups. Groups that have not responded are reported as unknown.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// The API's access to unfinished work.
+/// The API's access to the overdue and failed runs that the health report lists.
 pub trait HealthCalls: Send + Sync + 'static {
     /// Collects the overdue and failed work of the namespace `only`, or of all namespaces if it is `None`.
     fn work<'a>(&'a self, only: Option<&'a str>) -> BoxFuture<'a, WorkReport>;
 
-    /// Closes the namespace's failures whose tasks have expired, and returns their number.
+    /// Marks as resolved the namespace's open failures (failed runs that still need attention) whose tasks have
+    /// expired, and returns their number.
     fn resolve_expired<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<u64>>;
 
     /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
-    /// loaded the directory.
+    /// loaded the directory (the replicated cluster settings).
     fn overdue_context(&self, now_ms: u64) -> Option<OverdueContext>;
 }
 
-/// The unfinished work of one group or of all. Nodes send it as JSON, so that it can get new fields.
+/// The overdue and failed work in one Raft group, or in the whole cluster. Nodes send the report as JSON, so that later
+/// releases can add fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WorkReport {
     pub findings: Vec<HealthFinding>,
     /// The namespaces that have pending tasks.
     pub namespaces: BTreeSet<String>,
-    /// Number of groups that have not responded, or whose new leader is still counting.
+    /// Number of groups that have not responded, or whose new leader has not finished its first background scan for
+    /// unfinished work.
     pub unknown_groups: usize,
 }
 
 requests! { |replicas, group|
-    /// Reads a group's [`WorkReport`] as JSON. Also sent during a rolling upgrade: a leader on an older release rejects
-    /// it, and only that leader's groups are reported as unknown.
+    /// Reads a group's [`WorkReport`] as JSON. This request is sent even during a rolling upgrade: a leader on an older
+    /// release rejects it, and the health report shows only that leader's groups as unknown.
     ReadWork(id: GroupId, only: Option<String>) -> String {
         wire: ([28, 3], [18, 3], Feature::Alerts),
         to: (Route::Leader, id),
@@ -131,7 +134,8 @@ impl Replicas {
         let (mut summary, mut is_counting) = (WorkSummary::default(), false);
         let (mut counted, mut sighted) = (Vec::new(), Vec::new());
         for index in WorkIndex::ALL {
-            // A failure that is being retried is only in the due index, so even a run that is due right now must be read.
+            // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only
+            // through the retry's entry in the due index, and that entry can be due right now.
             let (candidates, next) = index.read(store, &IndexPosition::default(), context.now_ms + 1, limit)?;
             if next.is_some() {
                 let complete = surveys.findings(group.id(), only, |survey| survey.complete.get(&index));
@@ -189,8 +193,8 @@ impl Replicas {
         })
     }
 
-    /// Resolves the namespace's failures of expired tasks in one group, and returns their number. There can be several
-    /// rows for one namespace after a restore into fewer groups.
+    /// Marks the namespace's failures of expired tasks in one Raft group as resolved, and returns their number. The
+    /// group can have several `ExpiredFailures` rows for one namespace after a restore into fewer groups.
     async fn close_expired(&self, group: &Group, namespace: &str) -> Result<u64, Refusal> {
         unless_frozen(group)?;
         let mut total = 0;
@@ -227,7 +231,8 @@ async fn refresh(
     Ok(old)
 }
 
-/// The namespaces with pending tasks. The index of ids is sorted by namespace, so one row of each is enough to find them.
+/// The namespaces with pending tasks. The index of ids is sorted by namespace, so the search reads only one row per
+/// namespace.
 fn namespaces(store: &GroupStore, only: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
     let mut names = vec![only.unwrap_or(DEFAULT).to_owned()];
     let mut next = only.is_none().then(Vec::new);

@@ -1,4 +1,5 @@
-//! The calls for long jobs: a receiver's report, and a client's request to cancel a run.
+//! The calls for long jobs (runs that a receiver accepts with HTTP 202 and finishes later): a receiver's report of
+//! progress or of the result, and a client's request to cancel a run.
 
 pub(super) mod requests;
 mod serve;
@@ -22,8 +23,9 @@ pub trait JobCalls: Send + Sync + 'static {
     /// Records a job's heartbeat or outcome. The leader sets the report's timestamp. Safe to retry.
     fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>>;
 
-    /// Like [`Self::report`], but the sender may claim the job or mark its result as in doubt. Returns `None`, and
-    /// changes nothing, if the cluster does not support that yet.
+    /// Like [`Self::report`], but the sender may claim the job (ask to be the only worker that runs it), or mark its
+    /// result as in doubt (the work may or may not be done). Returns `None`, and changes nothing, if the cluster does
+    /// not support that yet.
     fn report_by(
         &self,
         _sender: ReportSender,
@@ -33,7 +35,8 @@ pub trait JobCalls: Send + Sync + 'static {
         Box::pin(async { Ok(None) })
     }
 
-    /// Raises the leader generation of every group to at least the given value.
+    /// Raises every Raft group's generation (a counter that increases with each new leader) to at least the given
+    /// value. An import uses this so that receivers do not reject the new cluster's callbacks as stale.
     fn raise_generations(&self, _least: u64) -> BoxFuture<'_, CallResult<()>> {
         Box::pin(async { Err(Failed::Unknown) })
     }
@@ -64,7 +67,8 @@ pub trait JobHost: Send + Sync + 'static {
         None
     }
 
-    /// Returns the adaptive limit on requests in flight to the flow's target, if runs of the flow are waiting for it.
+    /// Returns the automatically adjusted limit on requests in flight to the flow's target. Returns `None` unless runs
+    /// of the flow are waiting because of that limit.
     fn binding_limit(&self, _flow: Target) -> Option<usize> {
         None
     }
@@ -84,7 +88,7 @@ impl JobHost for JobDefaults {
     fn recorded(&self, _: &Group, _: &JobOp) {}
 }
 
-/// A request to cancel one or all open runs of a task. Sent between nodes, so the format is frozen.
+/// A request to cancel one or all unfinished runs of a task. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelRuns {
     pub id: TaskId,
@@ -102,7 +106,8 @@ pub(super) enum JobsReply {
         late: bool,
     },
     Cancelled(Option<u32>),
-    /// The sender has won the claim on the job, and gets `fence` as its fencing token.
+    /// The sender has won the claim on the job, and is the only worker that may run it. `fence` is its fencing token: a
+    /// rising number with which a database can reject writes from earlier winners.
     Fenced {
         late: bool,
         fence: u64,

@@ -1,5 +1,6 @@
-//! Routes the requests for periods: reading a task's ledger, asking whether a parent task has closed its periods, and
-//! validating the parents in `needs`.
+//! Routes the requests for periods (the days, weeks or months that a task processes): reading a task's ledger (its
+//! record of which periods are done), asking whether a parent task has finished its periods, and validating the parents
+//! in `needs`.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -28,7 +29,8 @@ use xcron_types::json::JsonMembers;
 use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
 
-/// Maximum number of retired ledgers in one reply. Each takes up to 40 KB.
+/// Maximum number of retired ledgers (period records kept after a task was deleted or lost its `period`) in one reply.
+/// Each takes up to 40 KB.
 const LEDGERS_AT_ONCE: usize = 32;
 
 requests! { |replicas, group|
@@ -49,8 +51,8 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: group.store().state(id.key())?.as_ref().map(encode_state),
     }
-    /// Lists the retired ledgers that are indexed under `label`. The reply has the ledgers as JSON, and the cursor to
-    /// continue from if the group has more.
+    /// Lists the retired ledgers (period records kept after a task was deleted or lost its `period`) that are indexed
+    /// under `label`. The reply has the ledgers as JSON, and the cursor to continue from if the group has more.
     ListRetired(id: GroupId, label: u64, from: Vec<u8>, limit: usize) -> (String, Option<Vec<u8>>) {
         wire: ([30, 3], [22, 3], Feature::Ledgers),
         to: (Route::Linearizable, id),
@@ -140,8 +142,9 @@ impl Router {
             .map_err(|_| Failed::Unknown)
     }
 
-    /// Lists a page of retired ledgers, with the cursor of the next page. The list is empty while a node runs an older
-    /// release, because no ledger is retired until every node can read one.
+    /// Lists a page of retired ledgers (period records kept after a task was deleted or lost its `period`), with the
+    /// cursor of the next page. The list is empty while a node runs an older release, because no ledger is retired
+    /// until every node can read one.
     pub(super) async fn retired_ledgers(
         &self,
         namespace: Option<Namespace>,
@@ -172,8 +175,9 @@ impl Router {
         serde_json::from_str(&self.call(ListPeriods(id, query)).await?).map_err(|_| Failed::Unknown)
     }
 
-    /// Asks whether a parent task has closed a range of periods. Returns `Some(None)` if it has, `Some(Some(_))` with
-    /// the obstacle if it has not, and `None` if its group does not respond.
+    /// Asks whether a parent task (one listed in `needs`) has closed a range of periods, meaning that each has
+    /// succeeded or was marked as resolved. Returns `Some(None)` if it has, `Some(Some(_))` with the obstacle if it has
+    /// not, and `None` if its group does not respond.
     pub fn ask_parent(&self, question: Question) -> BoxFuture<'_, Option<Option<Unmet>>> {
         Box::pin(async { self.call(AskParent(question)).await.ok() })
     }

@@ -1,4 +1,5 @@
-//! A request to a group. A feature declares its own with [`requests!`], and `handlers.rs` lists the features.
+//! Requests to a Raft group, and how they are routed to a replica. A feature declares its request types with
+//! [`requests!`], and `handlers.rs` lists the features.
 //!
 //! A request is encoded even if this node serves it, so it cannot behave differently on one node and on many.
 

@@ -36,7 +36,8 @@ pub trait RunCalls: Send + Sync + 'static {
     fn count_runs<'r>(&'r self, period: &'r Period) -> BoxFuture<'r, CallResult<RunCounts>>;
 }
 
-/// The filter of a list of runs. Frozen, because it is sent between nodes and page tokens depend on its `Debug` output.
+/// The filter of a list of runs. The fields must not change, because it is sent between nodes and page tokens depend on
+/// its `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunSelection {
     pub namespace: String,
@@ -75,7 +76,7 @@ pub enum RunStage {
     Finished(Outcome),
     InProgress {
         live: LiveFire,
-        /// The task revision that is part of the run's `webhook-id`.
+        /// The version of the task's definition from which the run's `webhook-id` header is derived.
         revision: u32,
         /// The progress that a long job has reported, in millionths.
         progress: Option<u32>,

@@ -23,8 +23,8 @@ use xcron_types::limits::{LIST_OWN_TASKS_MAX, LIST_TASKS_MAX};
 /// the index that all namespaces share. Neither size is known in advance, so growing limits keep the work close to that
 /// of the cheaper index.
 const ROUNDS: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
-/// A shared index with at most this many rows in the group is read first, unless the namespace has just as few tasks
-/// there.
+/// If an index that all namespaces share has at most this many rows in the group, a listing reads that index instead of
+/// the namespace's own tasks, unless the namespace has just as few tasks there.
 const FEW_ROWS: usize = 32;
 /// Number of task states that are read before yielding, because this code shares its threads with Raft heartbeats.
 const STATES_PER_YIELD: usize = 128;
@@ -129,8 +129,8 @@ impl PageOf {
         Rows::of_states(store, Vec::new(), Some(from))
     }
 
-    /// Returns the keys of all tasks with the requested facet, if there are at most `FEW_ROWS`. Returns `None` if this
-    /// shortcut does not apply.
+    /// Returns the keys of all tasks with the requested facet (a secondary index entry, such as a label), if there are
+    /// at most `FEW_ROWS`. Returns `None` if this shortcut does not apply.
     fn few_keys(&self, store: &GroupStore) -> Result<Option<Vec<TaskKey>>, StoreError> {
         let Some(facet) = self.facet else { return Ok(None) };
         if has_few_tasks(store, &self.namespace)? {
@@ -214,7 +214,8 @@ impl PlacesOf {
         Ok(Dues { dues, known_to })
     }
 
-    /// Reads the given tasks, and returns their sorted positions on the timeline, starting at `from`.
+    /// Reads the given tasks, and returns their next due times or failure times (as `self.timeline` selects) as sorted
+    /// cursors, starting at `from`.
     async fn own(&self, store: &GroupStore, keys: Vec<TaskKey>, from: DueCursor) -> Result<Vec<DueCursor>, StoreError> {
         let mut places = Vec::new();
         for (number, key) in keys.into_iter().enumerate() {
@@ -238,8 +239,8 @@ impl PlacesOf {
         Ok(places)
     }
 
-    /// Scans up to `rows` rows of the timeline's index, which covers all namespaces. Returns their positions, and the
-    /// cursor to continue from.
+    /// Scans up to `rows` rows of the due index or the failure index (as `self.timeline` selects), which cover all
+    /// namespaces. Returns their positions, and the cursor to continue from.
     fn shared(
         &self,
         store: &GroupStore,

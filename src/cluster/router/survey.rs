@@ -1,4 +1,5 @@
-//! Finds the unfinished work of a group without reading its pending timers.
+//! Finds the overdue and failed work of a Raft group without reading the many tasks that are just waiting for their due
+//! time.
 //!
 //! A task with unfinished work is in at least one [`WorkIndex`]. Leaders scan these indexes in the background, in
 //! bounded steps (`fire/features/alerts/overdue.rs`), and leave the results in [`Surveys`]. A health report reads a
@@ -26,7 +27,7 @@ use xcron_types::id::{GroupId, TaskId, TaskKey};
 #[non_exhaustive]
 pub enum WorkIndex {
     Facet(Facet),
-    /// The part of the due index that lies in the past.
+    /// The entries of the due index (the group's timers, sorted by time) whose time has passed.
     Due,
 }
 
@@ -136,7 +137,8 @@ impl SurveyedTask {
         // thread.
         tokio::task::coop::consume_budget().await;
         let state = store.state(key)?;
-        // Always yield for a task with a ledger, which can cost as much as hundreds of timers.
+        // Always yield for a task with a ledger (its record of periods), because assessing one can take as long as
+        // assessing hundreds of one-shot tasks.
         if state.as_ref().is_some_and(|state| state.any_ledger().is_some()) {
             tokio::task::yield_now().await;
         }
@@ -175,7 +177,8 @@ pub struct GroupSurvey {
 /// The results of the background scans for overdue work, for each group that this node leads.
 pub struct Surveys {
     pub groups: Mutex<BTreeMap<GroupId, GroupSurvey>>,
-    /// This node's copy of the directory. Set when the leaders' background loops start.
+    /// This node's copy of the directory (the replicated cluster settings). Set when the leaders' background loops
+    /// start.
     pub directory: OnceLock<watch::Receiver<Option<Arc<Directory>>>>,
     /// Lets health reports read one group at a time, alternating between namespaces, so that one team's reports cannot
     /// starve the others.
@@ -194,7 +197,7 @@ impl Default for Surveys {
 
 impl Surveys {
     /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
-    /// loaded the directory.
+    /// loaded the directory (the replicated cluster settings).
     pub fn overdue_context(&self, now_ms: u64) -> Option<OverdueContext> {
         let mut context = OverdueContext::new(now_ms, self.directory.get()?.borrow().clone()?);
         for (flow, growth) in self.groups.lock().values().flat_map(|survey| &survey.backlog_growth) {

@@ -36,8 +36,8 @@ impl Tasks for Router {
     }
 
     fn pause_per_write(&self) -> Duration {
-        // The pause doubles with each unit of backlog, so the write rate settles at what the store can sustain, on any
-        // disk.
+        // The pause doubles with each unit of the storage engine's backlog, so the write rate settles at what the store
+        // can sustain, on any disk.
         Duration::from_micros((1 << self.0.replicas.groups().kv().backlog()) / 2)
     }
 

@@ -1,5 +1,5 @@
-//! Queues directory edits fairly. Each namespace has its own queues (lanes), and only the first edit of each lane
-//! competes for the leader. A long queue therefore delays another lane by only one edit.
+//! Queues edits of the directory (the replicated cluster settings) fairly. Each namespace has its own queues, and only
+//! the first edit of each queue competes for the leader. A long queue therefore delays another queue by only one edit.
 
 use tokio::sync::OwnedMutexGuard;
 

@@ -1,4 +1,5 @@
-//! Reads and writes auxiliary rows within a batch.
+//! Reads and writes auxiliary rows (replicated state outside any task, such as stored responses) while a batch of log
+//! entries is applied.
 
 use std::collections::btree_map::Entry;
 

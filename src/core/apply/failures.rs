@@ -1,4 +1,5 @@
-//! Opens and closes the failures of a task: a failure stays open until its work is done, or a person resolves it.
+//! Maintains a task's open failures: its failed runs that still need attention. A failure stays open until its work is
+//! done, or a person marks it as resolved.
 
 use crate::apply::fire::{cancel, conclude, finish_if_done, keep_failed};
 use crate::apply::{Batch, Tally, View};
@@ -10,8 +11,8 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
 
 impl<V: View> Batch<'_, V> {
-    /// Updates the task's open failures after an operation. `before` lists the failures that were open before it, and
-    /// `first` is the index of the first outcome that it added.
+    /// Updates the task's open failures (failed runs that still need attention) after an operation. `before` lists the
+    /// failures that were open before it, and `first` is the index of the first outcome that it added.
     pub(crate) fn track_failures(&mut self, key: TaskKey, before: &[Outcome], first: usize) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
@@ -35,8 +36,8 @@ impl<V: View> Batch<'_, V> {
         self.close_covered(key, at_ms)
     }
 
-    /// Records that a failed or cancelled run has succeeded after all: resolves its failure, drops a pending rerun, and
-    /// raises recovery alerts.
+    /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops a pending rerun,
+    /// and raises recovery alerts.
     pub(crate) fn late_success(
         &mut self,
         key: TaskKey,
@@ -59,7 +60,8 @@ impl<V: View> Batch<'_, V> {
         if is_known || ended.is_some_and(|ended| ended.verdict == Verdict::Delivered) {
             return Ok(());
         }
-        // Replace any earlier resolution, so that a repeat of this report is recognised as a duplicate.
+        // Replace any earlier record of why the run's failure was closed with `LateSuccess`, so that a second report of
+        // this success is recognised as a duplicate.
         state
             .tracking
             .edit(|tracked| tracked.resolutions.retain(|known| known.run != run));
@@ -85,7 +87,8 @@ impl<V: View> Batch<'_, V> {
             .map_or(Ok(()), |ended| self.raise_late_success(key, &ended, at_ms, reason))
     }
 
-    /// Resolves the failures whose work other runs have done, and drops their redrives that have not started.
+    /// Closes the open failures whose work other runs have done, and cancels their redrives (retries that a user
+    /// requested) that have not started.
     fn close_covered(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
         let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
         let has_window = is_template
@@ -148,7 +151,8 @@ fn covered_by(state: &TaskState, run: RunRef, has_window: bool, at_ms: u64) -> O
     }
 }
 
-/// Whether a receiver may be working on this run. A receiver that uses claims starts no job before its first report.
+/// Whether a receiver may be working on this run. A receiver that uses claims (it asks for the exclusive right to run
+/// each job) starts no work before its first report.
 fn has_started(state: &TaskState, live: &LiveFire) -> bool {
     let uses_claims = state
         .tracking
@@ -162,8 +166,8 @@ fn has_started(state: &TaskState, live: &LiveFire) -> bool {
             .is_some_and(|job| job.heard_ms.is_some() || !uses_claims)
 }
 
-/// For a recurring task, replaces the open failures that were evicted from the bounded list with one outcome that
-/// counts them.
+/// For a recurring task, replaces the failures that no longer fit into the size-limited list `state.failed` with one
+/// outcome that counts them.
 fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
     let is_cut_off = |new: &&Outcome| {
         new.verdict == Verdict::Cancelled

@@ -1,4 +1,5 @@
-//! Applies a [`LedgerOp`], and keeps a retired ledger when its task expires.
+//! Applies a [`LedgerOp`], which concerns a task's ledger (its record of which periods are done). Also keeps the ledger
+//! when its task expires.
 
 use crate::apply::fire::{cancel, finish_if_done};
 use crate::apply::write::{answered, is_done};
@@ -68,8 +69,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Keeps an expiring task as a tombstone if its retired ledger is still needed. Returns true in that case, and the
-    /// caller must not remove the task.
+    /// Keeps an expiring task as a tombstone (the record of a deleted task) if its retired ledger (the record of its
+    /// past periods) is still needed. Returns true in that case, and the caller must not remove the task.
     pub(super) fn outlive_expiry(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         self.upgrade_ledger(key)?;
         let (touched, _) = self.touch(key)?;

@@ -1,5 +1,5 @@
-//! Applies deletes that record whether the callback was sent, re-creations of deleted tasks, and countdown restarts.
-//! These wrap the basic operations in `write.rs`.
+//! Applies deletes that record whether the callback was sent, re-creations of deleted tasks, and restarts of a task's
+//! `after` countdown. These wrap the basic operations in `write.rs`.
 
 use crate::apply::write::{answered, hold, is_done};
 use crate::apply::{Batch, View};
@@ -72,8 +72,9 @@ impl<V: View> Batch<'_, V> {
         Ok(state.filter(|state| state.life == Life::Deleted && state.revision == revision))
     }
 
-    /// Creates a task, replacing a tombstone if `start.revives` is set. The new task has an empty history, and inherits
-    /// only the period ledger and the state that keeps late requests and reports harmless.
+    /// Creates a task, replacing the tombstone of a deleted task with the same id if `start.revives` is set. The new
+    /// task has an empty history, and inherits only the ledger (the record of which periods are done) and the state
+    /// that keeps late requests and reports harmless.
     fn start(&mut self, start: &Start<'_>) -> Result<Reply, V::Error> {
         let key = start.create.key;
         let mut inherited = None;
@@ -108,8 +109,9 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Moves a countdown's due time. `seen` is the expected revision and number of past due times. The old due time is
-    /// not checked, so that concurrent restarts do not make each other fail.
+    /// Moves the due time of a task whose `after` countdown a client has restarted. `seen` is the expected revision and
+    /// number of past due times. The old due time is not checked, so that concurrent restarts do not make each other
+    /// fail.
     fn postpone(&mut self, key: TaskKey, seen: (u32, u64), series: Restarts, stamp: Stamp) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let Some(state) = touched.live(seen.0).filter(|state| state.dues_past == seen.1) else {
@@ -152,7 +154,8 @@ impl<V: View> Batch<'_, V> {
                 Some(old_ms) if rearm.keeps_due => hold(state, old_ms, replace.stamp.at_ms, tally),
                 old_ms => moved_from_ms = old_ms.filter(|old_ms| *old_ms != due_ms),
             }
-            // The state was already modified above, so refresh the precondition: the replacement must not fail now.
+            // The lines above changed the state, so the precondition `seen` may no longer match it. Refresh `seen`, or
+            // `self.replace` would reject the operation after part of it was applied.
             (replace.seen, replace.passed) = (Some(Seen::of(state)), None);
         }
         let reply = self.replace(&replace, rearm.delay_ms)?;

@@ -1,4 +1,4 @@
-//! Updates the failure streak, the list of runs and the alerts for each new outcome.
+//! Updates the task's count of consecutive failures, the list of runs and the alerts whenever a run ends.
 //!
 //! Release 0.1.0 does none of this, and all replicas must write the same bytes. A group therefore starts these updates
 //! at the first operation that 0.1.0 cannot read ([`crate::op::Op::starts_recording`]), which is proposed only when no
@@ -31,7 +31,8 @@ impl<V: View> Batch<'_, V> {
         self.touched.get_mut(&key)?.after.as_mut()
     }
 
-    /// Processes the outcomes that the latest operation has added to the task, oldest first.
+    /// For each outcome that the latest operation has added to the task, oldest first, updates the count of consecutive
+    /// failures, adds the run to the list of runs, and raises alerts.
     pub(crate) fn after_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
         if !self.is_recording()? {
             return Ok(());

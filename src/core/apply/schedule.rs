@@ -1,4 +1,5 @@
-//! Applies schedule changes, and touches that postpone a run past later due times, to a task's runs.
+//! Applies two operations that affect a task's runs: a change of its schedule, and a touch (a client's request to move
+//! the next run) that postpones the run past later due times.
 
 use crate::apply::fire::{cancel, keep_failed, skip};
 use crate::apply::write::{hold, pass};
@@ -59,7 +60,8 @@ impl<V: View> Batch<'_, V> {
             state.begun = 0;
         }
         state.tracking.edit(|tracked| tracked.shared_due = shared_due);
-        // The state was already modified above, so refresh the precondition: the replacement must not fail now.
+        // The lines above changed the state, so the precondition `seen` may no longer match it. Refresh `seen`, or
+        // `self.replace` would reject the operation after part of it was applied.
         let rest = Replace {
             seen: Some(Seen::of(state)),
             passed: None,

@@ -1,4 +1,5 @@
-//! Keeps [`crate::task::tracking`] up to date, by comparing a task before and after each operation.
+//! Keeps [`crate::task::tracking`] (a task's record of resolved failures, workers on its jobs and used-up due times) up
+//! to date, by comparing a task before and after each operation.
 //!
 //! Release 0.2.0 has no tracking, and all replicas must write the same bytes. A group therefore starts tracking at the
 //! first operation that 0.2.0 cannot read, which is proposed only when no 0.2.0 node is left.
@@ -20,7 +21,7 @@ use xcron_types::id::TaskKey;
 use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
 
 /// How long a due time that was skipped or run early is remembered after it has passed. A calendar change can move a
-/// run by this much.
+/// run by this much, and must not make that run happen again.
 const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
 
 /// A snapshot of a task before an operation, for comparison afterwards. Taking one allocates nothing for an ordinary
@@ -173,8 +174,8 @@ impl<V: View> Batch<'_, V> {
             && self
                 .state_mut(before.key)
                 .is_some_and(|state| !was_plain_timer(state, before));
-        // Save the state for an undelete only if every replica can read it. `keeps_ledgers` proves that, because both
-        // formats came with the same release.
+        // Save the state for an undelete only if every replica can read it. `keeps_ledgers` proves that, because the
+        // saved state and the upgraded ledger format came with the same release.
         let is_kept = is_needed && self.keeps_ledgers()?;
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
@@ -241,8 +242,8 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Whether the tombstone's last outcome is enough to undo the delete. True for nearly all deletes, which therefore
-/// store no extra state.
+/// Whether an undelete could restore the task from just the last outcome in its tombstone (the deleted task's state).
+/// True for nearly all deletes, which therefore store no extra state.
 fn was_plain_timer(tombstone: &TaskState, before: &Before) -> bool {
     !tombstone.is_recurring()
         && tombstone.answered.len() <= 1
@@ -254,7 +255,7 @@ fn was_plain_timer(tombstone: &TaskState, before: &Before) -> bool {
         && before.series.is_none()
 }
 
-/// Builds the execution record of a running job, without a claim.
+/// Builds the `Execution` (the record of one worker's work) for a running job, as yet unclaimed by any worker.
 pub(crate) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
     Execution {
         run: state.run(job.fire),
@@ -300,7 +301,8 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
         let goes_on = state.carried > 0;
         state.tracking.edit(|tracked| {
             tracked.id_revision = goes_on.then(|| tracked.id_revision(before.revision));
-            // If a pause skipped a run that was brought forward, the run's original due time is used up too.
+            // If a pause skipped a run that a client had moved to an earlier time, record the run's original due time
+            // in `spent_ms` too, so that the task does not run then.
             let has_passed = match op {
                 Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => {
                     replace.passed.is_some()
@@ -402,8 +404,8 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &Before) {
     let is_new = |job: &&LongJob| is_exclusive && before.jobs.iter().all(|old| old.fire != job.fire);
     if let Some(job) = state.jobs.running().iter().find(is_new) {
         let (run, at_ms) = (state.run(job.fire), job.accepted_ms);
-        // The new job supersedes only executions of other runs. A rerun may go to the same worker, so claims decide
-        // between executions of one run.
+        // The new job supersedes only the workers of other runs. A rerun may go to the same worker as before, so among
+        // the workers of one run, the one that wins the claim continues.
         state.tracking.edit_executions(|execution| {
             if execution.run != run {
                 execution.supersede(at_ms);

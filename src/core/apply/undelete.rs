@@ -1,4 +1,4 @@
-//! Turns a tombstone back into its task. `features/undelete.rs` has the overview.
+//! Turns a tombstone (the record of a deleted task) back into its task. `features/undelete.rs` has the overview.
 
 use crate::apply::fire::{conclude, finish_if_done};
 use crate::apply::write::answered;

@@ -11,7 +11,7 @@ pub fn compress(part: &[u8]) -> Vec<u8> {
 
 pub fn decompress(file: &[u8]) -> Result<Vec<u8>, DecompressError> {
     // Try the smaller size limit first: the whole buffer is allocated up front, and only the part with the directory
-    // can need the larger one.
+    // (the cluster settings) can need the larger one.
     let unpacked = |bytes_max| lz4_flex::block::decompress(file, bytes_max);
     unpacked(PEER_MESSAGE_BYTES_MAX).or_else(|_| unpacked(PEER_PARTS_BYTES_MAX))
 }

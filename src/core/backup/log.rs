@@ -19,7 +19,8 @@ const WHAT: &str = "log object";
 pub struct LogSlice {
     pub after: u64,
     pub entries: Vec<Bytes>,
-    /// The group's digest after the slice's last entry. `None` if the slice does not reach the group's newest entry.
+    /// The group's digest (a hash of all its replicated state) after the slice's last entry. `None` if the slice does
+    /// not reach the group's newest entry.
     pub digest: Option<u64>,
 }
 

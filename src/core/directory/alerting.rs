@@ -31,7 +31,8 @@ pub enum Conflict {
     Versions(#[from] TooManyVersions),
 }
 
-/// The size that one directory table would have after an entry is written.
+/// The size that one table of the directory (its channels, alert rules or calendars) would have after an entry is
+/// written.
 struct Usage {
     what: &'static str,
     /// Whether the entry is new. `has_grown` is also true for an existing entry that gets larger.
@@ -110,7 +111,8 @@ impl Directory {
     /// The calendar that results from storing `days` under `key`. If the days are unchanged, the calendar keeps its
     /// version.
     pub fn calendar_after(&self, key: &str, days: &BusinessDays, at_ms: u64) -> Calendar {
-        // Basing the version on the time keeps it above the versions that groups still hold if the directory was lost.
+        // Base the version on the time, not only on a counter. If the directory is lost, its counter restarts, but the
+        // new version must still exceed those of the copies that the other Raft groups hold.
         let version = at_ms.max(self.calendar_version + 1);
         match self.calendars.get(key) {
             Some(old) if old.days == *days => old.clone(),
@@ -158,7 +160,8 @@ impl Directory {
     }
 
     fn usage_after(&self, edit: &Edit) -> Option<Usage> {
-        // Also charge for the hashes of ids and labels: all rules must fit into one log entry in that form.
+        // A rule's size includes the hashes of its task ids and labels. Raft groups receive the rules with those
+        // hashes, and all rules must fit into one log entry.
         let digests = |rule: &Rule| 16 * (1 + rule.tasks.len() + rule.labels.len());
         Some(match edit.bare() {
             Edit::PutChannel(key, channel) => Usage::after(self, "channels", key, &**channel, |_| 0),

@@ -1,4 +1,4 @@
-//! The *marks* with which the directory records backups, restores and freezes.
+//! The *marks* with which the directory (the replicated cluster settings) records backups, restores and freezes.
 //!
 //! Each mark is encoded as the pause of a flow in a namespace that cannot exist. A new directory section would be
 //! refused by older releases, and a backup or restore must not prevent a downgrade. Times are in milliseconds since the
@@ -93,7 +93,9 @@ pub struct Lineage {
     pub ancestors: Vec<String>,
     /// When the data was taken over from the nearest ancestor cluster.
     pub since_ms: u64,
-    /// The open-ended series that the restore saw at the backup location: cluster id, start time and number of log objects.
+    /// How far each still open backup series (a full snapshot and the log that follows it) had got at the time of the
+    /// restore: its cluster id, start time and number of log files. A later restore uses this to tell whether an old
+    /// cluster has written more since.
     pub seen: Vec<(String, u64, u64)>,
     /// Whether the restore chose an earlier time, and so left out writes that the backup has.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -129,12 +131,14 @@ impl Edit {
         Self::mark(LINEAGE, Some(mark))
     }
 
-    /// Makes the cluster a restore rehearsal. No edit undoes this.
+    /// Returns the edit that makes the cluster a restore rehearsal: a trial restore that never sends callbacks or
+    /// alerts. No edit undoes this.
     pub fn rehearsal() -> Self {
         Self::mark(REHEARSAL, Some(true))
     }
 
-    /// Records the problem that the backup follower reports, as one line. An empty text clears it.
+    /// Records the problem that the continuous backup process (`xcron backup follow`) reports, as one line. An empty
+    /// text clears it.
     pub fn follower_problem(text: &str) -> Self {
         let line: String = text
             .replace(char::is_control, " ")

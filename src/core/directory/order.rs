@@ -1,4 +1,4 @@
-//! Detects conflicts between concurrent directory edits.
+//! Detects conflicts between concurrent edits of the directory (the replicated cluster settings).
 //!
 //! Each edit carries the directory revision that its sender saw, so that a delayed duplicate cannot undo a later edit.
 //! Requiring the newest revision would let one busy client starve all others. The leader therefore remembers the

@@ -1,5 +1,5 @@
-//! Resources: a namespace's named objects other than tasks, namely calendars, flows, channels and alert rules. Owners,
-//! `apply`, `export` and `import` work for all of [`RESOURCES`].
+//! Resources: a namespace's named objects other than tasks, namely calendars, flows, channels and alert rules.
+//! Ownership and the commands `apply`, `export` and `import` work alike for every kind in [`RESOURCES`].
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Limits the directory edits of a namespace's token to that namespace, and to its fair share of the space.
+//! Restricts how a namespace's API token may edit the directory (the replicated cluster settings): only within that
+//! namespace, and only up to the namespace's fair share of the space.
 //!
 //! The check runs before an edit is logged, because applying an edit must give the same result in every release. Only
 //! new entries count against a share, so stored entries can always be changed or removed.
@@ -29,7 +30,8 @@ pub enum Denied {
 }
 
 impl Directory {
-    /// Checks an edit that is made with a token of this namespace.
+    /// Checks whether an API token of `namespace` may make `edit`. The edit must concern only that namespace, and stay
+    /// within its fair share of the space.
     pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
         let is_own = |token: &Token| token.namespace.as_deref() == Some(namespace);
         match edit.bare() {

@@ -10,11 +10,12 @@ use xcron_schedule::{Day, Timetable};
 use xcron_types::language::Language;
 
 const WAITS_SHOWN: usize = 3;
-/// Maximum number of days to search for due times that open a period. More than a year, because `period.first` may be a
-/// year ahead.
+/// Maximum number of days to search for due times that open a period (make a new day, week or month ready to run). More
+/// than a year, because `period.first` may be a year ahead.
 const DAYS_SEARCHED: usize = 2 * 366;
 
-/// The task's next due times that open a period; its other due times send nothing. `None` for a task without `period`.
+/// The task's next due times that open a period, that is, make a new day, week or month ready to run. Its other due
+/// times send nothing. `None` for a task without `period`.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
     let TaskView { task, state } = view;
     let (ledger, dates, clock) = (state.ledger.as_deref()?, Dates::of(task)?, clock_of(&task.definition)?);

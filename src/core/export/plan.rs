@@ -66,12 +66,13 @@ pub struct PlannedTask {
     /// A merge patch for `definition` that restores the task's original schedule and progress, for clusters that
     /// support this.
     pub original: Option<String>,
-    /// The times to send to `/touch` after creating the task, in order.
+    /// The times to which the task's next run must be moved after its creation, with one `/touch` request each, in
+    /// order.
     pub touches: Vec<u64>,
     /// The body to send to `/pause`, if the task was paused.
     pub pause: Option<String>,
-    /// The next due time and restart state to set after creation, if the new cluster cannot derive them from the
-    /// definition.
+    /// The next due time, and since when clients have been restarting the task's `after` countdown. Set after creation,
+    /// if the new cluster cannot derive them from the definition.
     pub position: Option<TaskPosition>,
 }
 
@@ -147,7 +148,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     plan.losses
         .extend((state.open_failures > 0).then_some(Loss::OpenFailures));
     if state.life != "pending" {
-        // A task with a ledger loses nothing: the ledger is imported separately, with its unfinished periods.
+        // A task with a ledger (a record of its periods) loses nothing: the ledger is imported separately, with its
+        // unfinished periods.
         plan.losses.retain(|_| outline.ledger.is_none());
         return Ok(plan);
     }
@@ -168,8 +170,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
         plan.losses.extend(loss);
     }
     if outline.ledger.is_some() {
-        // A task with a period ledger does not lose its unfinished, failed or missed runs: the import turns them into
-        // periods in doubt.
+        // A task with a period ledger does not lose its unfinished, failed or missed runs: the import marks their
+        // periods as in doubt (possibly done), for a person to check.
         plan.losses.retain(|loss| {
             !matches!(
                 loss,
@@ -242,7 +244,8 @@ fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, o
     task.when_past = (!is_too_late).then(now);
 }
 
-/// Plans the touches that give a recurring task its exported next due time, and returns any loss.
+/// Plans the touches (requests that move the next run) that give a recurring task its exported next due time. Returns
+/// what the import cannot carry over, if anything.
 ///
 /// A new task is due at its schedule's first due time. A touch moves that run, and the schedule then continues after
 /// the later of the old and the new time.

@@ -23,7 +23,8 @@ pub struct RevivableTask {
     pub next_due_at: Option<Timestamp>,
     /// The request's body: the definition with its original schedule, its progress and its pause.
     pub definition: String,
-    /// The task has open runs or failures, which only its tombstone can restore.
+    /// Whether the task had unfinished runs or open failures. The export line cannot restore those; only the cluster's
+    /// own record of the deleted task (its tombstone) can.
     pub has_open_work: bool,
 }
 
@@ -52,7 +53,8 @@ struct StateOutline {
 }
 
 impl RevivableTask {
-    /// Parses a task's export line. Returns `None` for a retired ledger, and for a task that had no work left.
+    /// Parses a task's export line. Returns `None` for a line that holds only a retired ledger (the period record that
+    /// a deleted task left behind), and for a task that had no work left.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
         let (line, Outline { task, state }) = (ReadLine::from_json(text)?, serde_json::from_slice(text)?);
         let has_open_work = line.state.open_runs > usize::from(line.state.retrying) || line.state.open_failures > 0;

@@ -1,8 +1,8 @@
-//! A group's copies of calendars, and how a calendar change moves a task's next due time
+//! Each Raft group's own copies of business-day calendars, and how a calendar change moves a task's next due time
 //! (doc/design/schedules.md#calendars).
 //!
-//! Replicas never read the directory while they apply operations, so calendars reach them through the log. The
-//! business-day calculations are in `schedule/`.
+//! Replicas never read the directory (the replicated cluster settings, which hold the originals) while they apply
+//! operations, so calendars reach them through the log. The business-day calculations are in `schedule/`.
 
 pub(crate) mod apply;
 
@@ -38,18 +38,20 @@ impl CalendarId {
         label("\u{2}", &u64::from_be_bytes(self.0).to_string())
     }
 
-    /// The index facet that counts the pending tasks using this calendar.
+    /// The secondary index entry whose count is the number of pending tasks that use this calendar.
     pub fn users(self) -> Facet {
         Facet::Calendar(u64::from_be_bytes(self.0))
     }
 
-    /// The index facet that counts this calendar's pending tasks whose [`TaskState::calendar_ms`] equals `calendar_ms`.
+    /// The secondary index entry that counts this calendar's pending tasks whose [`TaskState::calendar_ms`] equals
+    /// `calendar_ms`.
     pub fn users_as_of(self, calendar_ms: u64) -> Facet {
         Facet::Calendar(xxh3_64([self.0, calendar_ms.to_be_bytes()].as_flattened()))
     }
 }
 
-/// A group's replicated copy of a calendar. Stored, so the encoding is frozen.
+/// A business-day calendar as one Raft group stores it for its own tasks, copied from the cluster settings. Stored, so
+/// the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarCopy {
     /// The calendar's key in the directory: `namespace/name`.
@@ -57,7 +59,8 @@ pub struct CalendarCopy {
     pub calendar: Calendar,
     /// Whether the calendar was deleted. The group then keeps the copy only for tasks that already use it.
     pub is_deleted: bool,
-    /// When alert rules were last told that this version expires, in milliseconds since the Unix epoch; 0 if never.
+    /// When an alert was last raised because this version of the calendar is running out of dates, in milliseconds
+    /// since the Unix epoch; 0 if never.
     pub warned_ms: u64,
 }
 
@@ -83,7 +86,8 @@ impl CalendarCopy {
     }
 }
 
-/// Loads the group's copy of the task's calendar into `task`, which is needed to compute its due times.
+/// Reads the calendar that the task names from this Raft group's rows, and stores it in `task`. Call this before
+/// computing the task's due times.
 #[inline]
 pub fn attach<V: View>(view: &V, task: &mut Task) -> Result<(), V::Error> {
     if let Some(used) = &mut task.definition.bounds.calendar {
@@ -126,8 +130,8 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         return Some(moved);
     };
     if state.moved_from_ms != 0 {
-        // A client has moved this run, so keep its time. Update the due time that it replaces, or that run would
-        // reappear on another day.
+        // A client has moved this run, so keep its time. Update `moved_from_ms`, the scheduled due time that the run
+        // replaces. Otherwise the replaced run would reappear on the day to which the new calendar shifts it.
         moved.moved_from_ms = business.moved_ms(state.moved_from_ms);
     } else if state
         .next_due_ms
@@ -156,8 +160,8 @@ pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: La
 
 /// The last date that the calendar covers, if that date is past or within [`CALENDAR_WARNING_DAYS`].
 ///
-/// The date is `valid_until`, or else the 31 December before a year without holidays. A calendar that has no earlier
-/// holidays either never runs out.
+/// The date is `valid_until`, or else the 31 December before a year for which the calendar lists no holidays. Such a
+/// year counts only if an earlier year has holidays, so a calendar without any never runs out.
 pub fn runs_out_after(days: &BusinessDays, now_ms: u64) -> Option<Day> {
     let today = Day::at(now_ms);
     let horizon = Day(today.0 + i64::from(CALENDAR_WARNING_DAYS));

@@ -135,7 +135,8 @@ pub fn decide_report<E>(
     })
 }
 
-/// The number of attempts of the ticket's run, including the ticket's own attempt, which may not be recorded yet.
+/// The number of attempts of the run that `ticket` identifies, including the attempt for which the ticket was issued,
+/// which may not be recorded yet.
 pub(crate) fn attempts_with(state: &TaskState, ticket: &JobTicket) -> u16 {
     let live = state.live.iter().find(|live| live.fire == ticket.fire);
     live.map_or(0, |live| live.attempts).max(ticket.attempt)
@@ -145,7 +146,8 @@ pub(crate) fn takes_heartbeat(job: &LongJob, at_ms: u64) -> bool {
     job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
 }
 
-/// Whether a late report should replace the stored one, `kept`. A stored final report is never replaced.
+/// Whether a late report (one that arrives after its job has ended) should replace the stored one, `kept`. A stored
+/// final report is never replaced.
 pub(crate) fn replaces(report: &StoredReport, kept: Option<&StoredReport>) -> bool {
     kept.is_none_or(|kept| {
         kept.has_succeeded.is_none() && (report.has_succeeded.is_some() || is_next_heartbeat(kept.at_ms, report.at_ms))
@@ -288,8 +290,8 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
     })
 }
 
-/// Whether a client may cancel this fire. A claimed at-most-once attempt cannot be taken back, and a call to
-/// `on_result` is not a run.
+/// Whether a client may cancel `live`. An at-most-once attempt cannot be taken back once the log records that it is
+/// being sent, and a call to `on_result` is not a run.
 pub(crate) fn can_cancel(live: &LiveFire) -> bool {
     !live.is_claimed() && live.fire.trigger != Trigger::Result
 }

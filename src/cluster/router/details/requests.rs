@@ -33,7 +33,8 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: group.store().state(id.key())?.and_then(|state| deletion(&state, replicas.0.retention_ms)),
     }
-    /// Asks the task's leader for the adaptive limit that is holding back runs of the flow, if one is.
+    /// Asks the task's leader for the automatically adjusted limit on requests in flight to the flow's target. The
+    /// reply is `None` unless runs of the flow are waiting because of that limit.
     ReadBindingLimit(id: TaskId, flow: Target) -> Option<usize> {
         wire: ([25, 3], [15, 3], Feature::AdaptiveLimit),
         to: (Route::Leader, id.key()),
@@ -42,7 +43,8 @@ requests! { |replicas, group|
 }
 
 fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
-    // Deleting a finished task records no outcome, so fall back on the end of the id's reservation minus the retention.
+    // Deleting a finished task records no outcome that would give the time of the delete. A deleted task's id stays
+    // reserved for `retention_ms`, so in that case count back from the end of the reservation.
     let reserved_ms = state.reserved_until_ms().unwrap_or(0).saturating_sub(retention_ms);
     let cancelled = state.outcomes.last().filter(|last| last.reason == Reason::Deleted);
     let at_ms = cancelled.map_or(reserved_ms, |last| last.at_ms);

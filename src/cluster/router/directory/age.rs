@@ -1,4 +1,5 @@
-//! Tracks how stale this node's copy of the directory may be, and decides when it is too stale to authenticate tokens.
+//! Tracks how stale this node's copy of the directory (the replicated cluster settings, including API tokens) may be,
+//! and decides when it is too stale to authenticate tokens.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use xcron_runtime::clock::Clock;
 use xcron_types::id::{NodeHex, NodeId};
 use xcron_types::limits::{DIRECTORY_OUTDATED_MS, DIRECTORY_STALE_MS_MAX};
 
-/// Tracks when the directory's leader last confirmed this node's copy. Clones share the state.
+/// Tracks when the leader of the directory (the replicated cluster settings) last confirmed that this node's copy of it
+/// is up to date. Clones share the state.
 #[derive(Clone)]
 pub struct DirectoryAge {
     clock: Arc<dyn Clock>,
@@ -40,24 +42,28 @@ impl DirectoryAge {
         *confirmed_ms = Some(asked_ms).max(*confirmed_ms);
     }
 
-    /// Whether the leader has confirmed this node's copy within the last `age_ms` milliseconds.
+    /// Whether the leader has confirmed this node's copy of the directory (the cluster settings) as up to date within
+    /// the last `age_ms` milliseconds.
     pub(super) fn is_within(&self, age_ms: u64) -> bool {
         let confirmed_ms = *self.confirmed_ms.lock();
         confirmed_ms.is_some_and(|confirmed_ms| self.clock.monotonic_ms() < confirmed_ms + age_ms)
     }
 
-    /// Returns the milliseconds since the leader last confirmed the copy, or since startup if it never has.
+    /// Returns the milliseconds since the leader last confirmed that this node's copy of the directory (the cluster
+    /// settings) is up to date, or since startup if it never has.
     pub fn ms(&self) -> u64 {
         let since_ms = self.confirmed_ms.lock().unwrap_or(self.started_ms);
         self.clock.monotonic_ms().saturating_sub(since_ms)
     }
 
-    /// Whether this node's copy of the directory is recent enough to authenticate API tokens.
+    /// Whether this node's copy of the directory (the replicated cluster settings, including tokens) is recent enough
+    /// to authenticate API tokens.
     pub fn accepts_tokens(&self) -> bool {
         self.is_within(DIRECTORY_STALE_MS_MAX)
     }
 
-    /// Returns a problem message for the cluster's status if a directory copy of age `age_ms` counts as outdated.
+    /// Returns a problem message for the cluster's status if `node`'s copy of the directory (the replicated cluster
+    /// settings) is outdated. `age_ms` is the time since the leader last confirmed that copy.
     pub fn problem(node: NodeId, age_ms: u64) -> Option<String> {
         (age_ms >= DIRECTORY_OUTDATED_MS).then(|| {
             format!(

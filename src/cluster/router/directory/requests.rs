@@ -1,4 +1,5 @@
-//! The requests that read and edit the directory.
+//! The requests that read and edit the directory: the replicated cluster settings, such as tokens, quotas and alert
+//! rules.
 
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
@@ -29,7 +30,8 @@ requests! { |replicas, group|
         to: (if *from_leader { Route::Linearizable } else { Route::Nearest }, GroupId::DIRECTORY),
         serve: (group.store().directory_revision()? > *revision).then(|| group.store().directory()).transpose()?,
     }
-    /// Edits the directory without checking for concurrent edits. The first release sends this form.
+    /// Edits the directory without checking for concurrent edits. Nodes of release 0.1.0 send this request instead of
+    /// `EditDirectoryAt`.
     EditDirectory(edit: Edit) -> Option<Directory> {
         wire: ([6], DirectoryOr(6), edit.feature()),
         to: (Route::Write, GroupId::DIRECTORY),

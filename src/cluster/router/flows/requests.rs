@@ -1,4 +1,5 @@
-//! Requests permission to send a rate-limited flow's callbacks from the flow's home group, which enforces the limits.
+//! Requests permission to send a rate-limited flow's callbacks from the flow's home group: the one Raft group that
+//! enforces the flow's limits for the whole cluster. A flow is a set of tasks that share rate limits.
 
 use crate::raft::Group;
 use crate::router::call::Router;
@@ -30,8 +31,8 @@ impl Router {
 }
 
 impl Replicas {
-    /// Grants rate-limit slots of a flow. For a slow rate, the slot is committed to the log first, so that the next
-    /// leader knows when it was used.
+    /// Grants rate-limit slots, each of which lets one callback of the flow start. If the flow's rate is slow, the slot
+    /// is committed to the Raft log before it is granted, so that the next leader knows when it was used.
     async fn grant(&self, group: &Group, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let (home, clock, store) = ((group.id(), lead.generation), self.0.clock.as_ref(), group.store());

@@ -1,5 +1,5 @@
-//! Forecasts the runs of one namespace in one group. The due index mixes all namespaces, so this reads the namespace's
-//! own tasks instead: all of them, or a sample from which it extrapolates.
+//! Forecasts the runs of one namespace in one group. The due index (the group's timers, sorted by time) mixes all
+//! namespaces, so this reads the namespace's own tasks instead: all of them, or a sample from which it extrapolates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,7 @@ impl Sample {
     }
 }
 
-/// Counts the fires of a namespace's tasks in a group, in the day that begins at `from_ms`.
+/// Counts the runs of a namespace's tasks in one Raft group that are due in the day that begins at `from_ms`.
 pub(in crate::router) async fn count_of(
     store: &GroupStore,
     namespace: &str,

@@ -23,7 +23,7 @@ const SMALL_DAY_ROWS: usize = 64;
 /// If a group has this many recurring tasks or more, they are sampled with the other tasks instead of being counted
 /// separately.
 const RECURRING_MAX: usize = 500;
-/// No further group is sampled once this many rows were read.
+/// The forecast samples no further Raft group once it has read this many due index entries in total.
 const SAMPLE_ROWS: usize = 20_000;
 const COUNTS_AT_ONCE: usize = 4;
 

@@ -57,8 +57,9 @@ impl JobCalls for Router {
         report: StoredReport,
     ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
         Box::pin(async move {
-            // Check the local groups too, because a node that has just started may not know its peers' releases. The
-            // receiver must then get a retryable error, instead of being told to start without a claim.
+            // Check the local groups too, because a node that has just started may not know its peers' releases. If a
+            // local group already supports claims, the receiver must get a retryable error. `Ok(None)` would tell it to
+            // start the job without a claim.
             if !self.supports(Feature::Tracking)
                 && !self
                     .groups()

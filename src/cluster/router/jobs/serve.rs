@@ -1,7 +1,8 @@
 //! Serves the requests for long jobs from this node's replicas.
 //!
-//! As with other writes, a response that needs no log entry is sent only after a read barrier, and an operation that
-//! has lost a race is decided again.
+//! As with other writes, a response that needs no log entry is sent only after a read barrier, which proves that this
+//! node has the latest state. If a concurrent change invalidates an operation, the leader reads the task and decides
+//! again.
 
 use crate::raft::Group;
 use crate::router::jobs::{CancelRuns, JobsReply};

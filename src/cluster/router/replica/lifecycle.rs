@@ -1,5 +1,5 @@
-//! Prepares deletes and resolves: sets fences that block their tasks' callbacks, and waits briefly for attempts in
-//! flight.
+//! Prepares the writes that delete a task or mark a failed run as resolved. Sets fences (guards that stop the leader
+//! from starting a task's callbacks), and waits briefly for attempts in flight.
 
 use std::time::Duration;
 
@@ -13,17 +13,19 @@ use xcron_types::limits::DELETE_WAIT_MS;
 /// How often a delete checks whether the in-flight attempt that it waits for has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
-/// The fences that block callbacks while one call's writes to one group are decided.
+/// The fences (guards that stop the leader from starting a task's callbacks) that one API call holds while its writes
+/// to one Raft group are decided.
 pub(super) struct SendFences {
-    /// The leader generation that set the fences. `None` while only operations of release 0.1.0 may be proposed.
+    /// The leader generation that set the fences. `None` while the cluster must stay compatible with release 0.1.0, in
+    /// which case no fences are set.
     generation: Option<u64>,
     /// The fence of each write, by the write's index in the call. Empty if no write needs one.
     fences: Vec<Option<SendFence>>,
 }
 
 impl SendFences {
-    /// Returns what is known about unrecorded attempts for the write at index `place`. Returns `None` while the cluster
-    /// must stay compatible with release 0.1.0.
+    /// For the write at index `place`, returns which of its task's runs may have been sent without being recorded yet.
+    /// Returns `None` while the cluster must stay compatible with release 0.1.0.
     pub(super) fn sends(&self, place: usize) -> Option<Sends> {
         let bar = self.fences.get(place).and_then(Option::as_ref);
         bar.map(SendFence::sends).or(self.generation.map(Sends::unknown))
@@ -37,8 +39,8 @@ impl SendFences {
 }
 
 impl Replicas {
-    /// Blocks the callbacks of the tasks that `writes` delete or resolve, and waits for their in-flight attempts. Only
-    /// the writes whose index satisfies `is_open` count.
+    /// Blocks the callbacks of the tasks that `writes` delete or whose failures they mark as resolved, and waits for
+    /// their in-flight attempts. Only the writes whose index satisfies `is_open` count.
     ///
     /// All writes share the deadline `waits_until`, which is set when the call first has to wait.
     pub(super) async fn bar(
@@ -55,8 +57,8 @@ impl Replicas {
             ) && is_open(*place)
         };
         let mut open: Vec<usize> = (0..writes.len()).filter(needs_fence).collect();
-        // Only fenced writes need the generation. If this node no longer leads, 0 is safe, because no operation with
-        // generation 0 is applied.
+        // The leader's generation is needed only if some write must block its task's callbacks. If this node no longer
+        // leads, 0 is safe, because no operation with generation 0 is applied.
         let generation = || {
             open.first()
                 .and_then(|_| group.leads())

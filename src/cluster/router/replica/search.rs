@@ -1,5 +1,5 @@
-//! Decides writes, moving expensive searches for a schedule's due times to another thread so that they block no other
-//! work.
+//! Decides writes, that is, turns client requests into log operations. Moves expensive searches for a schedule's due
+//! times to another thread so that they block no other work.
 
 use std::time::Duration;
 
@@ -59,7 +59,8 @@ impl SearchBudget {
 }
 
 impl Replicas {
-    /// Decides a single write: inline if its schedule search is short, and otherwise on the search thread.
+    /// Turns a single client write into a log operation or a response: inline if its schedule search is short, and
+    /// otherwise on the search thread.
     pub(super) async fn decide(
         &self,
         group: &Group,
@@ -72,8 +73,8 @@ impl Replicas {
         }
     }
 
-    /// Decides a write with an expensive schedule on the search thread, which namespaces share fairly. Fails if the
-    /// batch has used up its steps or its waiting time.
+    /// Decides a write whose due times are expensive to find. The work runs on the search thread, which namespaces
+    /// share fairly. Fails if the batch has used up its search steps or its time to wait for that thread.
     pub(super) async fn decide_off_thread(
         &self,
         group: &Group,

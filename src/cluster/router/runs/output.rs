@@ -21,7 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const SCANS_MAX: usize = 256;
 
 impl Replicas {
-    /// Drops the oldest responses and job output of each namespace that has more than `bytes_max`. Runs for as long as it is polled.
+    /// Drops the oldest responses and job output of each namespace that has more than `bytes_max`. The future never
+    /// completes; drop it to stop.
     pub async fn keep_output(self, bytes_max: u64, failure: Failure) {
         let share = SHARE_MIN.max(bytes_max / u64::from(self.groups().count().get()));
         let start = |group| -> LeaderLoop { Box::pin(keep(group, share)) };

@@ -1,4 +1,5 @@
-//! Keeps the list of runs and their counts within their bounds: the leader of a group finds the oldest rows, and proposes their removal.
+//! Keeps the stored list of finished runs and the hourly run counts within their retention limits: the leader of a
+//! group finds the oldest rows, and proposes their removal.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use xcron_storage::store::{GroupStore, StoreError, key};
 use xcron_types::id::GroupCount;
 use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
 
-/// How often the pruning loop wakes, and so how soon a new leader first prunes its group. A wake-up alone reads
-/// nothing.
+/// How often the pruning loop wakes, and so how soon a new leader first prunes its group. Frequent wake-ups are cheap,
+/// because the loop scans rows only once per `PRUNE_INTERVAL`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two pruning passes over a group.
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
@@ -93,7 +94,8 @@ impl Bound {
 }
 
 impl Replicas {
-    /// Makes the groups that this node leads record their runs, and removes the oldest. Runs for as long as it is polled.
+    /// Turns on the list of finished runs in each Raft group that this node leads, and keeps removing the runs that
+    /// exceed the retention limits. The future never completes; drop it to stop.
     pub async fn keep_runs(self, failure: Failure) {
         let start = |group| -> LeaderLoop { Box::pin(keep(self.clone(), group)) };
         supervise("pruning runs", self.groups(), &failure, &start).await;
@@ -109,8 +111,8 @@ async fn keep(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallib
         if let Some(start) = parts.hints.start_op(&group).filter(|_| group.may_act()) {
             group.commit(start).await;
         }
-        // Start recording explicitly. Otherwise, runs that are skipped or cancelled before the group's first attempt
-        // would not be listed.
+        // Turn on the list of runs explicitly with `RunsOp::Start`. Otherwise, runs that are skipped or cancelled
+        // before the group's first attempt would not be listed.
         if next_look <= parts.clock.monotonic()
             && group.may_act()
             && parts.hints.may_record(&group)
@@ -238,7 +240,8 @@ impl OldestRunSearch<'_> {
                 keys.extend(found.into_iter().take(room));
                 *span_ms = 1;
             }
-            // Half a batch is enough. Filling it is not worth more scans.
+            // Stop once half of the `RUNS_REMOVED_AT_ONCE` keys that one log entry can remove are found. The other half
+            // is not worth more scans.
             if self.wanted == RUNS_REMOVED_AT_ONCE && 2 * keys.len() >= self.wanted {
                 break;
             }

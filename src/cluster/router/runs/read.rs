@@ -126,7 +126,7 @@ async fn in_progress(
     Ok(())
 }
 
-/// The matching runs in progress of one task.
+/// Returns one task's running or retrying runs that match the filter in `asked`.
 fn live_runs(
     store: &GroupStore,
     asked: &RunsOf,
@@ -164,8 +164,8 @@ fn live_runs(
             progress: job.and_then(|job| job.progress),
         };
         if let Some(mut summary) = RunSummary::new(state, fire, task.as_ref(), &text) {
-            // A job can report before the response to its callback is recorded. Then its acceptance time serves as the
-            // start.
+            // A job can report before the response to its callback is recorded. No attempt is on record then, so show
+            // the time at which the job was accepted as the run's start.
             summary.started_ms = summary.started_ms.or(job.map(|job| job.accepted_ms));
             runs.push(ListedRun {
                 position,

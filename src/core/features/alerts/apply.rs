@@ -105,8 +105,8 @@ impl<V: View> Batch<'_, V> {
         reason: Reason,
     ) -> Result<(), V::Error> {
         let find = |rule: &GroupRule, state: &TaskState, _| {
-            // A later success may have cleared the record of which rules alerted, so also notify rules that report
-            // every failure.
+            // A later success may have cleared `state.alerted`, the record of which rules alerted. So also notify the
+            // rules that report every failure, because they must have reported this one.
             let reports_every_failure =
                 rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
             let was_notified = reports_every_failure || state.alerted.by(rule.id).is_some();
@@ -170,8 +170,8 @@ impl<V: View> Batch<'_, V> {
         )
     }
 
-    /// Writes an event about `outcome` for each finding that `find` returns, and returns the rule and kind of each
-    /// event. The excerpt is `text`, or else the receiver's response.
+    /// Queues an alert event about `outcome` for each met condition that `find` returns for a rule, and returns the
+    /// rule and kind of each event. The event quotes `text`, or else the receiver's response.
     fn raise(
         &mut self,
         key: TaskKey,
@@ -259,7 +259,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// The group's copy of the rules. It is decoded once for each batch.
+    /// Returns the alert rules as this Raft group stores them. They are decoded only once for each batch of log
+    /// entries.
     fn alert_rules(&mut self) -> Result<Arc<RuleSet>, V::Error> {
         if let Some(rules) = &self.alert_rules {
             return Ok(rules.clone());
@@ -344,7 +345,8 @@ impl<V: View> Batch<'_, V> {
         self.add_digest(rule, event.into())
     }
 
-    /// Puts events into the outbox of a rule, unless the rule was deleted.
+    /// Puts events into a rule's outbox, where they wait to be forwarded to the Raft group that sends the alerts. Does
+    /// nothing if the rule was deleted.
     pub(crate) fn add_digest(&mut self, rule: RuleId, events: EventDigest) -> Result<(), V::Error> {
         if self.alert_rules()?.get(rule).is_none() {
             return Ok(());

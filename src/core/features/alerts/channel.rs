@@ -13,7 +13,8 @@ pub use reply::ServiceReply;
 pub use text::{Rendered, render, text_bytes_max};
 pub use xcron_types::alerts::ChannelKind;
 
-/// An alert channel as stored in the directory. The encoding is frozen.
+/// An alert channel (a chat, webhook or email address) as stored in the directory, the replicated cluster settings. The
+/// encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
     pub kind: ChannelKind,
@@ -76,7 +77,7 @@ pub struct NotSent {
     pub retry_after_ms: Option<u64>,
 }
 
-/// The start of the service's reply, on one line and without secrets, or why the message was not sent.
+/// The result of sending an alert message. `Ok` has the start of the service's reply, on one line and without secrets.
 pub type Sent = Result<String, NotSent>;
 
 /// Prefix of the reply text for an email that the server refused for some of its recipients.

@@ -1,7 +1,7 @@
 //! Evaluates an alert rule's conditions for a task, both when a run ends and in periodic checks.
 //!
-//! The parameter `created_ms` is the task's creation time, which is stored in its definition. A caller may pass 0
-//! first, and needs to read the definition only if that finds something.
+//! The parameter `created_ms` is the task's creation time, which is stored in its definition. To save that read, a
+//! caller may pass 0 first, and call again with the real time only if a condition is met.
 
 use crate::features::alerts::message::EventKind;
 use crate::features::alerts::rule::Conditions;
@@ -43,7 +43,8 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     let is_prompt = || timings(state, outcome, 0).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
     match outcome.verdict {
         _ if outcome.fire.trigger == Trigger::Result => true,
-        // With `period`, a skipped due time loses nothing, because a later due time opens its periods.
+        // A task with `period` loses nothing by skipping a due time, because a later due time runs the periods that
+        // were left out.
         Verdict::Skipped if state.ledger.is_some() => true,
         _ if !state.alerted.is_empty() => false,
         Verdict::Delivered => is_prompt(),
@@ -141,7 +142,7 @@ pub fn no_success_since_ms(state: &TaskState) -> u64 {
     state.alerted.no_success_since_ms().unwrap_or(known)
 }
 
-/// Whether the fire has no outcome yet.
+/// Whether the run `fire` has no outcome yet: it is the task's next scheduled run, or is queued or in progress.
 pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
     state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
 }
@@ -160,7 +161,8 @@ fn is_requested(outcome: &Outcome) -> bool {
     matches!(outcome.reason, Reason::Paused | Reason::Asked)
 }
 
-/// Whether a run was skipped or cancelled without a request for that. See also [`is_by_policy`].
+/// Whether a run was skipped or cancelled although no client asked for that. A skip that the task's own policy causes
+/// counts too; to exclude it, see [`is_by_policy`].
 fn is_lost(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.reason {
         Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Unknown => true,
@@ -169,7 +171,7 @@ fn is_lost(state: &TaskState, outcome: &Outcome) -> bool {
     }
 }
 
-/// Whether the task's own policy asks for this skip.
+/// Whether `outcome` is a skip that the task asks for by setting its misfire or overlap policy to `skip`.
 pub(crate) fn is_by_policy(outcome: &Outcome, definition: &Definition) -> bool {
     match outcome.reason {
         Reason::Misfire | Reason::Grace => definition.misfire.policy == MisfirePolicy::Skip,
@@ -204,7 +206,8 @@ fn began_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
 }
 
 /// How late a run is if it starts at `at_ms`. Time before the write that created, changed or resumed the task does not
-/// count. `None` for a backfill or redrive, whose due time is deliberately in the past.
+/// count. `None` for a backfill or a redrive (a requested retry of a failed run), whose due time is deliberately in the
+/// past.
 fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<(Lasting, u64)> {
     let writes = state.answered.iter().map(|write| write.at_ms);
     let written_ms = writes

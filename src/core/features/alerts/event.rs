@@ -11,7 +11,8 @@ use xcron_types::limits::{ALERT_EXCERPT_BYTES_MAX, ALERT_TARGET_BYTES_MAX};
 /// Marks where a text was cut.
 const CUT: &str = "…";
 
-/// Builds the event for a finding, with a count of 1 and an empty excerpt.
+/// Builds the alert event for `finding`, a rule condition that the task has met, with a count of 1 and an empty
+/// excerpt.
 pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, run: Option<EventRun>) -> AlertEvent {
     AlertEvent {
         kind: finding.kind,

@@ -91,7 +91,8 @@ pub struct AlertEvent {
     pub excerpt: String,
     /// The number of open failures that the task still has. Set only in recovery events, and 0 in all others.
     pub open_failures: u16,
-    /// Whether the task is recurring or has long jobs. A digest lists such tasks before plain one-shot tasks.
+    /// Whether the task is recurring or has long jobs. An alert message that combines several events lists such tasks
+    /// before plain one-shot tasks.
     pub is_prominent: bool,
 }
 

@@ -1,5 +1,5 @@
 //! The rows in which alert events wait: first an [`Outbox`] in the task's group, then a [`Mailbox`] in the namespace's
-//! home group.
+//! home group (the Raft group that sends all of the namespace's alerts).
 //!
 //! Each row has a bounded size however many events it holds, and the number of rows depends only on the rules. All
 //! types except [`Delivery`] are stored, so their encoding is frozen.
@@ -16,7 +16,7 @@ use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::{ALERT_MESSAGES_KEPT, ALERT_SAMPLES_KEPT};
 
-/// Identifies the outbox of one alert rule in one group.
+/// Identifies an outbox: the row in which one Raft group queues one alert rule's events until they are forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxId {
     pub rule: RuleId,
@@ -53,12 +53,13 @@ pub struct EventBatch {
     pub events: EventDigest,
 }
 
-/// A group's events for one rule that the namespace's home group has not acknowledged yet. An empty outbox is not
-/// stored.
+/// The alert events that one Raft group has raised for one rule, and that the namespace's home group (which sends its
+/// alerts) has not acknowledged yet. An empty outbox is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbox {
     pub sealed: Option<EventBatch>,
-    /// The events raised since the last batch was sealed, which will form the next batch.
+    /// The events raised since the last batch was sealed (numbered and fixed for forwarding), which will form the next
+    /// batch.
     pub open: EventDigest,
 }
 
@@ -81,7 +82,7 @@ impl Collected {
     }
 }
 
-/// Identifies the mailbox of one alert rule for one channel.
+/// Identifies a mailbox: the row that holds one alert rule's unsent events for one channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailboxId {
     pub namespace: String,

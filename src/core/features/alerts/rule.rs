@@ -14,7 +14,7 @@ pub struct Rule {
     /// Names of channels in the rule's namespace.
     pub channels: Vec<String>,
     pub when: Conditions,
-    /// The shortest time between two messages.
+    /// The shortest time between two messages of this rule. Events in between are combined into one message.
     pub digest_ms: u64,
     /// When the rule was created, in milliseconds since the Unix epoch. Editing the rule does not change this.
     pub created_ms: u64,

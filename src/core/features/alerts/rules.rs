@@ -1,4 +1,5 @@
-//! A group's copy of the alert rules. Replicas never read the directory while they apply, so the rules reach them through the log.
+//! Each Raft group's own copy of the alert rules. The originals are in the directory (the replicated cluster settings).
+//! Replicas never read the directory while they apply log entries, so the rules reach them through their own log.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,8 @@ use crate::secondary_index;
 use crate::task::{Lasting, RuleId, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
-/// A group's copy of all alert rules in the cluster. Stored, so the encoding is frozen.
+/// All alert rules in the cluster, in the form in which each Raft group stores its own copy. Stored, so the encoding is
+/// frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSet {
     /// The directory revision from which the rules were copied.
@@ -112,8 +114,8 @@ impl GroupRule {
     }
 }
 
-/// The key that selects a namespace's *home group*, which collects the events of all its rules. With a single group,
-/// one leader can enforce each channel's rate limit.
+/// The key that selects a namespace's *home group*, which collects the events of all its rules. Because all events meet
+/// in one Raft group, its leader can enforce each channel's rate limit.
 pub fn home_of(namespace: &str) -> TaskKey {
     TaskKey::of(namespace.as_bytes())
 }

@@ -22,8 +22,8 @@ pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
     mailbox.message.is_none() && !mailbox.pending.is_empty() && has_passed(end_ms, digest_ms, now_ms)
 }
 
-/// Picks the channel's mailbox whose message has been due the longest, so that a rejected message does not block other
-/// rules. `None` if nothing is due, or the service has asked for a delay.
+/// Among a channel's mailboxes (one for each alert rule), picks the one whose message has been due the longest, so that
+/// a rejected message does not block other rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
     let settings = settings_of(channel);
     let backoff = |mailbox: &'m Mailbox| {
@@ -127,8 +127,8 @@ pub fn after_failure(
     (failure, ending)
 }
 
-/// Whether the failure left by an ended message should be cleared, because it is old or the channel's settings have
-/// changed.
+/// Whether to clear the send failure that the mailbox still shows for a message that it no longer holds, because the
+/// failure is old or the channel's settings have changed.
 pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> bool {
     mailbox.message.is_none()
         && mailbox.failure.as_ref().is_some_and(|failure| {

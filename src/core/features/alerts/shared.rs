@@ -73,7 +73,8 @@ impl EventInbox {
 #[non_exhaustive]
 pub enum SharedOp {
     Seal(AuxKey),
-    /// Adds a sealed batch to the namespace's inbox. Applied only in the namespace's home group.
+    /// Adds a sealed batch to the namespace's inbox. Applied only in the namespace's home group, the Raft group that
+    /// sends its alerts.
     Collect {
         namespace: String,
         source: TaskKey,
@@ -81,6 +82,7 @@ pub enum SharedOp {
         events: Addressed,
     },
     Acknowledge(AuxKey, BatchNumber),
-    /// Empties the inbox of a namespace into its mailboxes.
+    /// Moves all events that a namespace has collected in its `EventInbox` to the mailboxes of their rules and
+    /// channels.
     Distribute(String),
 }

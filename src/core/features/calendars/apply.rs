@@ -23,8 +23,8 @@ impl<V: View> Batch<'_, V> {
                 for moved in self.unchanged(*seen)?.map_or(&[][..], |_| moves) {
                     self.move_due(*seen, moved)?;
                 }
-                // This move may have been proposed in place of a client's write. `Reply::Changed` makes the leader
-                // decide that write again.
+                // The leader may have proposed this move in place of a client's write, to bring the task up to date
+                // with its calendar first. `Reply::Changed` makes the leader process that write again.
                 return Ok(Reply::Changed);
             }
             CalendarOp::Warn { seen, tasks, at_ms } | CalendarOp::WarnOfMissingYear { seen, tasks, at_ms } => {

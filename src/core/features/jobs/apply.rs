@@ -246,14 +246,15 @@ fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
     state.live.iter_mut().find(|live| live.fire == fire)
 }
 
-/// The live fire of an overdue job. `None` if the job has ended or its deadline has moved since the leader checked it.
+/// The task's entry for the unfinished run of a job that is past its deadline. `None` if the job has ended or its
+/// deadline has moved since the leader checked it.
 fn overdue<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
     live_mut(touched.after.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
 
-/// Records the ticket's job as running, and advances the schedule if the job is for the next due time. Returns false if
-/// the job was already accepted or its run is over.
+/// Records the long job that `ticket` identifies as running, and advances the schedule if the job is for the next due
+/// time. Returns false if the job was already accepted or its run is over.
 pub(crate) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;

@@ -1,4 +1,5 @@
-//! Applies a job's report to the task's claims and executions, as classified by `core/features/jobs/ruling.rs`.
+//! Applies a long job's report to the task's record of which workers have claimed or are working on the job.
+//! `core/features/jobs/ruling.rs` decides how the report counts.
 
 use crate::apply::failures::{end_early, failure};
 use crate::apply::tracking::execution_of;

@@ -84,8 +84,9 @@ pub fn decide_claimed<E>(
     Ok(ReportDecision { op, response })
 }
 
-/// Returns the operation that stops resumed or stopping executions from blocking other runs once they have been silent
-/// for too long. `None` if no execution has reached that point.
+/// Returns the operation that lets other runs start once a blocking worker has been silent for too long, or `None` if
+/// no worker has. A worker blocks other runs after its job has ended if it has resumed its heartbeats, or was told to
+/// stop and may still be working.
 pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
     let mut holds = view
         .state
@@ -155,7 +156,8 @@ fn is_open(standing: JobStanding) -> bool {
     matches!(standing, JobStanding::Unaccepted | JobStanding::Running)
 }
 
-/// The execution of this run that the sender has claimed, with its index in the task's `executions`.
+/// The record of the sender's work on this run, if the sender has claimed the run's job, with its index in the task's
+/// `executions`.
 fn claimed_execution<'s>(
     state: &'s TaskState,
     ticket: &JobTicket,
@@ -170,7 +172,7 @@ fn claimed_execution<'s>(
         .find(|(_, known)| (known.run, known.claimant()) == (ticket.run(), claimant))
 }
 
-/// The new status of an execution that sends a heartbeat after its job has ended.
+/// The new status of the worker `own`, which has sent a heartbeat after its job was recorded as ended.
 fn after_heartbeat(state: &TaskState, ticket: &JobTicket, own: &Execution, at_ms: u64) -> ExecutionStatus {
     let heartbeat = StoredReport {
         at_ms,
@@ -220,15 +222,15 @@ fn can_adopt(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bo
         && state.live.len() < LIVE_FIRES_MAX + REPLAYS_MAX
 }
 
-/// Adjusts a ticket to the task's current state, so that a report URL from before a restore or a rerun still finds its
-/// job.
+/// Adjusts a ticket (the data in a job's report URL that identifies the job) to the task's current state, so that a
+/// report URL from before a restore or a rerun still finds its job.
 fn adjust_ticket(TaskView { task, state }: &TaskView, mut ticket: JobTicket, sender: ReportSender) -> JobTicket {
     if sender.is_from_before_restore && ticket.revision > state.revision {
         ticket.revision = state.revision;
         ticket.edits = state.revision - state.tracking.id_revision(state.revision);
     }
     // The backup's next due time is earlier than this run. The results of the due times in between are unknown, so
-    // count them as misfires.
+    // count them as misfires (due times that passed while no node could run them).
     if sender.is_from_before_restore
         && ticket.fire.trigger == Trigger::Schedule
         && let Some(next_ms) = state.next_due_ms.filter(|next_ms| *next_ms < ticket.fire.due_ms)

@@ -9,12 +9,12 @@ impl TaskState {
         !self.jobs.running().is_empty()
     }
 
-    /// The running jobs, each with its fire, in the order of their due times.
+    /// The running jobs, each with its run, in the order of their due times.
     pub fn running_jobs(&self) -> impl Iterator<Item = (&LiveFire, &LongJob)> {
         (self.live.iter()).filter_map(|live| Some((live, self.jobs.get(live.fire)?)))
     }
 
-    /// Whether a job of this fire has ended recently.
+    /// Whether the run `fire` had a long job that ended recently enough for the task to remember it.
     pub fn was_job(&self, fire: FireKey) -> bool {
         self.jobs.ended().iter().any(|ended| ended.fire == fire)
     }

@@ -1,7 +1,7 @@
 //! Applies the operations that record reported overdue work, and that count the failures of expired tasks.
 //!
-//! Release 0.3.0 stores neither. A resume or an expiry therefore writes them only once the group's log shows that all
-//! replicas are newer.
+//! Release 0.3.0 stores neither kind of record. Resuming a task or expiring one therefore writes these records only
+//! once the group's log shows that all replicas are newer.
 
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
@@ -15,8 +15,8 @@ use xcron_types::id::TaskKey;
 impl<V: View> Batch<'_, V> {
     /// Marks overdue work as reported, and queues its alert events.
     ///
-    /// Returns false and changes nothing if any of the tasks was reported since the leader read it. The leader's next
-    /// scan finds the other tasks again.
+    /// Returns false and changes nothing if another overdue report for any of the tasks was applied after the leader
+    /// read that task. The leader's next scan finds the other tasks again.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
         for (key, marks) in &report.marks {
             let stored = self
@@ -50,8 +50,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Resumes a task. If the pause had an end time, records when it ended, because the overdue deadline of held work
-    /// counts from then.
+    /// Resumes a task. If the pause had an end time, records when it ended, because the overdue deadline of the runs
+    /// that the pause held back counts from then.
     pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
         let until_ms = self
             .touch(resume.key)?
@@ -92,8 +92,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Resolves `seen` failures of expired tasks by subtracting them from the count. Failures added since the leader
-    /// read the count stay open.
+    /// Marks failures of expired tasks as resolved, by subtracting `seen` from the count in `row`. `seen` is the count
+    /// that the leader read, so failures added since then stay open.
     pub(crate) fn resolve_expired(&mut self, row: &AuxKey, seen: u64) -> Result<bool, V::Error> {
         let before: ExpiredFailures = self.row(row)?.unwrap_or_default();
         match before.count.saturating_sub(seen) {

@@ -21,7 +21,8 @@ const SHRINKING_BACKLOG_MS: u64 = 60 * 60_000;
 pub struct OverdueContext {
     pub now_ms: u64,
     pub directory: Arc<Directory>,
-    /// By how many runs each flow's backlog has grown in the last minutes. A backlog that is younger than that has no entry.
+    /// By how many runs each flow's backlog has grown in the last minutes. A flow whose backlog is too new to have been
+    /// measured has no entry.
     pub backlog_growth: BTreeMap<Target, i64>,
     /// When the cluster was restored or its runs were put on hold, or 0. As after an import, `overdue_after` counts
     /// from no earlier than this.
@@ -58,7 +59,8 @@ impl OverdueContext {
 
 /// A task's due but unfinished runs and periods at one moment, with their deadlines.
 pub struct Assessment<'a> {
-    /// The task's definition. `None` for a deleted task, whose ledger can still have unfinished periods.
+    /// The task's definition. `None` for a deleted task, whose ledger (its record of periods) can still have unfinished
+    /// periods.
     pub(super) task: Option<&'a Task>,
     pub(super) state: &'a TaskState,
     pub(super) context: &'a OverdueContext,
@@ -66,7 +68,8 @@ pub struct Assessment<'a> {
     pub(super) owed: Vec<(Owed, u64)>,
 }
 
-/// Whether the task can have overdue work. If not, an [`Assessment`] needs neither its definition nor its [`OverdueContext`].
+/// Whether the task can have overdue work. If not, an [`Assessment`] of the task needs neither the task's definition
+/// nor an [`OverdueContext`].
 pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
     state.any_ledger().is_some() || !state.live.is_empty() || state.next_start_ms().is_some_and(|at_ms| at_ms <= now_ms)
 }
@@ -169,7 +172,8 @@ fn latest_progress_ms(state: &TaskState) -> Option<u64> {
     ended.map(|outcome| outcome.at_ms).chain(advancing).max()
 }
 
-/// The runs without an outcome, apart from those of periods. A run that has finally failed is an open failure instead.
+/// The task's due or started runs that have no outcome yet, except runs that process a period. A run that has failed
+/// for good is not included, because it is reported as an open failure instead.
 fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
     let is_run = |live: &&LiveFire| !matches!(live.fire.trigger, Trigger::Result | Trigger::Period(_));
     let live = state.live.iter().filter(is_run).map(|live| {
@@ -194,8 +198,8 @@ fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
     live.chain(next.map(|fire| Owed::new(fire, state.start_ms(fire), cause)))
 }
 
-/// When a client requested this backfill or redrive. Used instead of the run's due time, which is deliberately in the
-/// past.
+/// When a client requested this backfill or redrive (retry of a failed run). Used instead of the run's due time, which
+/// is deliberately in the past.
 fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
     let oldest_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
     match (live.phase, oldest_attempt) {

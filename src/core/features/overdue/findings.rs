@@ -105,7 +105,8 @@ fn labels(items: &[&Owed]) -> Vec<String> {
         .collect()
 }
 
-/// Findings about tasks, by namespace and kind. Recurring tasks and the oldest work are named, and the rest is only counted.
+/// The health report's findings about tasks, by namespace and kind, in bounded space. Up to `TASKS_NAMED` tasks of each
+/// are listed individually, preferring recurring tasks and the oldest work. The rest are only counted.
 #[derive(Clone, Debug, Default)]
 pub struct WorkSummary(BTreeMap<(String, FindingKind), Bucket>);
 
@@ -117,7 +118,8 @@ struct Bucket {
 }
 
 impl WorkSummary {
-    /// Adds the finding of one task, or the count of a finding without a task. A task that is named already is not counted again.
+    /// Adds the finding of one task, or the count of a finding without a task. A task that is already listed
+    /// individually is not counted again.
     pub fn add(&mut self, finding: HealthFinding) {
         self.insert(finding, false);
     }

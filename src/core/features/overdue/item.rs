@@ -27,7 +27,8 @@ pub(crate) enum Cause {
     Frozen,
     /// A period whose due time has passed without starting it, for example after `skip-next`.
     NotStarted,
-    /// Waits for the period with this label, because of `in_order` or because its job is in doubt.
+    /// The period waits for the earlier period with this label, because the task sets `in_order`, or because that
+    /// period's job went silent and may still be working.
     EarlierPeriod(String),
     /// The period waits for the parent `task`. `has_alerted` means that the wait has outlasted `needs.alert_after`, and
     /// was reported as a failure.

@@ -1,6 +1,7 @@
 //! Decides what alert rules are told about overdue work: each item once, and a daily reminder of unfinished periods.
 //!
-//! The leader writes the events into the operation, because replicas know neither time zones nor the directory while they apply.
+//! The leader builds the events and puts them into the log operation, because replicas may use neither time zone rules
+//! nor the directory (the replicated cluster settings) while they apply the log.
 
 use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventKind, EventRun};
@@ -76,7 +77,8 @@ impl Assessment<'_> {
         report.marks.push((key, marks));
     }
 
-    /// The first instant after `after_ms` at which there may be something new to report. The test clock stops there.
+    /// The first instant after `after_ms` at which there may be something new to report. A test clock that is being
+    /// advanced stops at that instant, so that the report is made on time.
     pub fn next_report_ms(&self, after_ms: u64) -> Option<u64> {
         let reminder_ms = self.state.overdue.as_ref().map(|marks| marks.reminded_ms + REMINDER_MS);
         // A report being made at `after_ms` is not stored yet, so also include the reminder one day after it.

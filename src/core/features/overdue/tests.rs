@@ -26,7 +26,8 @@ fn timer() -> TaskView {
     view(task("t", once(DUE_MS, "http://shop/")), DUE_MS)
 }
 
-/// The minutes after the due time at which the timer is overdue, if its flow's backlog has grown by `growth` runs.
+/// Returns how many minutes after its due time the one-shot task `timer` becomes overdue, if its flow's backlog has
+/// grown by `growth` runs.
 fn overdue_after_minutes(timer: &TaskView, growth: i64) -> u64 {
     let mut context = OverdueContext::new(DUE_MS, Arc::default());
     context.backlog_growth.insert(timer.state.target, growth);

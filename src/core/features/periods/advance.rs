@@ -1,4 +1,5 @@
-//! Updates a ledger after each operation on its task: records the outcomes of runs, and starts the next period.
+//! Updates a task's ledger (its record of which periods are done) after each operation on the task: records the
+//! outcomes of runs, and starts the next period.
 
 use crate::apply::Tally;
 use crate::apply::fire::{cancel, finish_if_done};
@@ -10,8 +11,8 @@ use crate::task::{Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskStat
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
 
-/// Records an operation's new outcomes in the ledger, starts the next period, and returns the periods that were closed.
-/// The new outcomes are `state.outcomes[first..]`.
+/// Records an operation's new outcomes in the task's ledger (its record of which periods are done), starts the next
+/// period, and returns the periods that have now succeeded. The new outcomes are `state.outcomes[first..]`.
 pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &mut Tally) -> Vec<ClosedPeriod> {
     let Some(mut ledger) = state.ledger.take() else {
         return Vec::new();
@@ -34,8 +35,8 @@ pub(super) fn advance(state: &mut TaskState, first: usize, at_ms: u64, tally: &m
             closed.extend(close(&mut ledger, entry.run, at_ms));
         }
     }
-    // Entries can also change without a new outcome: a restored cluster adopts running jobs, and a job's report can put
-    // a failure in doubt.
+    // A period's ledger entry can also change without a new outcome: a restored cluster takes over jobs that the old
+    // one started, and a job's report can say that a failed run may have done its work.
     let running = state.jobs.running().iter().map(|job| (job.fire, Stage::Live(job.fire)));
     let doubted = state.failed.iter().filter(|failed| failed.has_reported_doubt);
     for (fire, stage) in running.chain(doubted.map(|failed| (failed.fire, Stage::Failed(*failed)))) {
@@ -83,8 +84,8 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
         }
     }
     let Some(run) = run else {
-        // The schedule's final due time was skipped, so no later one would open its periods. Add an extra due time for
-        // them.
+        // The schedule's final due time was skipped, so no later due time would start the periods that it covered. Add
+        // an extra due time for them.
         if matches!(outcome.reason, Reason::Paused | Reason::Asked)
             && state.next_due_ms.is_none()
             && state.life != Life::Deleted
@@ -108,8 +109,9 @@ fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Out
     None
 }
 
-/// Marks the run's period as succeeded. Returns `None` and changes nothing if the period is already closed, or if the
-/// run belongs to a different round than the period's entry.
+/// Marks the run's period as succeeded. Returns `None` and changes nothing if the period is already closed (succeeded
+/// or marked as resolved), or if the run belongs to a different round than the period's entry. A new round begins each
+/// time a closed period is run again.
 pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Option<ClosedPeriod> {
     if ledger.is_closed(run.index)
         || ledger
@@ -134,7 +136,8 @@ pub(super) fn close(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64) -> Op
     })
 }
 
-/// Marks a period as resolved, which closes it without a successful run. Returns `None` if it was already closed.
+/// Marks a period as resolved by a user, which closes it (counts it as done) without a successful run. Returns `None`
+/// if it was already closed.
 pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: u64) -> Option<ClosedPeriod> {
     let closed = close(ledger, ledger.latest_round(index), at_ms);
     ledger.set(index, Mark::Resolved);
@@ -147,7 +150,7 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
 /// Finds a period whose job has lost its heartbeat, and returns the period's index and the job's deadline.
 ///
 /// The job may still be working, so other periods must wait until that deadline. Retrying the period gives it a new
-/// fire, which ends the wait.
+/// run, which ends the wait.
 fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<(u32, u64)> {
     let mut silent = state
         .tracking

@@ -1,5 +1,6 @@
-//! Moves alert events from outboxes into mailboxes, and from there into messages. Each step keeps its events until the
-//! next step has stored them, and ignores duplicates.
+//! Moves alert events from outboxes (in the Raft group that raised them) into mailboxes (one per rule and channel, in
+//! the group that sends the alerts), and from there into messages. Each step keeps its events until the next step has
+//! stored them, and ignores duplicates.
 
 use std::mem::take;
 
@@ -18,8 +19,8 @@ impl<V: View> Batch<'_, V> {
         let Some(mut outbox) = outbox.filter(|outbox| outbox.sealed.is_none()) else {
             return Ok(false);
         };
-        // The log index makes the number unique. One log entry cannot seal two batches of an outbox, because the first
-        // batch is acknowledged only after it was applied.
+        // The log index makes the number unique. One log entry cannot seal two batches of the same outbox: the second
+        // needs the first to be acknowledged, which happens only after that entry was applied.
         let number = BatchNumber {
             generation: self.group.generation,
             log_index: self.log_index,
@@ -30,8 +31,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Adds a batch to its rule's mailboxes, ignoring duplicates. Returns false if this group does not have the rule,
-    /// in which case the batch must not be acknowledged.
+    /// Adds a batch of alert events to its rule's mailboxes (one queue for each channel), ignoring duplicates. Returns
+    /// false if this group does not have the rule, in which case the batch must not be acknowledged.
     pub(super) fn collect_events(&mut self, from: OutboxId, batch: &EventBatch) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
         let Some(rule) = rules.get(from.rule) else {
