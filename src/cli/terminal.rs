@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal, Write};
 
 use xcron_types::text::escaped_except;
 
-/// The width of a terminal that does not report one.
+/// The width, in columns, that is assumed for a terminal that does not report its size.
 const DEFAULT_WIDTH: u16 = 80;
 
 /// A writer that escapes control characters. Each write must end on a UTF-8 character boundary, as those of `write!`
@@ -89,7 +89,8 @@ mod tests {
             if let Ok(entries) = path.read_dir() {
                 paths.extend(entries.map(|entry| entry.expect("readable").path()));
             } else if !path.ends_with("terminal.rs") && !path.ends_with("worker/guard.rs") {
-                // `worker/guard.rs` is exempt, because its standard streams are a pipe and a file, never a terminal.
+                // `worker/guard.rs` may write to the standard streams without escaping, because its streams are a pipe
+                // and a file, never a terminal.
                 let code = std::fs::read_to_string(&path).expect("text");
                 let ways = ["io::stdout(", "stderr().lock(", "stderr().write", "!(io::stderr()"];
                 assert!(!ways.iter().any(|way| code.contains(way)), "{}", path.display());

@@ -15,8 +15,8 @@ pub(super) fn install_provider() {
     drop(crypto::ring::default_provider().install_default());
 }
 
-/// Builds a TLS configuration that trusts the system's certificates and those in `ca_file`. As for callbacks, the file
-/// may hold a server's self-signed certificate.
+/// Builds a TLS configuration that trusts the system's certificates and those in `ca_file`. Like the CA file that a
+/// node uses for callbacks, `ca_file` may hold a server's self-signed certificate.
 pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
     let extra = match ca_file {
         None => Vec::new(),

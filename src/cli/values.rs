@@ -41,7 +41,8 @@ pub(super) fn period_label(text: &str) -> Result<String, &'static str> {
     label.ok_or("must be a date such as 2027-03-02, a week such as 2027-W09, or a month such as 2027-03")
 }
 
-/// A warning for each time that is read as Unix time, but looks like a date without separators.
+/// Returns a warning for each time flag whose value is read as Unix time but looks like a date without separators, such
+/// as `20270302`.
 pub(super) fn warnings(command: &Command, matches: &ArgMatches) -> Vec<String> {
     if let Some((name, matches)) = matches.subcommand() {
         return command

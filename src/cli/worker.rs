@@ -47,9 +47,11 @@ use xcron_types::text::counted;
 
 /// Time limit for one request and its response. Connections are not reused, so an idle client cannot hold one open.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping worker tries to send its last reports. Unsent reports are sent after the next start.
+/// How long a stopping worker tries to report the results of its last jobs to xcron. Results that remain unsent are
+/// reported after the worker's next start.
 const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
-/// A second stop signal within this time is ignored, because supervisors and shells send some signals twice.
+/// A second stop signal normally terminates the running jobs. Within this time after the first signal it is ignored,
+/// because supervisors and shells send some signals twice.
 const REPEAT_IGNORED_FOR: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = r#"Examples:

@@ -19,24 +19,26 @@ use xcron_types::health::{ExpiredResolved, HealthReport, ResolveExpired};
 use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, SetQuota};
 use xcron_types::tokens::{CreatedToken, Identity, NewToken, SigningSecrets, TokenList, TokenRevoked};
 
-/// Flows: limits that several tasks share.
+/// Requests about flows. A flow is a set of tasks that share a queue and rate limits.
 impl Client {
-    /// Lists the flows. Add `.param("activity", true)` for their current load.
+    /// Lists the flows (sets of tasks that share a queue and rate limits). Add `.param("activity", true)` for their
+    /// current load.
     pub fn list_flows(&self) -> Request<FlowList> {
         self.scoped(Method::GET, "/v1/flows")
     }
 
-    /// Reads a flow. One that was never configured has no limits.
+    /// Reads a flow (a set of tasks that share a queue and rate limits). A flow that was never configured has no
+    /// limits.
     pub fn get_flow(&self, name: &str) -> Request<Flow> {
         self.flow(Method::GET, name, "")
     }
 
-    /// Replaces the limits of a flow.
+    /// Replaces the limits of a flow (a set of tasks that share a queue and rate limits).
     pub fn put_flow(&self, name: &str, limits: &FlowLimits) -> Request<Flow> {
         self.flow(Method::PUT, name, "").body(limits)
     }
 
-    /// Pauses a flow. Its tasks send no callbacks until the flow is resumed.
+    /// Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed.
     pub fn pause_flow(&self, name: &str, pause: &PauseFlow) -> Request<Flow> {
         self.flow(Method::POST, name, "/pause").body(pause)
     }
@@ -121,9 +123,10 @@ impl Client {
     }
 }
 
-/// The cluster. Requests about "the current node" go to the endpoint in use, and never fail over.
+/// Requests about the cluster. Those about "the current node" go to the endpoint that the client is using, and never
+/// fail over to another one.
 impl Client {
-    /// Reads the status of all nodes and groups.
+    /// Reads the status of all nodes and Raft groups.
     pub fn cluster(&self) -> Request<ClusterStatus> {
         self.request(Method::GET, "/v1/cluster")
     }
@@ -154,8 +157,8 @@ impl Client {
         self.scoped(Method::GET, "/v1/health")
     }
 
-    /// Resolves the namespace's open failures whose tasks were removed at the end of their retention. `note` records
-    /// the reason.
+    /// Marks failed runs in the namespace as resolved (needing no more attention) if their tasks were removed at the
+    /// end of their retention time. `note` records the reason.
     pub fn resolve_expired(&self, note: &str) -> Request<ExpiredResolved> {
         let mut request = ResolveExpired::default();
         note.clone_into(&mut request.note);
@@ -167,17 +170,17 @@ impl Client {
         self.request(Method::POST, "/v1/cluster/init").node_local()
     }
 
-    /// Moves all replicas off a node, which then leaves the cluster. `id` may be its name.
+    /// Moves all replicas off a node, which then leaves the cluster. `id` is the node's id or name.
     pub fn drain_node(&self, id: &str) -> Request<NodeDraining> {
         self.request(Method::POST, &format!("/v1/cluster/nodes/{}:drain", segment(id)))
     }
 
-    /// Removes a dead node from the cluster. `id` may be its name.
+    /// Removes a dead node from the cluster. `id` is the node's id or name.
     pub fn remove_node(&self, id: &str) -> Request<NodeRemoved> {
         self.request(Method::DELETE, &format!("/v1/cluster/nodes/{}", segment(id)))
     }
 
-    /// Sets the number of replicas of each group.
+    /// Sets the number of replicas of each Raft group.
     pub fn set_replicas(&self, replicas: &SetReplicas) -> Request<Replicas> {
         let request = self.request(Method::PUT, "/v1/cluster/replicas");
         request.body(replicas).repeat(Repeat::Always)
@@ -188,13 +191,13 @@ impl Client {
         (self.request(Method::POST, "/v1/cluster/resume-firing")).repeat(Repeat::Always)
     }
 
-    /// Checks that the replicas of each group are intact and equal. While the response has `pending` groups, poll by
-    /// repeating the request with `.param("run", run)`, using the response's `run`.
+    /// Checks that the replicas of each Raft group are intact and equal. While the response has `pending` groups, poll
+    /// by repeating the request with `.param("run", run)`, using the response's `run`.
     pub fn verify_cluster(&self) -> Request<Verification> {
         self.request(Method::POST, "/v1/cluster/verify")
     }
 
-    /// Confirms that the current node's clock is right after a jump.
+    /// Tells the current node to trust its wall clock again after that clock has jumped.
     pub fn accept_clock(&self) -> Request<ClockAccepted> {
         self.request(Method::POST, "/v1/clock/accept").node_local()
     }
@@ -215,7 +218,8 @@ impl Client {
         self.json_lines("/v1/export/limits")
     }
 
-    /// Reads the first part of a group's snapshot. The link to each further part works only once, within a minute.
+    /// Reads the first part of a Raft group's snapshot. Each response links to the next part; a link works only once,
+    /// and only within a minute.
     pub fn backup_group(&self, group: u16) -> Request<Bytes> {
         let request = self.request::<()>(Method::GET, "/v1/backup").param("group", group);
         request.repeat(Repeat::Never).decode_with(|body| Ok(body.clone()))
@@ -226,7 +230,7 @@ impl Client {
         self.request(Method::POST, "/v1/backup/complete").repeat(Repeat::Always)
     }
 
-    /// Reads each group's log entries after the positions in `from`, for a continuous backup.
+    /// Reads each Raft group's log entries after the positions in `from`, for a continuous backup.
     pub fn backup_log(&self, from: &BackupLogRequest) -> Request<Bytes> {
         let request = self.request::<()>(Method::POST, "/v1/backup/log").body(from);
         request.repeat(Repeat::Always).decode_with(|body| Ok(body.clone()))
@@ -250,7 +254,8 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
-    /// Lists one page of the overdue runs that would start at once if a cluster on hold resumed now.
+    /// For a cluster whose runs are on hold, as after a restore with `--hold-firing`: lists one page of the overdue
+    /// runs that would start at once if the hold ended now.
     pub fn list_overdue(&self, from: &OverdueQuery) -> Request<OverduePage> {
         self.request(Method::GET, "/v1/cluster/overdue").query(from)
     }

@@ -22,7 +22,7 @@ impl Client {
         self.resource(Method::GET, "channel", Some(name))
     }
 
-    /// Creates or replaces a channel. A secret that is `***` keeps its stored value.
+    /// Creates or replaces an alert channel. A secret that is given as `***` keeps its stored value.
     pub fn put_channel(&self, name: &str, definition: &ChannelDefinition) -> Request<Channel> {
         self.resource(Method::PUT, "channel", Some(name)).body(definition)
     }
@@ -38,7 +38,8 @@ impl Client {
         self.resource(Method::DELETE, "channel", Some(name))
     }
 
-    /// Sends one test message. A message that the service refuses is not an error: check `sent`.
+    /// Sends one test message to an alert channel. The request succeeds even if the channel's service refuses the
+    /// message, so check `sent` in the response.
     pub fn test_channel(&self, name: &str) -> Request<ChannelTest> {
         let request = self.scoped(Method::POST, &format!("/v1/channels/{}/test", segment(name)));
         request.repeat(Repeat::Never)

@@ -8,8 +8,8 @@ use http::StatusCode;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// The fraction of a batch request's timeout in which its runs must be expected to finish, or they are not started. At
-/// the later fraction `RESPONSE_SHARE`, the response is sent even if handlers are still running.
+/// A run of a batch is started only if it is expected to finish within this fraction of the request's timeout. At the
+/// later fraction `RESPONSE_SHARE`, the response is sent even if handlers are still running.
 const WORK_SHARE: f64 = 0.8;
 const RESPONSE_SHARE: f64 = 0.9;
 /// The longest timeout that a callback can have. Assumed when an older node sends no `xcron-timeout` header.
@@ -40,7 +40,8 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
             running.push(start(run).map(move |status| (index, began, status)));
             continue;
         }
-        // Tokio's timer needs a Tokio runtime, and the application may use another executor.
+        // Enforce the deadline only inside a Tokio runtime: Tokio's timer needs one, and the application may use
+        // another executor.
         let ended = if named.is_some() && Handle::try_current().is_ok() {
             timeout(limit.mul_f64(RESPONSE_SHARE).saturating_sub(elapsed), running.next())
                 .await

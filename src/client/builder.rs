@@ -130,7 +130,8 @@ impl Builder {
         self
     }
 
-    /// Generates no idempotency keys. Writes that need one to be repeated safely are then not retried after an unknown outcome.
+    /// Turns off the automatic idempotency keys. A write that needs a key to be repeated safely is then not retried if
+    /// a node may already have applied it.
     pub fn no_idempotency_keys(mut self) -> Self {
         self.keys = None;
         self
@@ -148,7 +149,8 @@ impl Builder {
         self
     }
 
-    /// Replaces the HTTP transport, and with it the TLS settings. Timeouts, retries and failover still apply.
+    /// Sends requests through `transport` instead of the built-in HTTP transport, so the builder's TLS settings are not
+    /// used. Timeouts, retries and failover still apply.
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.transport = Some(Arc::new(transport));
         self
@@ -191,7 +193,8 @@ impl Builder {
     fn default_tls(&self) -> Result<ClientConfig, BoxError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
-        // Skip loading the system's certificates, so that plain HTTP works on a machine that has none.
+        // If no endpoint uses HTTPS, do not load the system's certificates, so that plain HTTP works on a machine that
+        // has none.
         if !self.endpoints.iter().any(|url| url.starts_with("https://")) {
             let config = config.with_root_certificates(RootCertStore::empty());
             return Ok(config.with_no_client_auth());

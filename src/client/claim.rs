@@ -57,13 +57,14 @@ impl Claim {
         }
     }
 
-    /// Returns the fencing token, which increases with each claim of the task. `None` in a test call, or if the cluster
-    /// has not been upgraded to support claims.
+    /// Returns the fencing token, a number that increases with each claim of the task. Your database can use it to
+    /// reject writes from earlier executions. `None` in a test call, or if the cluster has not been upgraded to support
+    /// claims.
     pub fn fence(&self) -> Option<u64> {
         self.fence
     }
 
-    /// Returns the label of the run's period, such as `2027-03-02`. Only
+    /// Returns the label of the period (day, week or month) that the run processes, such as `2027-03-02`. Only
     /// [`Receiver::receive_job`](crate::Receiver::receive_job) sets the label, from a header that is not signed.
     pub fn period(&self) -> Option<&str> {
         self.period.as_deref()
@@ -99,7 +100,7 @@ impl Reporter {
     }
 
     /// Like [`run_claimed`](Self::run_claimed), for work that needs no [`Claim`]. `work` must do nothing until it is
-    /// polled, because the claim may lose.
+    /// polled, because xcron may give the job to another execution, and `work` is then dropped without being polled.
     pub async fn run<E: Display>(
         &self,
         job: &JobHeaders,
@@ -108,8 +109,8 @@ impl Reporter {
         self.run_claimed(job, |_| work).await
     }
 
-    /// Claims a long job and runs it. Sends heartbeats meanwhile, then reports the job's output or error, retrying
-    /// until a node accepts the report.
+    /// Claims a long job (asks xcron for the sole right to run it) and runs it. Sends heartbeats meanwhile, then
+    /// reports the job's output or error, retrying until a node accepts the report.
     ///
     /// Returns `None` without starting the work if another execution has the job, or if this is a test call. If the job
     /// is cancelled, drops the work and returns `None`. Fails if the claim or the result cannot be reported within the
@@ -170,8 +171,9 @@ impl Reporter {
         delivered.map(|ClaimResponse { cancel, late, .. }| Some(ReportResponse { cancel, late }))
     }
 
-    /// Handles a repeated callback for a running job: switches the execution to the new report URL, and resends any
-    /// result. If the claim at the new URL loses, the next heartbeat cancels the job.
+    /// Handles a repeated callback for a running job: switches the execution to the callback's new report URL, and
+    /// resends any result. If xcron has given the job to another execution under the new URL, the next heartbeat
+    /// cancels this one.
     async fn claim_again(&self, job: &JobHeaders, execution: &Execution) -> Result<()> {
         // The callback's signature does not cover the URL, so switch only after a node has accepted a report there.
         self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
@@ -217,8 +219,8 @@ impl Reporter {
     }
 }
 
-/// Runs `work` and returns its final report. After a cancellation, drops `work`, waits for all clones of its claim to
-/// be dropped, and returns `None`.
+/// Runs `work` and returns its final report. After a cancellation, drops `work`, waits up to `STOPPING_MAX` for all
+/// clones of the job's `Claim` to be dropped, and returns `None`.
 async fn until_cancelled<E: Display>(
     work: impl Future<Output = Result<String, E>>,
     cancelled: &watch::Sender<bool>,
@@ -229,7 +231,7 @@ async fn until_cancelled<E: Display>(
         () = async { drop(cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
         result = AssertUnwindSafe(work).catch_unwind() => return Some(match result {
             Ok(Ok(output)) => success(&output),
-            // With `#`, error types such as those of anyhow and eyre add their causes.
+            // The alternate format `{:#}` makes error types such as those of anyhow and eyre include their causes.
             Ok(Err(error)) => failure(&format!("{error:#}")),
             Err(_) => failure("the handler panicked"),
         }),

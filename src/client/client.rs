@@ -26,7 +26,7 @@ impl Client {
         Self { sender, namespace }
     }
 
-    /// A clone that works in another namespace.
+    /// Returns a clone of this client whose requests use `namespace`.
     #[must_use]
     pub fn with_namespace(&self, namespace: Namespace) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Client {
         self.scoped(method, &format!("/v1/{kind}s{name}")).repeat(repeat)
     }
 
-    /// A request in the client's namespace.
+    /// Builds a request with the client's namespace as a parameter, if the client has one.
     pub(crate) fn scoped<T: DeserializeOwned>(&self, method: Method, path: &str) -> Request<T> {
         let request = self.request(method, path);
         match &self.namespace {
@@ -67,8 +67,8 @@ impl Client {
 /// Percent-encodes an id or a name as one path segment. Unescaped, a request for `ci#2` would act on `ci`.
 pub(crate) fn segment(name: &str) -> String {
     if matches!(name, "." | "..") {
-        // A URL parser resolves `.` and `..`, even as `%2E`, which would select another route. Escaped twice, they
-        // reach the node, which rejects them.
+        // A URL parser resolves `.` and `..` even if the dots are escaped as `%2E`, which would select another route.
+        // Escape the dots twice, so that the name reaches the node, which rejects it.
         return "%252E".repeat(name.len());
     }
     name.bytes().fold(String::new(), |mut escaped, byte| {

@@ -37,7 +37,8 @@ pub enum Error {
         /// The response's `Retry-After` header.
         retry_after: Option<Duration>,
     },
-    /// A write may or may not have been applied. To apply a write to a task exactly once, repeat it with the same key.
+    /// A write may or may not have been applied. To apply a write to a task exactly once, repeat it with the same
+    /// `idempotency_key`.
     #[error("the outcome of the request is unknown")]
     Unknown {
         idempotency_key: Option<String>,
@@ -47,7 +48,8 @@ pub enum Error {
     /// A read timed out, or its response was cut off or too large.
     #[error("no complete response from {url}")]
     NoResponse { url: String, source: BoxError },
-    /// The response is neither the expected type nor a problem document. It may come from a proxy, or from another service.
+    /// The response is neither the expected type nor a problem document (xcron's JSON error format). It may come from a
+    /// proxy, or from another service.
     ///
     /// If `status` is a success, the request was applied.
     #[error("{}", describe(url, *status, body))]
@@ -61,7 +63,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The problem document, if a node refused the request.
+    /// Returns the problem document (the JSON error in the response), if a node refused the request.
     pub fn problem(&self) -> Option<&Problem> {
         match self {
             Self::Rejected { problem, .. } => Some(problem),
@@ -90,8 +92,8 @@ impl Error {
     }
 }
 
-/// Extracts the message from a JSON error that is not a problem document: `/readyz` has a `reason`, and unknown paths
-/// have a `message`.
+/// Extracts the message from a JSON error that is not in xcron's usual format (`Problem`): `/readyz` responds with a
+/// `reason` field, and unknown paths with a `message` field.
 fn message(body: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Fields {

@@ -8,7 +8,7 @@ use crate::sender::Repeat;
 use xcron_types::jobs::{CancelRunRequest, REPORTS_PATH, ReportRequest, ReportResponse};
 use xcron_types::tasks::TaskRevision;
 
-/// Long jobs.
+/// Requests about long jobs: runs whose receiver responds with 202 and reports the outcome later.
 impl Client {
     /// Cancels the runs of a task that are running or waiting for a retry, or the one that `cancel` names. The schedule continues.
     pub fn cancel_run(&self, id: &str, cancel: &CancelRunRequest) -> Request<TaskRevision> {

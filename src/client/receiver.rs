@@ -20,9 +20,10 @@ use xcron_types::json::Timestamp;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook::{self, BatchedRun};
 
-/// Maximum number of run ids kept for deduplication, and of tasks whose highest generation is kept.
+/// Maximum number of run ids kept for deduplication, and of tasks for which the highest generation (fencing token) seen
+/// so far is kept.
 const REMEMBERED_MAX: usize = 100_000;
-/// How long the HTTP response to a long job's callback waits for xcron to decide the job's claim.
+/// How long the HTTP response to a long job's callback waits for xcron to decide whether this receiver may run the job.
 const CLAIM_WAIT: Duration = Duration::from_secs(5);
 
 /// One run of a task.
@@ -38,7 +39,8 @@ pub struct ReceivedRun {
 }
 
 impl ReceivedRun {
-    /// Whether this is a test call. Handlers get those only [on request](Receiver::with_test_calls).
+    /// Whether this is a test call instead of a real run. Handlers get test calls only if the receiver has
+    /// [opted in](Receiver::with_test_calls).
     pub fn is_test(&self) -> bool {
         self.id.starts_with(webhook::TEST_ID_PREFIX)
     }
@@ -58,7 +60,8 @@ pub struct Receiver {
 
 #[derive(Debug, Default)]
 struct Memory {
-    /// The state of each run, by id: `Some(true)` is done, `Some(false)` is in progress, and `None` may be handled.
+    /// The state of each run, by id: `Some(true)` means done, and `Some(false)` in progress. `None` means that the run
+    /// is new or has failed, so a callback for it may be handled.
     runs: Recent<Option<bool>>,
     generations: Recent<u64>,
 }
@@ -97,7 +100,8 @@ impl Drop for Reservation<'_> {
 }
 
 impl Receiver {
-    /// Accepts callbacks that one of these secrets has signed. There are two during a rotation.
+    /// Creates a receiver that accepts only callbacks signed with one of these secrets. Pass both the old and the new
+    /// secret while the secret is being rotated.
     pub fn new(secrets: impl IntoIterator<Item = SigningSecret>) -> Self {
         Self {
             secrets: Some(secrets.into_iter().collect()),
@@ -175,7 +179,8 @@ impl Receiver {
         response(StatusCode::OK, &serde_json::json!({ "failed": failed }).to_string())
     }
 
-    /// Claims a long job, runs `handle` in a new Tokio task if the claim wins, and returns the response without waiting for the work.
+    /// Claims a long job (asks xcron for the sole right to run it), runs `handle` in a new Tokio task if the claim
+    /// wins, and returns the response without waiting for the work.
     ///
     /// xcron decides who runs a job, so any number of receivers can share a URL. See [`Reporter::run_claimed`].
     pub async fn receive_job<E, F>(

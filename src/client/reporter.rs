@@ -25,11 +25,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct JobHeaders {
     /// The path of the report URL, which is valid only for this run. Keep it secret: anyone who has it can report.
     pub report_path: String,
-    /// The origins that accept reports. Prefer a list of your own if others can reach your receiver.
+    /// The origins (scheme, host and port) of the nodes that accept reports. They come from unsigned headers and could
+    /// be forged, so prefer a list of your own if others can reach your receiver.
     pub origins: Vec<String>,
     /// The task's `completion.timeout`.
     pub timeout: Option<Duration>,
-    /// The task's `completion.heartbeat`. Report about three times as often.
+    /// The task's `completion.heartbeat`: the longest time allowed between two heartbeats. Send about three heartbeats
+    /// in this time.
     pub heartbeat: Option<Duration>,
 }
 
@@ -77,8 +79,8 @@ pub struct Reporter {
     current: Arc<AtomicUsize>,
     /// The jobs that this reporter is running, by `webhook-id`.
     pub(crate) executions: Arc<Mutex<HashMap<String, Weak<Execution>>>>,
-    /// The shutdown phase. Each execution subscribes until it has sent its final report, so `close` can wait for the
-    /// last subscriber to go.
+    /// How far the reporter's shutdown has progressed. Each running job holds a receiver of this channel until it has
+    /// sent its final report, so `close` can wait for all jobs by waiting until no receiver is left.
     pub(crate) phase: watch::Sender<Shutdown>,
 }
 
@@ -154,7 +156,8 @@ impl Reporter {
         })
     }
 
-    /// Generates a random `claimant` id. Send the same id in every report of one execution.
+    /// Generates a random id for a report's `claimant` field, by which xcron tells competing executions of a long job
+    /// apart. Send the same id in every report of one execution.
     pub fn new_claimant() -> String {
         format!("{:032x}", u128::from_be_bytes(random()))
     }

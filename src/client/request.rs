@@ -123,7 +123,8 @@ impl<T> Request<T> {
         self
     }
 
-    /// Uses your own idempotency key, of 1 to 255 bytes. Unlike a generated key, it can outlive your process.
+    /// Uses your own idempotency key, of 1 to 255 bytes. Unlike a generated key, you can store it and so repeat the
+    /// request safely after your process has restarted.
     pub fn idempotency_key(self, key: &str) -> Self {
         self.header(IDEMPOTENCY_KEY, key)
     }
@@ -158,7 +159,8 @@ impl<T> Request<T> {
         }
     }
 
-    /// Adds `"period": null` to a replace, because the node would otherwise keep the stored `period`. Other requests stay as they are.
+    /// If `is_removed` is true and this is a `PUT` that replaces a task, adds `"period": null` to the body, because the
+    /// node would otherwise keep the task's stored `period`. Other requests stay as they are.
     pub(crate) fn removing_period_if(self, is_removed: bool) -> Self {
         if is_removed && self.draft.message.method == Method::PUT {
             return self.with_fields(&serde_json::json!({"period": null}));
@@ -274,7 +276,8 @@ where
 
     /// The items of all pages.
     ///
-    /// While a group is unavailable, its items are missing. To notice that, use [`pages`](Self::pages) and check `incomplete`.
+    /// While one of the cluster's Raft groups is unavailable, the items that it stores are silently missing. To notice
+    /// that, use [`pages`](Self::pages) and check each page's `incomplete`.
     pub fn items(self) -> Stream<P::Item> {
         let items = |page: Response<P>| stream::iter(page.value.into_items()).map(Ok);
         Box::pin(self.pages().map_ok(items).try_flatten())
@@ -321,8 +324,8 @@ fn append_param(path: &mut String, name: &str, value: &str) {
     path.push_str(&pair.append_pair(name, value).finish());
 }
 
-/// Returns the next page's path from the `Link` header. Absolute URLs are ignored, so that the token never goes to
-/// another host.
+/// Returns the next page's path from the `Link` header. Absolute URLs are ignored, so that the client's API token is
+/// never sent to another host.
 fn next_path(headers: &HeaderMap) -> Option<&str> {
     let link = headers.get(LINK)?.to_str().ok()?;
     let path = link.strip_prefix('<')?.strip_suffix(">; rel=\"next\"")?;

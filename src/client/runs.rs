@@ -12,7 +12,7 @@ impl Client {
         self.scoped(Method::GET, "/v1/runs").query(filter)
     }
 
-    /// Counts the runs of the last 7 days, by verdict and time.
+    /// Counts the runs of the last 7 days, by time and by verdict (how they ended).
     pub fn stats(&self, query: &StatsQuery) -> Request<Stats> {
         self.scoped(Method::GET, "/v1/stats").query(query)
     }

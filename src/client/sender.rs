@@ -15,7 +15,7 @@ use crate::transport::{Body, Transport, TransportError};
 use xcron_types::problem::{Certainty, Problem, Retry};
 
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// Default limit of a response: enough for the status of thousands of nodes and groups.
+/// Default size limit of a response: enough for the status of thousands of nodes and Raft groups.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// The initial and maximum delay between retries. The delay doubles each time; a leader election takes about a second.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));

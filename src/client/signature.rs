@@ -66,7 +66,7 @@ pub fn is_test_call(headers: &HeaderMap) -> Result<bool, Error> {
 mod tests {
     use super::*;
 
-    // The example from the Standard Webhooks specification.
+    // The signature, body and timestamp below are the example from the Standard Webhooks specification.
     const SIGNATURE: &str = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
     const BODY: &str = r#"{"test": 2432232314}"#;
     const SENT_SECS: u64 = 1_614_265_330;

@@ -12,7 +12,8 @@ use crate::error::{Error, Result};
 use crate::sender::{Sender, TooLarge, no_response, within};
 use crate::transport::Body;
 
-/// A stream that is silent for this long is broken: an idle node sends a comment every 15 seconds.
+/// A stream that delivers nothing for this long is treated as broken. Even an idle node sends a keep-alive comment on
+/// an event stream every 15 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A stream of results. Read it with `futures_util::TryStreamExt::try_next`.
@@ -95,7 +96,7 @@ impl Lines {
         Box::pin(stream::try_unfold(self, move |mut lines| async move {
             let mut name = String::new();
             while let Some(line) = lines.next().await? {
-                // Nodes write an event's data on one line.
+                // Nodes write an event's data on one line, so there are no `data` lines to join.
                 match String::from_utf8_lossy(&line).split_once(':') {
                     Some(("event", value)) => value.trim().clone_into(&mut name),
                     Some(("data", data)) => {

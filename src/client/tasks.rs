@@ -70,7 +70,8 @@ impl Client {
         self.task(Method::PATCH, id, "").body(patch)
     }
 
-    /// Deletes a task. No attempt starts after the response, and its `fired` says whether one was sent before.
+    /// Deletes a task. No callback of the task starts after the response, and the response's `fired` field says whether
+    /// one was sent before.
     pub fn delete_task(&self, id: &str) -> Request<TaskDeleted> {
         self.task(Method::DELETE, id, "").repeat(Repeat::Always)
     }
@@ -110,8 +111,8 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
-    /// Raises the `xcron-generation` of future callbacks above that of any older cluster, so that receivers do not
-    /// reject imported tasks as stale.
+    /// Raises the `xcron-generation` header (a fencing token) of future callbacks above that of any older cluster, so
+    /// that receivers do not reject the callbacks of imported tasks as stale.
     pub fn raise_generations(&self) -> Request<RaisedGenerations> {
         self.request(Method::POST, "/v1/cluster/generations:raise")
             .repeat(Repeat::Always)
@@ -132,19 +133,22 @@ impl Client {
         self.task(Method::POST, id, "/run")
     }
 
-    /// Runs one period of a task with `period`.
+    /// Runs a task for one period (the day, week or month that a run processes). The task must have the `period`
+    /// setting.
     pub fn run_period(&self, id: &str, run: &RunPeriod) -> Request<TaskRevision> {
         self.run_task(id).body(run)
     }
 
-    /// Lists the periods of a task with `period`, newest first.
+    /// Lists a task's periods (the days, weeks or months that its runs process), newest first. The task must have the
+    /// `period` setting.
     pub fn list_periods(&self, id: &str, query: &PeriodQuery) -> Request<PeriodList> {
         self.task(Method::GET, id, "/periods")
             .query(query)
             .repeat(Repeat::Always)
     }
 
-    /// Closes a period without a run. The note says why.
+    /// Marks one of a task's periods (a day, week or month to process) as resolved, so that it needs no run. `note`
+    /// records the reason.
     pub fn resolve_period(&self, id: &str, label: &str, note: &str) -> Request<TaskRevision> {
         self.task(Method::POST, id, &format!("/periods/{}/resolve", segment(label)))
             .body(&ResolvePeriod { note: note.to_owned() })
@@ -155,20 +159,22 @@ impl Client {
         self.scoped(Method::GET, "/v1/ledgers")
     }
 
-    /// Imports an exported ledger (the record of a task's periods). Fills the task's ledger if that is still unused. If
-    /// the task does not exist, the ledger is kept for its id.
+    /// Imports an exported ledger (a task's record of which periods are done). An existing task takes it over only if
+    /// its own ledger is still unused. If the task does not exist, the ledger is kept under its id.
     pub fn import_ledger(&self, id: &str, content: &LedgerContent) -> Request<TaskRevision> {
         self.task(Method::POST, id, "/import-ledger").body(content)
     }
 
-    /// Discards the ledger of a task that was deleted or has lost its `period`. The note goes into the audit log.
+    /// Discards the ledger (the record of which periods are done) of a task that was deleted, or whose `period` setting
+    /// was removed. The note goes into the audit log.
     pub fn purge_ledger(&self, id: &str, note: &str) -> Request<TaskRevision> {
         let mut request = PurgeLedger::default();
         note.clone_into(&mut request.note);
         self.task(Method::POST, id, "/purge-ledger").body(&request)
     }
 
-    /// Says which periods a delete would leave unfinished, and deletes nothing.
+    /// Lists the periods (days, weeks or months to process) that deleting the task would leave unfinished, and deletes
+    /// nothing.
     pub fn preview_delete(&self, id: &str) -> Request<LedgerPreview> {
         self.delete_task(id).param("dry_run", true).read_only().decode_as()
     }
@@ -209,7 +215,8 @@ impl Client {
         (self.scoped(Method::POST, "/v1/schedules:preview").body(preview)).read_only()
     }
 
-    /// Sends a callback once, without a task. A call that fails is not an error: check `delivered`.
+    /// Sends a callback once, without a task. The request succeeds even if the callback fails, so check `delivered` in
+    /// the response.
     pub fn test_callback(&self, test: &TestCallRequest) -> Request<TestCallResult> {
         (self.scoped(Method::POST, "/v1/callbacks:test").body(test)).repeat(Repeat::Never)
     }
@@ -226,8 +233,8 @@ impl Request<TaskRevision> {
         self.param("dry_run", true).read_only().decode_as()
     }
 
-    /// Adds `period` and `needs` to a create, replace or update. A [`TaskSpec`] has them already.
-    /// In a replace, `fields` without a `period` removes the stored one.
+    /// Adds the settings `period` and `needs` to a request that creates, replaces or updates a task. A [`TaskSpec`] has
+    /// them already. When replacing a task, `fields` without a `period` removes the stored one.
     pub fn with_period(self, fields: &PeriodFields) -> Self {
         self.with_fields(fields).removing_period_if(fields.period.is_none())
     }
@@ -237,7 +244,8 @@ impl Request<TaskRevision> {
         self.param("revive", true)
     }
 
-    /// Makes a replace count `after` from now, even if the task is unchanged, running or finished. Nodes reject it on other actions.
+    /// When replacing a task, restarts the countdown of its `after` schedule from now, even if the task is unchanged,
+    /// running or finished. Nodes reject this option on other actions.
     pub fn restart(self) -> Self {
         self.param("restart", true)
     }
@@ -268,7 +276,8 @@ impl Client {
 
     /// Creates and deletes many tasks. Each item has its own result, and is not retried: check `problem`.
     ///
-    /// If the request was repeated, the `certainty` of an item is that of the last attempt only. Give items ids, so that sending one again is safe.
+    /// If the client has retried the request, an item's `certainty` describes only the last attempt, and an earlier
+    /// attempt may have applied the item. Give items ids, so that sending one again is safe.
     pub fn batch(&self, items: &[BatchItem]) -> Request<BatchResponse> {
         let request = self.scoped::<()>(Method::POST, "/v1/tasks:batch").body(items);
         request
@@ -326,17 +335,18 @@ impl Client {
 
 /// Requests about runs across all tasks: failures, the forecast and live events.
 impl Client {
-    /// Lists the failed runs that can be redriven.
+    /// Lists the failed runs that `redrive` can send again.
     pub fn list_failed(&self, filter: &FailedFilter) -> Request<FailedPage> {
         self.scoped(Method::GET, "/v1/fires").query(filter)
     }
 
-    /// Lists the open failures: the failed runs, and those that an edit has cancelled.
+    /// Lists the open failures: runs that still need attention because they failed, or because an edit of their task
+    /// cancelled them.
     pub fn list_open_failures(&self, filter: &FailedFilter) -> Request<FailedPage<TrackedOutcome>> {
         self.list_failed(filter).param("open", true).decode_as()
     }
 
-    /// Closes open failures without sending anything.
+    /// Marks failed runs as resolved, so that they no longer need attention. No callback is sent.
     pub fn resolve_fires(&self, resolve: &ResolveRequest) -> Request<ResolveResponse> {
         let request = self.scoped(Method::POST, "/v1/fires:resolve").body(resolve);
         with_retry_rule(request, resolve.dry_run, resolve.fires.is_some())
@@ -355,21 +365,21 @@ impl Client {
 
     /// Subscribes to the events of one node. Events of a kind that this release does not know are skipped.
     ///
-    /// A node reports only the runs of the groups that it leads, so to see all runs, use one client for each node. The stream ends when
-    /// the node stops, and does not reconnect.
+    /// A node reports only the runs of the Raft groups that it leads, so to see all runs, use one client for each node.
+    /// The stream ends when the node stops, and does not reconnect.
     pub async fn events(&self, query: &EventsQuery) -> Result<Stream<Event>> {
         let request = self.scoped::<()>(Method::GET, "/v1/events").query(query);
         Ok(request.open().await?.events(Event::parse))
     }
 }
 
-/// Sets the retry rule of a redrive or resolve request. Only dry runs and requests with explicit run ids are safe to
-/// repeat.
+/// Sets whether the client may retry a request that sends failed runs again (redrive) or marks them as resolved. Only
+/// dry runs and requests with explicit run ids are safe to repeat.
 fn with_retry_rule<T>(request: Request<T>, dry_run: Option<bool>, has_ids: bool) -> Request<T> {
     match (dry_run, has_ids) {
         (Some(true), _) => request.read_only(),
         (_, true) => request.repeat(Repeat::WithKey),
-        // Repeating a request with a filter would act on further runs.
+        // Do not retry a request that selects runs by a filter, because the repeat would act on further runs.
         (_, false) => request,
     }
 }

@@ -1,4 +1,4 @@
-//! A node on the test clock, for the tests of programs that use xcron.
+//! Starts an xcron node whose clock moves only when a test advances it, for the tests of programs that use xcron.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader};

@@ -7,7 +7,7 @@ use crate::net::{Offset, Peers};
 use crate::raft::{ChangeError, Group, Groups, Standing, compact_followed_logs};
 use xcron_types::id::NodeId;
 
-/// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
+/// Compacts the Raft logs of all groups on this node. Runs until the future is dropped, or the store fails.
 pub async fn compact_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {
     compact_followed_logs(groups, is_short, || None).await;
 }
@@ -20,7 +20,7 @@ impl Peers {
 }
 
 impl Group {
-    /// The name that [`Self::probe_members`] has in 0.1.0.
+    /// An alias of [`Self::probe_members`], kept because release 0.1.0 used this name.
     pub async fn call_the_roll(&self, standing: &Standing) -> Result<(), ChangeError> {
         self.probe_members(standing).await
     }

@@ -97,7 +97,8 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
         });
     }
     let new = DataDirectory::open(work)?;
-    // A node acknowledges no writes before it is `Settled`, so earlier stages have no data to migrate.
+    // A node acknowledges no writes before it reaches the stage `Settled`, so a node at an earlier stage has no data to
+    // migrate.
     if identity.stage == Stage::Settled {
         data.with_its_data(identity.clone())?;
         fjall_kv::verify(&old_state)?;
@@ -111,8 +112,8 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
     Ok(new.save(identity)?)
 }
 
-/// Migrates every group into `new`. Returns the fingerprint that the tasks must have once the new logs are fully
-/// applied.
+/// Migrates every Raft group into `new`. Returns the fingerprint (a checksum of all tasks) that the new store must have
+/// once the new logs are fully applied.
 fn write(
     old_state: &OldState,
     old_log: &Wal,
@@ -127,8 +128,8 @@ fn write(
         let migration = GroupMigration {
             old_state,
             old_log,
-            // Format 1 has no directory group. It is built from group 0's Raft history without the tasks, so that all
-            // nodes agree on its members.
+            // Format 1 has no directory group (the Raft group that stores cluster settings). Build it from group 0's
+            // Raft history without the tasks, so that all nodes agree on its members.
             source: if group == GroupId::DIRECTORY { GroupId(0) } else { group },
             group,
             identity,

@@ -73,7 +73,8 @@ pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
 
 /// The merge patch that turns `stored` into `new`. Fails if `new` adds a null field, which a merge patch cannot express.
 ///
-/// A `PUT` could, but it would also restart an `after` countdown, and so run a finished task again.
+/// Replacing the whole task with a `PUT` could set a null field, but it would also restart the countdown of an `after`
+/// schedule, and so run a finished task again.
 pub(crate) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
     if new.as_str() == "null" {
         return Err(usage(

@@ -67,8 +67,9 @@ pub(super) async fn for_each(
     })
 }
 
-/// Ranks exit codes; a higher number is worse. An unknown result ranks highest. A missing task ranks lowest, so that a
-/// script that tolerates exit code 3 overlooks no other failure.
+/// Ranks exit codes; a higher number is worse. `Unavailable` ranks highest, because the request's result may be
+/// unknown. A missing task (exit code 3) ranks lowest, so that a script that tolerates missing tasks overlooks no other
+/// failure.
 fn severity(exit: Exit) -> u8 {
     match exit {
         Exit::NotFound => 0,

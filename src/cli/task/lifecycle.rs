@@ -67,8 +67,8 @@ impl ArmingFlags {
     }
 }
 
-/// Deletes each task, and says whether its callback had been sent. If the output is piped, that remark goes to standard
-/// error, because scripts expect exactly `deleted ID`.
+/// Deletes each task, and says whether its callback had been sent. If the output is piped, the remark about the
+/// callback goes to standard error, because scripts expect exactly `deleted ID` on standard output.
 pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: bool) -> anyhow::Result<()> {
     let delete = async |id: &str| {
         let request = if if_unsent {

@@ -21,7 +21,8 @@ pub(crate) struct Items<T> {
 }
 
 impl<T: DeserializeOwned + Send> Items<T> {
-    /// Reads up to `limit` items. `field` names their array in a page.
+    /// Fetches pages until `limit` items are read or the list ends. `field` is the name of the JSON array that holds
+    /// the items in each page.
     pub(super) async fn read<P>(request: Request<P>, field: &str, limit: u32) -> anyhow::Result<Self>
     where
         P: Page<Item = T> + Send + 'static,
@@ -60,7 +61,8 @@ impl<T: DeserializeOwned + Send> Items<T> {
         })
     }
 
-    /// Parses another array, `field`, from the first page. Empty if the page has no such field.
+    /// Parses the JSON array named `field` that the first page has in addition to the listed items. Empty if the page
+    /// has no such field.
     pub(super) fn beside<U: DeserializeOwned>(&self, field: &str) -> anyhow::Result<Vec<Row<U>>> {
         let members: JsonMembers<'_> = serde_json::from_slice(&self.first_page)?;
         members
@@ -82,7 +84,8 @@ impl<T: DeserializeOwned + Send> Items<T> {
     }
 }
 
-/// Fails if groups did not respond, so that a partial result is not mistaken for the whole.
+/// Fails if any Raft groups did not respond (`missing` is their number), so that a partial result is not mistaken for
+/// the whole.
 pub(crate) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
     if missing == 0 {
         return Ok(());

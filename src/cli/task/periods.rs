@@ -1,4 +1,5 @@
-//! `xcron task periods`, and the flags that define and run periods.
+//! `xcron task periods`, and the flags that define and run periods. A period is the day, week or month that a run
+//! processes.
 
 use serde_json::{Map, Value, json};
 
@@ -165,8 +166,8 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
         .print(show, &LEDGERS)
 }
 
-/// Prints a note with the periods that a deleted task has left unfinished. Errors are ignored, because the request
-/// fails for every task without periods.
+/// Prints a note with the periods (the days, weeks or months to process) that a deleted task has left unfinished.
+/// Errors from listing them are ignored, because that request fails for every task that has no `period` setting.
 pub(super) async fn note_unfinished(api: &Api, id: &str) {
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];

@@ -1,4 +1,5 @@
-//! `xcron task retry`: sends a task's unresolved failed run again, or makes a pending retry happen now.
+//! `xcron task retry`: sends a failed run again if no user has marked it as resolved, or makes a pending retry happen
+//! now.
 
 use crate::complain;
 use crate::exit::{CliError, Exit};
@@ -17,13 +18,15 @@ use xcron_types::tasks::StartedRun;
 
 pub(super) struct Retry {
     pub(super) id: String,
-    /// The run to retry, as its `webhook-id` or its period label. `None` selects the task's only candidate.
+    /// The run to retry, as its `webhook-id` or the label of the period that it processes, such as `2027-03-02`. With
+    /// `None`, the task must have exactly one run to retry, and that run is chosen.
     pub(super) fire_id: Option<String>,
     pub(super) wait: bool,
     pub(super) dry_run: bool,
 }
 
-/// A run that can be retried: one that has failed and is unresolved, or one that is waiting for its next attempt.
+/// A run that can be retried: one that has failed and that no user has marked as resolved, or one that is waiting for
+/// its next attempt.
 pub(super) struct Unfinished {
     pub(super) fire_id: String,
     period: Option<String>,
@@ -151,7 +154,8 @@ async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
     if retrying.is_empty() {
         return Ok(failed.collect());
     }
-    // The list of runs lacks two facts: get the failure reason from the task, and the period from the task's ledger.
+    // The response of `list_fires` has neither a run's failure reason nor the period (day, week or month) that it
+    // processes. Read the reason from the task, and the period from the task's list of periods.
     let reasons = api.lookup().get_task(id).await?.retrying;
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Running];
@@ -185,8 +189,8 @@ async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
     Ok(failed.chain(retrying).collect())
 }
 
-/// Returns the task's only open failure or, if it has none, its only run between attempts. Fails if there is not
-/// exactly one. `verb` is the subcommand to suggest in the error.
+/// Returns the task's only open failure (a failed run that still needs attention) or, if it has none, its only run that
+/// is waiting for another attempt. Fails if there is not exactly one. `verb` is the subcommand to suggest in the error.
 pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<Unfinished> {
     let mut all = unfinished(api, id).await?;
     if all.iter().any(|run| run.is_final) {
@@ -217,7 +221,8 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::
         .into())
 }
 
-/// Warns that a manual run does not close the task's open failure, because users often mistake `task run` for a retry.
+/// Warns that a manual run does not close the task's open failure (an earlier failed run that still needs attention),
+/// because users often mistake `task run` for a retry.
 pub(super) async fn warn_of_open(api: &Api, ids: &[String]) {
     if let [id] = ids
         && api.refuse_curl().is_ok()

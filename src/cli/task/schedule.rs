@@ -67,8 +67,8 @@ pub(super) struct ScheduleFlags {
 }
 
 impl ScheduleFlags {
-    /// Builds a schedule from the flags, or returns `None` if none is given. For an update, the result may be partial:
-    /// see `update/schedule.rs`.
+    /// Builds a schedule from the flags, or returns `None` if no schedule flag is given. For an update, the result may
+    /// be partial; `update/schedule.rs` fills in the rest from the stored schedule.
     pub(super) fn schedule(self) -> Option<Schedule> {
         let entry = |cron: &String| ScheduleEntry {
             cron: Some(cron.clone()),

@@ -58,8 +58,8 @@ impl Update {
         let (mut revision, mut had_jobs) = (None, Vec::new());
         if has_secrets || !patch.schedule.is_keep() || new_body.is_some() {
             let stored = api.lookup().get_task(id).await?;
-            // The patch for `--replace-body` is computed from this revision's body, so it must not apply to a later
-            // one.
+            // The patch for `--replace-body` is computed from the body that was just read. Require that revision of the
+            // task, so that the request fails if somebody else updates the task in between.
             revision = new_body.is_some().then_some(stored.revision);
             had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
             complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
@@ -88,7 +88,8 @@ impl Update {
 }
 
 /// Completes `patch` from the stored task. The API replaces a schedule and the list of secret headers as a whole, so
-/// their unchanged parts must be resent. It merges a body, so `new_body` must remove old fields explicitly.
+/// their unchanged parts must be resent. The API merges a body instead of replacing it, so `new_body` is turned into a
+/// merge patch that removes the old fields explicitly.
 fn complete(
     patch: &mut DefinitionPatch,
     task: Task,
@@ -124,7 +125,7 @@ fn complete(
     Ok(())
 }
 
-/// Warns if the update has cancelled any of these jobs.
+/// Warns if the update has cancelled any of `jobs`, the ids of the task's long jobs that were running before it.
 async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
     let outcomes = api.lookup().get_task(id).await.map(|task| task.outcomes);
     let cancelled = outcomes
@@ -141,7 +142,8 @@ async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
     }
 }
 
-/// Tells the user which old body fields the merge has kept. The update has succeeded, so a failed read is not an error.
+/// After `patch` was merged into the callback's body, tells the user which old fields the body still has. The update
+/// has already succeeded, so a failure to read the task is only mentioned, and does not fail the command.
 async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
     // Only a JSON object is merged. Any other value replaces the whole body.
     if !patch.as_str().starts_with('{') {

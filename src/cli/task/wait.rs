@@ -137,8 +137,8 @@ async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -
     if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(is_own)) {
         return Ok(RunProgress::Open(state));
     }
-    // Fall back to matching by trigger and due time: a run without an attempt has no id, and a run's id changes if the
-    // task is updated while it waits.
+    // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run
+    // without an attempt has no id, and a run's id changes if the task is updated while the run waits.
     let is_alike = |outcome: &Outcome| outcome.trigger == trigger && outcome.due_at == started.due_at;
     let (mut history, mut alike) = (client.list_fires(id).items(), None);
     while let Some(run) = history.try_next().await? {
@@ -210,7 +210,8 @@ fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The job's output, or else the body of the response.
+/// Returns the output that a long job has reported for this attempt or, if the attempt has no report, the body of its
+/// HTTP response.
 fn output(attempt: &Attempt) -> Option<&str> {
     match (&attempt.report, &attempt.response) {
         (Some(report), _) => report.output.as_deref(),

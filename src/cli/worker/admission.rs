@@ -22,11 +22,12 @@ use xcron_types::jobs::ReportStatus;
 use xcron_types::json;
 use xcron_types::limits::BODY_BYTES_MAX;
 
-/// Longest time that the worker delays its response while it waits for xcron to confirm a claim, or for the command of
-/// a test call to end.
+/// Longest time that the worker delays its HTTP response while it waits for xcron to confirm a claim (the worker's
+/// request for the sole right to execute a run), or for the command of a test call to end.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Body of the 503 response when a claim is still undecided. The worker keeps retrying the claim, because a node may
-/// have granted it. If no node has, the 503 lets xcron try another worker.
+/// Body of the 503 response while xcron has not decided the worker's claim (its request for the sole right to execute
+/// the run). The worker keeps retrying the claim, because a node may have granted it. If no node has, the 503 lets
+/// xcron try another worker.
 const UNCONFIRMED: &str = "no node has confirmed the claim yet; check the worker's `origins`";
 
 enum Admitted {
@@ -120,8 +121,9 @@ impl Worker {
         Ok(())
     }
 
-    /// Handles a test call, and returns its result as the response. A test call is not a run, so it is not claimed,
-    /// reported or stored. The command runs only if the job sets `test_calls`.
+    /// Handles a test call (a trial callback that belongs to no run), and returns its result as the response. The
+    /// worker does not claim a test call from xcron, report on it or store it. The command runs only if the job sets
+    /// `test_calls`.
     async fn test(&self, config: &Config, mut request: RunRequest) -> Result<(StatusCode, String), Refusal> {
         let job = job_for(config, &mut request)?;
         if !job.takes_test_calls {

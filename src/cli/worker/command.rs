@@ -93,8 +93,9 @@ pub(super) fn is_running(lock: &Path) -> bool {
     File::open(lock).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
-/// Recovers a command's result after a worker crash: waits for the surviving guard process to release `lock`, and reads
-/// the exit that the guard wrote there. Without a recorded exit, the run is reported as in doubt.
+/// Recovers a command's result after a worker crash: waits for the surviving guard process (the command's supervisor)
+/// to release `lock`, and reads the exit that the guard wrote there. Without a recorded exit, the returned report says
+/// that the run failed and is in doubt, meaning that its work may have been done.
 pub(super) async fn recover(lock: &Path) -> ClaimedReport {
     while is_running(lock) {
         sleep(POLL_INTERVAL).await;

@@ -71,12 +71,13 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs the command and publishes its exit. Returns an error only if the command has not been started.
+/// Runs the command, and sends its `Exit` to the worker and to the lock file. Returns an error only if the command has
+/// not been started.
 async fn guard() -> io::Result<()> {
     setsid()?;
     rustix::process::set_child_subreaper(Some(getpid()))?;
-    // Ignore signals meant for the worker. The handlers stay installed after the drop, and the command does not inherit
-    // them.
+    // Ignore signals meant for the worker, by installing handlers that do nothing. Tokio keeps a handler installed
+    // after its `Signal` is dropped, and the command does not inherit handlers.
     for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()] {
         drop(signal(kind)?);
     }

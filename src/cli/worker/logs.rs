@@ -72,8 +72,8 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)
 }
 
-/// Deletes the oldest log files that exceed the limits on age, count or total size. `open` has the ids of the runs
-/// whose logs must stay.
+/// Deletes the oldest log files that exceed the limits on age, count or total size. `open` has the ids of the runs that
+/// are unfinished or not reported yet; their logs are always kept.
 pub(super) fn prune(state: &Path, now_ms: u64, open: &[String]) {
     let entries = fs::read_dir(state.join(DIRECTORY)).into_iter().flatten().flatten();
     let closed = entries.filter_map(|entry| {

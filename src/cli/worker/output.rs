@@ -27,8 +27,8 @@ impl Tail {
         self.is_cut |= excess > 0;
     }
 
-    /// Returns the kept output as text within a report's size limit. Invalid bytes grow into replacement characters, so
-    /// the start may have to be cut again.
+    /// Returns the kept output as text that fits the size limit of a job's report. Each invalid UTF-8 byte can become a
+    /// three-byte replacement character, so more may have to be cut from the start.
     pub(super) fn text(mut self) -> String {
         let text = String::from_utf8_lossy(self.bytes.make_contiguous());
         if !self.is_cut && text.len() <= JOB_OUTPUT_BYTES_MAX {

@@ -32,7 +32,8 @@ const FORWARDED_HEADERS: [&str; 9] = [
 /// A parsed request whose signature is valid and recent.
 #[derive(Debug)]
 pub(super) struct RunRequest {
-    /// The `webhook-id`, which is safe as a file name.
+    /// The request's `webhook-id`. It has been checked to be 32 hexadecimal digits, so it is safe to use as a file
+    /// name.
     pub(super) id: String,
     pub(super) sent_secs: u64,
     pub(super) is_test: bool,

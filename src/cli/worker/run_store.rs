@@ -46,10 +46,12 @@ pub(super) struct Record {
     pub(super) ended: Option<Ending>,
     /// The final report while it still has to be sent. Cleared once a node accepts it or the worker gives up.
     pub(super) unreported: Option<ClaimedReport>,
-    /// The id under which this worker claims the run. `None` if the run was started by a release that made no claims.
+    /// The random id with which this worker claims the run, that is, asks xcron for the sole right to execute it.
+    /// `None` if the run was started by an older release of the worker, which made no claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) claimant: Option<String>,
-    /// True until a node confirms this worker's claim on the run. The command does not start before that.
+    /// True until an xcron node confirms this worker's claim (its request for the sole right to execute the run). The
+    /// command does not start before that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_unconfirmed: bool,
     /// Location of the command's log file, as `host:path`.
@@ -68,7 +70,7 @@ pub(super) struct Ending {
 pub(super) enum RunState {
     /// The command may start: the run is unknown, or xcron knows that it failed and is retrying it.
     Startable,
-    /// The worker has claimed the run, and is waiting for xcron to grant or deny the claim.
+    /// The worker has asked xcron for the sole right to execute the run, and is waiting for the decision.
     Claiming,
     /// The command is running, or it has failed and the failure is not reported yet.
     Running,
@@ -161,8 +163,8 @@ impl RunStore {
         }
     }
 
-    /// Makes room for one more run: deletes expired records and, at the limit, the oldest one that can no longer be
-    /// replayed. If there is still no room, the error names the limit.
+    /// Makes room for one more run: deletes expired records and, if the store is still full, the oldest finished run
+    /// whose request is too old to be replayed. If there is still no room, the error names the limit that was reached.
     pub(super) fn make_room(&mut self, now_ms: u64) -> Result<(), String> {
         if self.unsettled().count() >= WORKER_RUNS_MAX {
             return Err(format!(
@@ -178,7 +180,8 @@ impl RunStore {
         Ok(())
     }
 
-    /// Saves a run before the worker claims it. If this fails, the run must not be claimed.
+    /// Saves a run before the worker claims it (asks xcron for the sole right to execute it). If saving fails, the
+    /// caller must not claim the run.
     pub(super) fn begin(&mut self, id: &str, record: Record) -> io::Result<()> {
         // A crash may have left the guard and progress files of an earlier attempt.
         self.remove_command_files(id);
@@ -187,7 +190,8 @@ impl RunStore {
         Ok(())
     }
 
-    /// Records that xcron has granted the claim. If this fails, the command must not start.
+    /// Records that xcron has granted this worker the sole right to execute the run. If saving fails, the caller must
+    /// not start the command.
     pub(super) fn confirm(&mut self, id: &str) -> io::Result<()> {
         let mut record = self.records.get(id).cloned().ok_or(io::ErrorKind::NotFound)?;
         record.is_unconfirmed = false;
@@ -274,7 +278,8 @@ impl RunStore {
     }
 }
 
-/// Creates or empties a file that only this user can read: report URLs are credentials.
+/// Creates or empties a file that only this user can read. The worker's state contains report URLs, and anyone who
+/// knows such a URL can report a result for its run.
 pub(super) fn private_file(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600).open(path)

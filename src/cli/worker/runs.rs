@@ -37,14 +37,16 @@ use xcron_types::limits::WORKER_REMEMBERED_MS;
 const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(10));
 /// Interval for reading the progress file, and for retrying a failed heartbeat.
 const TICK: Duration = Duration::from_secs(1);
-/// Initial and maximum delay between retries of a claim or a final report. A newly elected leader relies on a retry
-/// arriving within five seconds.
+/// Initial and maximum delay between retries of a claim (the request for the sole right to execute a run) or of a final
+/// report. Keep the maximum below five seconds, because a newly elected leader in the xcron cluster relies on a retry
+/// arriving within that time.
 const REPORT_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
-/// Minimum time for which a claim is retried, even if the task's timeout is shorter, so that it outlasts a leader
-/// election.
+/// Minimum time for which the worker retries a claim (its request for the sole right to execute a run), even if the
+/// task's timeout is shorter, so that the retries outlast a leader election in the xcron cluster.
 const CLAIM_TIMEOUT_MIN: Duration = Duration::from_mins(1);
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
-/// The worker waits this much longer than the task's timeout, so that xcron times out first and records `job_timeout`.
+/// The worker terminates a command this long after the task's timeout, so that xcron times out first and records
+/// `job_timeout`.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The resolution of `webhook-timestamp`.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
@@ -122,8 +124,8 @@ impl Worker {
         block_in_place(|| work(&mut self.run_store.lock()))
     }
 
-    /// Saves a new run, and then claims and executes it in the background. The returned channel gets the claim's
-    /// result.
+    /// Saves a new run. Then, in the background, claims it (asks xcron for the sole right to execute it) and executes
+    /// it. The returned channel gets the claim's result.
     pub(super) fn begin(
         self: &Arc<Self>,
         run_store: &mut RunStore,
@@ -197,7 +199,8 @@ impl Run {
                     ClaimResult::Lost | ClaimResult::Refused(_) => return,
                 }
             }
-            // Report a failure, because xcron may have granted the claim and would then wait for a result.
+            // The claim timed out or the worker is stopping. Report a failure, because xcron may have granted the claim
+            // and would then wait for a result.
             why = self.reason_to_stop(Some((limit, limit)), &never) => {
                 failure(format!("{why}; the command has not started, because no node confirmed its claim"))
             }
@@ -210,7 +213,8 @@ impl Run {
         self.report().await;
     }
 
-    /// Retries the claim until xcron decides it. Saves a granted claim, and deletes the run's record otherwise.
+    /// Asks xcron for the sole right to execute this run, retrying until xcron decides. Saves a granted claim, and
+    /// deletes the run's record otherwise.
     async fn claim(&self) -> ClaimResult {
         let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
         claim.message = Some("started".to_owned());
@@ -294,8 +298,8 @@ impl Run {
         }
     }
 
-    /// Sends heartbeats until dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats continue after
-    /// that, because xcron holds back the next run until this one has ended.
+    /// Sends heartbeats until the future is dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats
+    /// continue after a cancellation, because xcron holds back the task's next run until this one has ended.
     async fn send_heartbeats(&self, progress: &Path, cancelled: &Notify) -> std::convert::Infallible {
         let clock = &self.worker.clock;
         let (mut report, mut next, mut is_failing) = (ReportRequest::new(ReportStatus::Running), Duration::ZERO, false);
@@ -307,7 +311,8 @@ impl Run {
             if let Some(new) = read_progress(progress).filter(|new| *new != report) {
                 (report, next) = (new, Duration::ZERO);
             }
-            // A rerun has a new report URL and must be claimed again, so a new URL gets a heartbeat at once.
+            // When xcron sends this run again, the request has a new report URL, at which the worker must claim the run
+            // again. A heartbeat makes that claim, so send one at once if the URLs have changed.
             if clock.monotonic() >= next || record.reports != claimed {
                 let sent = clock.monotonic();
                 next = sent + interval;
@@ -336,8 +341,8 @@ impl Run {
         }
     }
 
-    /// Adds the claimant id and the log's location to a report, and sends it to each of the run's report URLs. Returns
-    /// one result per URL, oldest URL first.
+    /// Adds the claimant id (which identifies this execution to xcron) and the log's location to a report, and sends it
+    /// to each of the run's report URLs. Returns one result per URL, oldest URL first.
     async fn send(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
         let never_started = record.is_unconfirmed && record.ended.is_some();
         let log = record.log.as_deref().filter(|_| !never_started);
@@ -401,8 +406,9 @@ impl Run {
     }
 }
 
-/// Picks the response that counts: the one from the newest report URL without a permanent error, which belongs to the
-/// attempt that xcron is waiting for. `None` if all URLs have failed permanently.
+/// Given one result for each of a run's report URLs, oldest first, picks the one that the worker acts on: the newest
+/// that is not a permanent error. Its URL belongs to the attempt that xcron is waiting for. `None` if all URLs have
+/// failed permanently.
 fn decisive(results: &[Result<ClaimResponse, Error>]) -> Option<&Result<ClaimResponse, Error>> {
     results
         .iter()

@@ -12,13 +12,14 @@ pub async fn run(client: &Client, cron: &str) -> String {
     let task = NewTask::new(Schedule::cron(cron), Callback::new("http://127.0.0.1:9000/report"));
     match client.create_task(&task.with_id("report")).await {
         Ok(task) => format!("created {}", task.id),
-        // Match on the code. The wording of `detail` may change.
+        // Match on `problem.code`, which is stable. The wording of `problem.detail` may change.
         Err(Error::Rejected { problem, .. }) => match problem.code {
             Code::IdTaken => "another task has this id".to_owned(),
             code => format!("rejected as {code}: {}", problem.detail),
         },
         Err(Error::NotSent { .. }) => "no node is reachable; nothing was created".to_owned(),
-        // The retries are used up. Repeating the request with `.idempotency_key(key)` applies it exactly once.
+        // The client has used up its retries, and the task may or may not exist. Repeating the request with
+        // `.idempotency_key(key)` applies it exactly once.
         Err(Error::Unknown { idempotency_key, .. }) => format!("unknown; repeat with {idempotency_key:?}"),
         Err(error) => error.to_string(),
     }

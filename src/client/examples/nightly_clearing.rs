@@ -20,10 +20,10 @@ pub async fn run(client: &Client, url: &str) -> Result<Outcome, BoxError> {
     let explanation = client.replace_task("clearing", &clearing).dry_run().await?;
     println!("{}", explanation.text.join("\n"));
 
-    // This creates or replaces, so it is safe to run on every deployment.
+    // `replace_task` creates the task or replaces it, so it is safe to call on every deployment.
     client.replace_task("clearing", &clearing).await?;
 
-    // Subscribe first, so that the outcome cannot be missed.
+    // Subscribe to the task's events before starting the run, so that its outcome cannot be missed.
     let query = EventsQuery {
         task: Some("clearing".to_owned()),
         ..EventsQuery::default()

@@ -26,11 +26,11 @@ pub async fn run(client: &Client, url: &str) -> Result<Vec<String>, BoxError> {
         ..Filter::default()
     };
 
-    // One page. Continue later with `.page_token(token)`.
+    // Fetch a single page. To get the next one, pass its `next_page_token` to `.page_token(token)`.
     let page = client.list_tasks(&filter).page_size(10).await?;
     println!("{} tasks, then {:?}", page.tasks.len(), page.next_page_token);
 
-    // All pages, fetched as they are needed.
+    // Stream the tasks of all pages. Each page is fetched when it is needed.
     let tasks = client.list_tasks(&filter).items();
     Ok(tasks.map_ok(|task| task.id).try_collect().await?)
 }

@@ -39,7 +39,8 @@ async fn receive(secret: &SigningSecret, request: Request<Incoming>) -> Result<R
 
 /// Serves one callback of a task that signs with the secret `sign_with`, and returns the task's id.
 pub async fn run(client: &Client, sign_with: &str) -> Result<String, BoxError> {
-    // This needs an admin token. A real receiver is configured with the output of `xcron secret shop`.
+    // Reading the secret needs an admin token. A real receiver is instead configured with the output of
+    // `xcron secret shop`.
     let secrets = client.get_secret("shop").await?.secrets;
     let secret = secrets.first().and_then(|text| SigningSecret::parse(text));
     let secret = secret.ok_or("the node sent no valid secret")?;
@@ -50,13 +51,13 @@ pub async fn run(client: &Client, sign_with: &str) -> Result<String, BoxError> {
         ..Callback::new(format!("http://{}/", listener.local_addr()?))
     };
     let task = NewTask {
-        // This receiver is gone after one callback.
+        // Turn off retries, because this example's receiver stops after one callback.
         retry: Some(RetryPreset::None.into()),
         ..NewTask::new(Schedule::after(Duration::from_secs(1)), callback)
     };
     let created = client.create_task(&task).await?;
 
-    // A node may open a connection in advance, and close it without a request.
+    // Wait for a connection that carries data, because a node may open one in advance and close it without a request.
     let connection = loop {
         let (stream, _) = listener.accept().await?;
         if stream.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0) {

@@ -1,5 +1,5 @@
-//! Finds out whether a target that this node cannot reach is down for everyone, and sends alerts through a peer if it
-//! is not.
+//! When this node cannot reach a callback target (a scheme, host and port), finds out whether the target is down for
+//! everyone or only this node is blocked. Also sends alerts through a peer if this node cannot reach their service.
 //!
 //! A probe opens a connection and closes it without a request. This node and one peer, called the witness, probe the
 //! target alternately. The node counts as blocked only if all of the witness's probes succeed and all of its own fail,
@@ -26,7 +26,8 @@ const NAMESPACES_AT_ONCE: usize = 16;
 /// Maximum number of peers that are asked to probe one target.
 const WITNESSES_MAX: usize = 4;
 const WITNESS_DEADLINE: Duration = Duration::from_secs(3);
-/// Added to twice the duration of the peer's first probe to give the timeout for both nodes in each later round.
+/// When this node and a peer take turns probing a callback target, each probe may take this long plus twice the
+/// duration of the peer's first probe.
 const ROUND_ALLOWANCE: Duration = Duration::from_millis(250);
 /// Number of rounds in which this node's probe must fail while the peer's succeeds, before this node counts as blocked.
 ///
@@ -34,7 +35,8 @@ const ROUND_ALLOWANCE: Duration = Duration::from_millis(250);
 /// probes before and after the rounds, that makes about one false positive in 65,000 tries.
 const ROUNDS: usize = 7;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
-/// Pause after probes have not shown this node to be blocked, so that a receiver that is down gets few probes.
+/// Pause before a namespace's next callback target is probed, if the last probes did not show that the fault is this
+/// node's. The pause keeps a receiver that is down from getting many probes.
 const COOLDOWN: Duration = Duration::from_secs(2);
 /// How long a peer may take to send an alert. Mail servers can be slow.
 const ALERT_DEADLINE: Duration = Duration::from_mins(1);
@@ -70,8 +72,8 @@ impl Cluster {
         }
     }
 
-    /// Compares this node's probes of a target with a peer's. Returns the peer if only the peer can connect, which
-    /// means that this node is blocked.
+    /// Has this node and a peer take turns probing (opening a connection to) a callback target. Returns the peer if
+    /// only the peer can connect, which means that this node is blocked.
     async fn examine(
         &self,
         Suspect {
@@ -95,8 +97,8 @@ impl Cluster {
                 return None;
             }
         }
-        // The last probe gets a longer timeout, because this node may only be further from the target than the witness
-        // is.
+        // This node's last probe gets a longer timeout, because its earlier probes may have timed out only because it
+        // is further from the target than the peer is.
         sleep(pause).await;
         let is_reached = self.probe(namespace, origin, deadline.max(WITNESS_DEADLINE)).await?;
         (!is_reached).then_some(witness)
@@ -171,7 +173,8 @@ impl Cluster {
     /// Asks a peer to send an alert, if this node cannot or may not connect to the channel's service. Returns the
     /// service's reply, or `None` if no peer has confirmed sending the alert.
     ///
-    /// This works even if the node keeps its leaderships, because only a limited number of nodes may stand down.
+    /// This fallback is needed because a blocked node may still lead Raft groups, and so have alerts to send: only a
+    /// limited number of nodes may give up their leaderships.
     pub async fn send_alert_through_peer(
         &self,
         key: String,

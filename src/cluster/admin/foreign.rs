@@ -17,8 +17,8 @@ use crate::gossip::{DatagramSender, Datagrams, Network};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
 
-/// How long another cluster is reported as a problem after its last datagram. Its members retry a silent address
-/// several times within this time, so the problem stays visible.
+/// How long this node's status reports a problem after the last gossip datagram from another cluster. That cluster's
+/// members retry a silent address several times within this time, so the problem stays visible.
 const PROBLEM_LASTS: Duration = Duration::from_mins(2);
 
 /// Records the gossip that has reached this node from outside its cluster. Clones share the record.

@@ -17,7 +17,8 @@ use crate::gossip::{ClusterView, Health};
 use crate::raft::{ApplyProgress, BACKLOG_FULL};
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// The store is behind after this many samples in a row with a full backlog.
+/// The node's health becomes `StoreBehind` after this many consecutive health samples in which the store's backlog is
+/// full.
 const BEHIND_SAMPLES: u32 = 4;
 /// The store is stalled after this many consecutive samples in which log entries were waiting and none was applied.
 const STALLED_SAMPLES: u32 = 8;
@@ -53,8 +54,8 @@ impl HealthMonitor {
         let count = |before: u32, holds: bool| if holds { before.saturating_add(1) } else { 0 };
         let has_applied = std::mem::replace(&mut self.applied, sample.progress.applied) != self.applied;
         let is_full = sample.backlog >= BACKLOG_FULL;
-        // Replicas that have fallen far behind do not report waiting entries, so a stall also continues while the
-        // backlog is full.
+        // Replicas that have fallen far behind do not report waiting log entries. So once the store is stalled, a full
+        // backlog also counts as waiting entries; otherwise the stall would seem to have ended.
         let is_waiting = sample.progress.is_waiting || self.health == Health::Stalled && is_full;
         self.full = count(self.full, is_full);
         self.stuck = count(self.stuck, is_waiting && !has_applied);

@@ -27,7 +27,7 @@ struct Link {
 #[derive(Debug, Default)]
 pub struct Links {
     pings: Mutex<BTreeMap<NodeId, Link>>,
-    /// For each group, its leader if that node responds over TCP but its gossip does not arrive.
+    /// The leader of each Raft group whose leading node responds over TCP although its gossip does not arrive.
     pub(super) silent_leaders: Mutex<BTreeMap<GroupId, NodeId>>,
 }
 

@@ -52,7 +52,8 @@ impl LeaderHints for Nodes {
 
     fn release(&self) -> u16 {
         let view = self.0.borrow();
-        // Include nodes that are down, because they may come back with their old release.
+        // The cluster's release is the oldest one that any member runs. Include nodes that are down, because they may
+        // come back with their old release.
         let read = view.members.values().map(|member| member.facts.commands);
         read.min().unwrap_or(RELEASE)
     }

@@ -1,5 +1,5 @@
-//! The loop that gossips this node's health and its broken links. It also starts a drain if the directory lists this
-//! node as removed.
+//! The loop that gossips this node's health and its broken links. It also starts a drain (moving all replicas off this
+//! node) if the directory, which holds the replicated cluster settings, lists this node as removed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,8 +13,9 @@ use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
 
-/// For this long after any response from a peer, timed-out pings mean that the link is slow rather than broken. Shorter
-/// than the time it takes to report a broken link.
+/// For this long after any response from a peer, timed-out pings mean that the link is slow rather than broken. This is
+/// shorter than the run of failed pings after which a link is reported, so a response from before a break cannot make
+/// the link look merely slow.
 const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 
 impl Cluster {

@@ -83,7 +83,8 @@ fn takeover(status: &ClusterStatus) -> Takeover {
 }
 
 fn can_leaders_fire(status: &ClusterStatus, view: &ClusterView) -> bool {
-    // An older release does not send `halted`, so its health and its clock are checked too.
+    // Nodes on an older release do not gossip `halted` (that they cannot start runs), so also check each node's health
+    // and clock offset.
     let able = view.live().map(|member| &member.facts).filter(|facts| {
         !facts.halted && facts.health != Health::Stalled && facts.clock_offset_ms.unsigned_abs() <= CLOCK_OFFSET_MS_MAX
     });

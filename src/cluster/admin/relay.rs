@@ -63,8 +63,8 @@ impl Call for Routes {
         let request = status::encode(&Request::Relay(RelayedCall {
             to,
             is_for_router: service == Service::Router,
-            // Give the relay a shorter deadline, so that its result still arrives in time. That result may prove that
-            // nothing was sent.
+            // Give the relay a shorter deadline, so that its result still arrives in time. The result may say that the
+            // request was never sent, whereas a timeout here would leave the outcome unknown.
             deadline_ms: u32::try_from((deadline * 9 / 10).as_millis()).unwrap_or(u32::MAX),
             request: request.into(),
         }));

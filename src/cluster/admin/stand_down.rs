@@ -17,11 +17,12 @@ const BACKOFF_SAMPLES_MIN: u32 = 60;
 /// The longest wait, in health samples, before a node that gave up its leaderships takes them back. After being healthy
 /// for this long, the node starts again from the shortest wait.
 const BACKOFF_SAMPLES_MAX: u32 = 1_200;
-/// Number of health samples for which a recovered node stays in the state `Returning`: a little longer than placement
-/// needs to offer the node each group's leadership once.
+/// Number of health samples for which a node that has recovered from a network fault stays in the state `Returning`, in
+/// which it gets its Raft leaderships back gradually. This is a little longer than replica placement needs to offer the
+/// node each group's leadership once.
 const RETURNING_SAMPLES: u32 = 50;
-/// A lost lease counts as a repeated loss if the age of the previous loss, in samples, is in this range. Losses closer
-/// together are one outage that several groups have noticed.
+/// Losing a Raft leader lease counts as a repeated loss, which suggests a faulty network, if the previous loss was this
+/// many health samples ago. Losses closer together are one outage that several groups have noticed.
 const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
 
 #[derive(Debug, Default)]
@@ -30,8 +31,8 @@ pub(super) struct StandDown {
     /// Number of health samples taken since the last network fault or change of `health`.
     calm: u32,
     backoff: u32,
-    /// Samples since a lease was last lost, or `None` if no loss is recent. Time spent standing down does not count,
-    /// because the node then has no leases to lose.
+    /// Health samples since this node last lost a Raft leader lease, or `None` if no loss is recent. The count pauses
+    /// while the node has given up its leaderships, because it then has no leases to lose.
     since_lost_lease: Option<u32>,
     /// When gossip last showed a node starting or dying.
     members_changed_ms: Option<u64>,
@@ -89,13 +90,15 @@ impl StandDown {
 /// Whether this node may give up its leaderships for `cause`. At most a third of the nodes may do so, or all nodes of
 /// one zone if there are three or more zones.
 ///
-/// Nodes that already stand down have priority. If too many began at the same time, those with the lowest ids continue.
+/// Nodes that have already given up their leaderships have priority. If too many began at the same time, those with the
+/// lowest ids continue.
 fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
     let own = &view.own().facts;
     let precedes =
         |other: &&Member| other.facts.health == cause && (own.health != cause || other.facts.node < own.node);
     let others: Vec<&Member> = view.live().filter(precedes).collect();
-    // A node that is restarting counts, so that a rolling restart does not send groups back to a faulty node.
+    // Count members that are down too. Otherwise a rolling restart would lower the limit, and make a faulty node take
+    // its leaderships back.
     let members = view
         .members
         .values()
@@ -143,7 +146,8 @@ mod tests {
 
     #[test]
     fn at_most_a_third_of_the_nodes_or_one_zone_stands_down() {
-        // Each letter is a node's zone, in upper case if the node stands down. The check runs on the second node.
+        // Each letter is a node's zone, in upper case if the node has given up its leaderships. `expected` is whether
+        // the second node may give up its own.
         for (nodes, expected) in [
             ("aa", false),
             ("aaa", true),

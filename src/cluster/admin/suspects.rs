@@ -11,13 +11,15 @@ use xcron_core::origin::origin_text;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::NodeId;
 
-/// Maximum number of suspect targets per namespace. A target that does not fit is added by a later failure.
+/// Maximum number of unreachable callback targets that are tracked per namespace. Further targets are ignored until
+/// they fail again when there is room.
 const PER_NAMESPACE_MAX: usize = 8;
 const NAMESPACES_MAX: usize = 256;
-/// How often a blocked target is probed again.
+/// How often this node tries again to connect to a callback target that a peer can reach but it cannot.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a blocked target is remembered after its last failed attempt. A node that has given up its leaderships
-/// makes no attempts, so only forgetting the target lets it find out whether the target is still in use.
+/// How long this node remembers a callback target that a peer can reach but it cannot, counted from the last failed
+/// callback attempt. A node that has given up its leaderships makes no attempts. Only by forgetting the target, and so
+/// leading again, can it find out whether the target is still in use.
 const FAILURE_KEPT: Duration = Duration::from_hours(1);
 
 /// A callback target to which this node has failed to connect. Times are on the monotonic clock.
@@ -74,7 +76,8 @@ impl SuspectTargets {
         }
     }
 
-    /// The suspects that should be probed now, those that have waited longest first.
+    /// Returns the unreachable callback targets that are due for a connection probe, those that have waited longest
+    /// first.
     pub(super) fn due(&self, now: Duration) -> Vec<Suspect> {
         let mut all = self.by_namespace.lock();
         all.retain(|_, suspects| !suspects.is_empty());
@@ -89,8 +92,9 @@ impl SuspectTargets {
         due
     }
 
-    /// Records the result of probing a suspect, unless the target has responded meanwhile. `witness` is the peer that
-    /// could connect while this node could not; with `None`, the suspect is removed.
+    /// Records the result of probing a callback target, unless the target has responded meanwhile. `witness` is the
+    /// peer that could connect while this node could not. `None` means that the probes did not show this node to be at
+    /// fault, and the target is forgotten.
     pub(super) fn conclude(&self, probed: &Suspect, witness: Option<NodeId>, now: Duration) {
         if let Some(suspects) = self.by_namespace.lock().get_mut(&probed.namespace) {
             suspects.retain_mut(|suspect| {
@@ -103,7 +107,7 @@ impl SuspectTargets {
         }
     }
 
-    /// A finding for each target that a peer reaches and this node does not.
+    /// Returns an entry for the health report for each callback target that a peer can reach and this node cannot.
     pub(super) fn findings(&self) -> Vec<HealthFinding> {
         let finding = |Suspect { namespace, origin, .. }: &Suspect| {
             let message =

@@ -12,8 +12,8 @@ pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
 /// it has yet to verify.
 pub(super) fn combine(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
-    // A group whose leadership has moved has two results. A fault takes precedence, although the replica may be
-    // repaired by now.
+    // A group whose leadership moved during the verification has a result from each leader. Prefer the one that found a
+    // fault, although the replica may be repaired by now.
     let mut found: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
     let weight = |findings: &[ReplicaFinding]| {
         let is_fault = findings.iter().any(|found| found.result != ReplicaResult::Unknown);
@@ -55,8 +55,8 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
     })
 }
 
-/// Summarises a node's faulty replicas in at most two problem messages: one for disputed replicas and one for damaged
-/// ones.
+/// Summarises a node's faulty replicas in at most two problem messages: one for disputed replicas, which may be damaged
+/// and cannot be repaired automatically, and one for damaged replicas, which a snapshot from the leader repairs.
 pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<String> {
     let line = |is_damaged: bool, next: &str| {
         let mut causes = faults.iter().filter_map(|(group, integrity)| match integrity {

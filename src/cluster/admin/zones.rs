@@ -1,4 +1,5 @@
-//! Which zones the cluster can lose, and which nodes lack the disk space that zone safety needs.
+//! Works out which zones (failure domains, such as racks) the cluster can lose without stopping tasks, and which nodes
+//! lack the disk space to spread the replicas safely over the zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,8 +130,8 @@ fn majorities(status: &ClusterStatus) -> Vec<String> {
 impl Cluster {
     /// Returns the problems that make the cluster vulnerable to a zone outage.
     ///
-    /// Returns none during a rolling upgrade: the operator waits for a clean check after each node, but replicas move
-    /// only after the last node is upgraded.
+    /// Returns no problems during a rolling upgrade, because they would block it: the operator waits for a check
+    /// without problems after each node, but replicas move to safer zones only after the last node is upgraded.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<String> {
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
         if !zones_come_first(&self.0.view.borrow(), &directory) {
@@ -172,8 +173,8 @@ impl Cluster {
         }
     }
 
-    /// Estimates how many bytes of disk space each responding node lacks for its remaining planned replicas, or for one
-    /// more if it has them all. 0 means enough space.
+    /// Estimates how many bytes of disk space each responding node lacks for the replicas that the placement plan has
+    /// yet to move to it, or for one more replica if it already has them all. 0 means enough space.
     async fn missing_bytes(&self) -> BTreeMap<NodeId, u64> {
         let parts = &self.0;
         let others = self.ask_all(Request::DiskUse).await.into_iter();

@@ -153,9 +153,9 @@ fn outcomes(state: &old::State) -> Vec<Outcome> {
     outcomes
 }
 
-/// Maps a format 1 leader to a Raft term of its own, because format 1 allowed several leaders per term and the current
-/// format does not. The order is preserved: the high bits come from the old term, and the low bits are the upper half
-/// of the random node id.
+/// Returns the Raft term that the current format uses for a format 1 leader. Format 1 allowed several leaders per term
+/// and the current format does not, so each leader gets a separate term. Their order is preserved: the high bits come
+/// from the old term, and the low bits are the upper half of the random node id.
 fn term(leader: old::Leader) -> u64 {
     (leader.term + 1) << 32 | leader.node >> 32
 }

@@ -33,7 +33,8 @@ use xcron_types::limits::SHARDS;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const SCAN_ROWS: usize = 256;
 
-/// The wrapping sum of the hashes of task rows and state rows.
+/// A checksum of all tasks, with which the migration verifies its result: the wrapping sum of the hashes of their
+/// definition rows and state rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Fingerprint(u64);
 
@@ -127,8 +128,8 @@ impl GroupMigration<'_> {
             let mark = records::encode(&applied);
             self.written(writer, |done| self.log.purge(self.group.0, applied.index, mark, done))?;
         }
-        // Keep the unapplied entries only if they follow on from the applied one. After a snapshot is installed, the
-        // log may still hold entries that another leader has replaced.
+        // Keep the unapplied entries only if the log contains the last applied entry, or starts right after it. After a
+        // snapshot is installed, the log may still hold entries that another leader has replaced.
         if applied.index < last.index && (applied == purged || self.id_at(applied.index - 1)? == applied) {
             let committed = stored.committed.as_deref().map(|id| old::read("commit index", id));
             let committed: Option<old::LogId> = committed.transpose()?.flatten();
@@ -247,9 +248,9 @@ impl GroupMigration<'_> {
             }
             self.written(writer, |done| self.log.append(self.group.0, first, entries, done))?;
         }
-        // Refuse an uncommitted membership change. In format 1 it takes effect once it is in the log, but now only once
-        // it is committed. This replica could therefore elect a leader among the old voters, while the new voters may
-        // have continued without them.
+        // Refuse to migrate a log with an uncommitted membership change. In format 1 such a change takes effect once it
+        // is in the log, but in the current format only once it is committed. After a migration, this replica could
+        // therefore elect a leader among the old voters, while the new voters may have continued without them.
         if joint_at.is_some_and(|index| index > commit) {
             return Err(MigrationError::ChangingVoters(self.source));
         }

@@ -1,5 +1,5 @@
-//! Applies the operations of format 1 to a task. Frozen: the result must equal what the release that used format 1
-//! computes.
+//! Applies the log operations of data format 1 to a task. Do not change this logic: the result must equal what the
+//! release that used format 1 computes.
 
 use crate::format1::records::{
     AttemptResult, Claim, FireRef, Op, OpenFire, Outcome, Rows, Settle, Spec, State, Verdict,
@@ -11,7 +11,8 @@ use xcron_types::id::TaskKey;
 const OPEN_FIRES_MAX: usize = 8;
 const OUTCOMES_KEPT: usize = 8;
 
-/// Returns the task that `op` may change, or `None` if `op` concerns no task or comes from another leader generation.
+/// Returns the key of the task that `op` may change. `None` if `op` concerns no task, or if it claims or reports a run
+/// under another leader generation than `generation` (a counter that increases with each new leader).
 pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
     match op {
         Op::Lead(_) => None,

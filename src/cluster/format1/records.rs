@@ -95,7 +95,7 @@ pub(super) struct Outcome {
     pub at_ms: u64,
 }
 
-/// A fire that waits for a retry.
+/// A run that is waiting for its next attempt.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct OpenFire {
     pub due_ms: u64,
@@ -205,8 +205,8 @@ pub(super) struct FireRef {
     pub generation: u64,
     pub revision: u32,
     pub due_ms: u64,
-    /// The task's next due time when the run started. `skipped` counts the due times that the run skips, starting with
-    /// this one.
+    /// The task's next due time when the run started. If the run skips missed due times, this is the first of them, and
+    /// `skipped` is their number.
     pub expected_ms: u64,
     pub skipped: u64,
 }
@@ -281,7 +281,7 @@ pub(super) struct Meta {
     pub generation: u64,
     pub leader: Option<NodeId>,
     _pending: u64,
-    /// The wrapping sum of the hashes of all states.
+    /// A checksum of the group's tasks: the wrapping sum of the hashes of their state rows.
     pub digest: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Reads the store of format 1: a fjall database with the keyspaces `spec`, `state` and `due`. The key layout is the
 //! same as in the current format.
 //!
-//! The due index is not read, because it can be derived from the task states.
+//! The keyspace `due` (the tasks' timers, sorted by time) is not read, because it can be derived from the task states.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -114,8 +114,8 @@ impl OldState {
         Ok(())
     }
 
-    /// Decodes a task's state and loads its definition. The group's digest does not cover definitions, so this checks
-    /// that the key and revision match the state.
+    /// Decodes a task's state and loads its definition. The group's checksum covers only states, so this checks that
+    /// the definition has the expected key and the same revision as the state.
     fn with_spec(&self, key: TaskKey, state: &[u8]) -> Result<Rows, MigrationError> {
         let spec = self.specs.get(key::task(key)).map_err(damaged)?;
         let (spec, state) = (spec.as_deref().map(Spec::decode).transpose()?, State::decode(state)?);

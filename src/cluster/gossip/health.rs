@@ -1,5 +1,6 @@
-//! How fit a node is to lead groups, and the rules by which leaderships follow that. Pure. Each node gossips its own health;
-//! `cluster/admin/health.rs` measures it. See doc/design/membership.md#leadership-follows-health.
+//! Defines how fit a node is to lead Raft groups, and when it hands its leaderships to a healthier node. Does no I/O.
+//! Each node gossips its own health; `cluster/admin/health.rs` measures it. See
+//! doc/design/membership.md#leadership-follows-health.
 
 /// How fit a node is to lead groups. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +74,8 @@ impl Health {
     pub fn yields_to(self, other: Self) -> bool {
         match self {
             Self::Healthy | Self::Busy | Self::Returning | Self::Recovering => false,
-            // Followers write as much as their leader, so a busy one would soon be behind too.
+            // Hand over only to a fully healthy node. Raft followers write as much as their leader, so a `Busy` node
+            // would soon be behind too.
             Self::StoreBehind => other == Self::Healthy,
             Self::LosingLeases | Self::EgressBlocked | Self::DiskReserve => other <= Self::Recovering,
             Self::Stalled => other < Self::Stalled,

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use crate::gossip::view::{ClusterView, Member};
 use xcron_types::id::NodeId;
 
-/// How long before gossip notices a node's death its replacement may appear, in milliseconds. A node with the same name
-/// that appeared earlier ran alongside the dead node, and shares the name by mistake.
+/// A new node counts as the replacement of a dead node with the same name only if it appeared at most this many
+/// milliseconds before gossip noticed the death. A node that appeared earlier ran alongside the dead node, and shares
+/// the name by mistake.
 const OVERLAP_MS_MAX: u64 = 15_000;
 
 impl ClusterView {
     /// Maps each dead node that was replaced by a node with the same name to its newest replacement. The replacement
     /// may itself be down.
     pub(crate) fn successions(&self) -> BTreeMap<NodeId, NodeId> {
-        // Wait until every live node supports names. A leader on an older release would still plan with the dead node,
-        // and undo the other leaders' moves.
+        // Report no replacements until every live node runs a release that supports names. A leader on an older release
+        // would still assign replicas to the dead node, and undo the replica moves of the other leaders.
         if self.live().any(|member| member.facts.name.is_none()) {
             return BTreeMap::new();
         }
@@ -42,8 +43,8 @@ mod tests {
 
     const DIED_MS: u64 = 100_000;
 
-    /// Returns the successions in a view where node 2 has died and node 3 has appeared with its name, after applying
-    /// `change` to `node`.
+    /// Builds a view where node 2 has died and node 3 has appeared with its name, applies `change` to `node`, and
+    /// returns each dead node with its replacement.
     fn successions(node: NodeId, change: fn(&mut Member)) -> Vec<(NodeId, NodeId)> {
         let mut view = view(1, 1..=3);
         for (node, member) in &mut view.members {

@@ -4,8 +4,10 @@
 //! empty Ack 5 | message id 8 | index 1 | count 1 | bytes of the message
 //! ```
 //!
-//! chitchat ignores bytes after a message, so a node of release 0.3.0 takes a piece for an empty acknowledgement. Each piece is sealed
-//! on its own, so only a node with the secret can occupy the buffers. A lost piece loses its message, which the next round replaces.
+//! Each piece starts with an empty acknowledgement of chitchat (the gossip library), which ignores bytes after a
+//! message. So a node of release 0.3.0, which knows no pieces, sees only that acknowledgement. Each piece is encrypted
+//! and authenticated on its own, so only a node with the cluster secret can occupy the reassembly buffers. If a piece
+//! is lost, so is its message, which the next gossip round replaces.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -29,8 +31,8 @@ const INCOMPLETE_MAX: usize = 32;
 pub(super) fn split(message: &[u8]) -> Option<Vec<Vec<u8>>> {
     let chunks = message.chunks(PIECE_BYTES);
     let count = u8::try_from(chunks.len()).ok().filter(|_| chunks.len() <= PIECES_MAX)?;
-    // The id is a hash because a counter would reset on a restart, and pieces of different messages could then be
-    // joined.
+    // The message id is a hash rather than a counter. A counter would reset on a restart, and pieces of different
+    // messages could then be joined.
     let id = Sha256::digest(message);
     let piece = |(index, bytes)| [&EMPTY_ACK, &id[..ID_BYTES], &[index, count], bytes].concat();
     Some((0..count).zip(chunks).map(piece).collect())

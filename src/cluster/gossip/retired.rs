@@ -1,7 +1,9 @@
-//! Keeps the former incarnations of restarted nodes off the network, so that a crash loop does not grow the digest.
+//! Keeps the former incarnations (earlier processes) of restarted nodes out of gossip messages, so that a crash loop
+//! does not grow the digest (a message's list of known nodes and their versions).
 //!
-//! chitchat lists every incarnation in its digest for minutes, and has no call to forget one. So the transport removes them from
-//! outgoing digests. It also adds them to incoming ones as up to date, because chitchat would otherwise send their whole state.
+//! chitchat, the gossip library, lists every incarnation in its digest for minutes, and has no call to forget one. So
+//! the transport removes former incarnations from outgoing digests. It also adds them to incoming digests as up to
+//! date, because chitchat would otherwise reply with their whole state.
 //!
 //! ```text
 //! magic 2 | version 1 | type 1 | count 2 | count x (id | heartbeat 8 | collected version 8 | newest version 8) | rest
@@ -12,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chitchat::{Chitchat, ChitchatId, Deserializable, Serializable};
 
 const HEADER_BYTES: usize = 4;
-/// Only the message types 0 (`Syn`) and 1 (`SynAck`) have a digest.
+/// The type byte of chitchat's `SynAck` message. Only the types up to this one, 0 (`Syn`) and 1 (`SynAck`), contain a
+/// digest (a list of known nodes and their versions).
 const SYN_ACK: u8 = 1;
 const NUMBERS_BYTES: usize = 24;
 
@@ -35,8 +38,8 @@ impl Retired {
         Self(chitchat.dead_nodes().filter(is_replaced).cloned().collect())
     }
 
-    /// Removes the retired incarnations from the digest of an outgoing message. Returns `None` if the message should be
-    /// sent unchanged.
+    /// Removes the retired incarnations (dead earlier processes of restarted nodes) from the list of nodes in an
+    /// outgoing gossip message. Returns `None` if the message should be sent unchanged.
     pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, count, mut rest) = self.digest_of(message)?;
         let (mut entries, mut kept) = (Vec::new(), 0_u16);
@@ -52,8 +55,9 @@ impl Retired {
         Some([header, &kept.to_le_bytes(), &entries, rest].concat())
     }
 
-    /// Adds the retired incarnations to the digest of an incoming message, marked as up to date. Returns `None` if the
-    /// message should be used unchanged.
+    /// Adds the retired incarnations (dead earlier processes of restarted nodes) to the list of nodes in an incoming
+    /// gossip message. They are marked as up to date, so that the reply does not include their state. Returns `None` if
+    /// the message should be used unchanged.
     ///
     /// The sender's own entries come later and override the added ones, so an incarnation that was only partitioned can
     /// come back.

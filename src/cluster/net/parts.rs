@@ -36,7 +36,8 @@ pub(super) enum MultipartError {
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     is_older_peer: bool,
-    /// The ids of messages to announce or withdraw.
+    /// The ids of the messages for which an empty part must be sent. An empty part announces a queued message to the
+    /// peer, or withdraws a partly sent one.
     marks: Vec<u64>,
     /// The queued messages: a frame with the unsent rest of the body, and the body's original size. The full size
     /// counts against the limit, because the memory is freed only after the last part.

@@ -1,5 +1,6 @@
-//! Keeps an uneven placement plan from filling the disks of a small zone. While a group needs a new replica, its leader
-//! asks which nodes have disk space for all their planned replicas, and substitutes other nodes for those that do not.
+//! Keeps the nodes of a zone with few nodes, which may be assigned more replicas than others, from filling their disks.
+//! While a Raft group needs a new replica, its leader asks which nodes have disk space for all their planned replicas,
+//! and substitutes other nodes for those that do not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,8 +37,8 @@ impl RoomCheck {
         }
     }
 
-    /// Replaces each node in `places` that lacks disk space for a new replica. A current member of the group is
-    /// preferred as the substitute, so that nothing is copied.
+    /// Replaces each node in `places` (the nodes planned to hold the group's replicas) that lacks disk space for a new
+    /// replica. A current member of the group is preferred as the substitute, so that nothing is copied.
     ///
     /// Returns whether a replica may be added now, which requires that the next new node is known to have space.
     pub fn adjust(

@@ -1,4 +1,5 @@
-//! Which nodes a leadership may move to, by their health and their links. Pure. See doc/design/membership.md#leadership-follows-health.
+//! Chooses the nodes to which a Raft group's leadership may move, by their health and their network links. Does no I/O.
+//! See doc/design/membership.md#leadership-follows-health.
 
 use crate::gossip::{ClusterView, Health};
 use xcron_types::id::NodeId;

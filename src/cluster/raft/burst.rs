@@ -8,8 +8,8 @@
 //! - `Recovery` becomes `Calm` once it has lasted as long as the burst, and the node is not busy. So deferred work gets at least half
 //!   of the time, and a lasting load defers nothing after its first 30 seconds.
 //!
-//! For example, 200,000 prices are sent from 08:00:00 to 08:00:10. Followers write the outcomes to their logs at once, but apply
-//! them from 08:00:11 on, a few groups per heartbeat.
+//! For example, 200,000 callbacks are sent from 08:00:00 to 08:00:10. Raft followers write the outcomes to their logs
+//! at once, but apply them to their stores from 08:00:11 on, a few groups per heartbeat.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -17,21 +17,25 @@ use parking_lot::Mutex;
 
 use xcron_types::id::{GroupCount, GroupId};
 
-/// A heartbeat interval is busy if this many runs began in it, which is 1,000 a second.
+/// The interval between two Raft heartbeats counts as busy if at least this many runs began in it, which is 1,000 a
+/// second.
 pub(super) const BUSY_RUNS: u32 = 200;
-/// Number of consecutive busy heartbeats that start a burst.
+/// A burst of runs, during which this node defers background work, starts after this many consecutive Raft heartbeat
+/// intervals with at least `BUSY_RUNS` runs each.
 const START_BEATS: u32 = 3;
-/// Number of consecutive heartbeats with few runs that end a burst.
+/// A burst of runs ends after this many consecutive Raft heartbeat intervals with fewer than `BUSY_RUNS` runs each.
 const END_BEATS: u32 = 5;
 /// Longest time for which a burst defers other work, in heartbeats: 30 seconds.
 const BURST_BEATS_MAX: u32 = 150;
-/// Followers resume applying in this many waves. If all resumed at once, the writes of clients would wait behind them.
+/// After a burst of runs, this node's Raft followers resume applying their logs in this many waves, one per heartbeat.
+/// If all resumed at once, the writes of clients would wait behind them.
 const WAVES: u16 = 16;
-/// Maximum bytes of log entries that all of a node's followers leave unapplied. This bounds the delay of a failover, because a new
-/// leader must apply its group's part first.
+/// Maximum bytes of log entries that all Raft followers on a node together leave unapplied during a burst of runs. This
+/// bounds the delay of a failover, because a new leader must first apply the entries that it deferred.
 const DEFERRED_BYTES_MAX: usize = 64 << 20;
 
-/// Whether a node is in a burst, is recovering from one, or neither. All fields count heartbeats.
+/// Whether a node is in a burst of runs, during which it defers background work, is recovering from one, or neither.
+/// All fields count Raft heartbeat intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Calm { busy: u32 },
@@ -75,11 +79,13 @@ impl Phase {
     pub fn deferred_bytes_max(self, group: GroupId, count: GroupCount) -> usize {
         let wave = group.0 % WAVES;
         let defers = self.is_burst() || matches!(self, Self::Recovery { age, .. } if age < u32::from(wave));
-        // The directory holds tokens and holds on firing, which must take effect at once.
+        // The directory (the Raft group with the cluster settings) never defers, because changes to API tokens, or an
+        // order to stop starting runs, must take effect at once.
         if !defers || group == GroupId::DIRECTORY {
             return 0;
         }
-        // The groups' logs grow equally fast, so each wave has a different limit.
+        // The groups' logs grow equally fast, so with equal limits all groups would reach theirs and start applying at
+        // the same time. Give each wave of groups a different limit instead.
         DEFERRED_BYTES_MAX / usize::from(count.get()) / usize::from(2 * WAVES) * usize::from(WAVES + wave)
     }
 }

@@ -1,6 +1,8 @@
-//! Changes a group's copy of a calendar, so that no run that is due after the change begins under the old version.
+//! Changes the copy of a business-day calendar that a Raft group stores for its tasks, so that no run that is due after
+//! the change begins under the old version.
 //!
-//! The change takes effect a little after it is proposed. If its commit takes longer, the runs of the calendar wait for it.
+//! The change takes effect `CALENDAR_DELAY_MS` after it is proposed. If committing it takes longer, the runs of the
+//! tasks that use the calendar wait for the commit.
 
 use crate::raft::error::ProposeError;
 use crate::raft::group::{Group, ProposedChange};
@@ -14,8 +16,8 @@ impl Group {
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
         let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
         let change = {
-            // Read the time under the lock, so that a reader that did not see this change must have read an earlier
-            // time.
+            // Read the clock while holding the lock. A caller of `proposed_calendar` that did not see this change must
+            // then have read an earlier time, at which the change was not yet in effect.
             let mut changes = self.0.calendar_changes.lock();
             let change = ProposedChange {
                 id: CalendarId::of_key(&update.key),
@@ -46,8 +48,8 @@ impl Group {
         result.map(drop)
     }
 
-    /// Returns the highest version of a calendar that this leader generation has proposed to take effect before
-    /// `now_ms`, and has not yet seen applied.
+    /// Returns the highest version of calendar `id` that should already be in effect at `now_ms`, but that this leader
+    /// has only proposed and not yet seen applied. `generation` identifies the leadership whose proposals count.
     pub fn proposed_calendar(&self, id: CalendarId, generation: u64, now_ms: u64) -> Option<u64> {
         let changes = self.0.calendar_changes.lock();
         let is_in_force =

@@ -1,7 +1,9 @@
-//! A replica's part in a verification: it checks its rows at a position of the log, and acts on the leader's verdict.
+//! A replica's part in verifying that all replicas of a Raft group are intact and equal: it checks its rows at an
+//! agreed position of the log, and acts on the leader's verdict.
 //!
-//! The position is the next blank entry. A leader appends one when all replicas wait for it, so the log needs no new kind of
-//! entry. `verify.rs` is the leader's part. See doc/design/storage.md#replica-verification.
+//! The position is the next blank log entry. The leader appends one once it has asked the replicas to wait for it, so
+//! the log needs no new kind of entry. `verify.rs` is the leader's part. See
+//! doc/design/storage.md#replica-verification.
 
 use std::time::Duration;
 
@@ -81,7 +83,7 @@ async fn check(
     };
     let (shared, mut chunks) = (&group.0.shared, snapshot.chunks());
     for steps in 1.. {
-        // Hold the lock during the sleep too, so that all checks with the same pace share one budget.
+        // Hold the lock during the sleep too, so that all checks with the same pace share one CPU and I/O budget.
         let _turn = shared.check_turns[pace as usize].lock().await;
         let clock = shared.parts.clock.clone();
         let step = move || {
@@ -108,7 +110,8 @@ async fn check(
 }
 
 impl Group {
-    /// Returns whether verification has found this replica intact, damaged or disputed.
+    /// Returns whether verification has found this replica intact, damaged, or disputed (possibly damaged, and not
+    /// repairable automatically).
     pub fn integrity(&self) -> Integrity {
         self.with(|replica| replica.integrity().clone())
     }

@@ -1,4 +1,4 @@
-//! The latest check of each replica on this node. `checking.rs` runs them.
+//! Tracks the latest integrity check of each replica on this node. `checking.rs` runs the checks.
 
 use std::collections::BTreeMap;
 

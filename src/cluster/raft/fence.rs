@@ -1,5 +1,5 @@
-//! A fence that blocks a task's callbacks while its delete is decided and committed
-//! (doc/design/tasks.md#the-delete-verdict).
+//! Blocks a task's callbacks while a request to delete the task is decided and committed, so that the response can say
+//! reliably whether a callback was sent (doc/design/tasks.md#the-delete-verdict).
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use crate::raft::hook::{AppliedHook, Unrecorded};
 use xcron_core::intent::Sends;
 use xcron_types::id::{GroupId, TaskKey};
 
-/// A fence on one task: until this guard is dropped, the leader generation that set it starts no callback request for
-/// the task.
+/// Blocks one task's callbacks: until this guard is dropped, the Raft leader that created it starts no callback request
+/// for the task. The block applies only to that period of leadership (`generation`).
 #[derive(Debug)]
 pub struct SendFence {
     hook: Arc<dyn AppliedHook>,
@@ -29,13 +29,14 @@ impl SendFence {
         })
     }
 
-    /// Whether an attempt was waiting for its response, or for its result to be committed, when the fence was set.
+    /// Whether a callback attempt was waiting for its response, or for its result to be committed, when this guard
+    /// began to block the task's callbacks.
     pub fn is_in_flight(&self) -> bool {
         self.unrecorded == Unrecorded::InFlight
     }
 
-    /// Returns which of the task's runs may have been sent without being recorded. Valid for any task state that is
-    /// read after the fence was set.
+    /// Returns which of the task's runs may have been sent without being recorded in its stored state. The result is
+    /// valid for any task state that is read after this guard was created.
     pub fn sends(&self) -> Sends {
         match self.unrecorded {
             Unrecorded::InFlight => Sends::unknown(self.generation),

@@ -1,5 +1,5 @@
-//! The interface from the Raft groups to the code that runs their tasks: notifications of applied changes, and fences
-//! on sending.
+//! The interface from the Raft groups to the code that runs their tasks. Through it, a group announces the changes that
+//! it has applied, and temporarily blocks a task's callbacks.
 
 use std::fmt::Debug;
 
@@ -12,11 +12,11 @@ pub trait AppliedHook: Debug + Send + Sync + 'static {
     /// they are already written.
     fn applied(&self, group: GroupId, state: &GroupState, changes: &Changes);
 
-    /// Sets a fence: this leader generation starts no callback request for the task until each call has a matching
-    /// [`Self::lift`].
+    /// Blocks a task's callbacks: during the given generation (one leader's period of leadership), no callback request
+    /// for the task starts until each call of this method has a matching [`Self::lift`].
     ///
-    /// Returns the attempts that may be missing from the task's state. Returns `None`, and sets no fence, if this
-    /// generation has not started running tasks or has stopped.
+    /// Returns the attempts that may be missing from the task's stored state. Returns `None`, and blocks nothing, if
+    /// this generation has not started running tasks or has stopped.
     fn bar(&self, _group: GroupId, _generation: u64, _key: TaskKey) -> Option<Unrecorded> {
         Some(Unrecorded::DueUntil(u64::MAX))
     }
@@ -27,7 +27,8 @@ pub trait AppliedHook: Debug + Send + Sync + 'static {
 /// The attempts that may have been sent, but are not recorded in the task's stored state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unrecorded {
-    /// An attempt has passed its pre-send check, and its result has not been applied yet.
+    /// An attempt has passed the last check before its request is sent, and its result has not been applied to the
+    /// task's state yet.
     InFlight,
     /// Runs that were due up to this time, in milliseconds since the Unix epoch, may have unrecorded attempts.
     DueUntil(u64),

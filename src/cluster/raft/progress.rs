@@ -22,7 +22,7 @@ impl Groups {
         })
     }
 
-    /// The number of groups in which this node's lease has run out since the last call.
+    /// Returns the number of Raft groups in which this node's leader lease has run out since the last call.
     pub(crate) fn take_lost_leases(&self) -> usize {
         self.iter()
             .filter(|group| group.with(|replica| std::mem::take(&mut replica.has_lost_lease)))

@@ -36,7 +36,8 @@ impl Groups {
             .collect()
     }
 
-    /// Verifies every group that this node leads once in `interval`, plus the time that the checks take. Runs until it is dropped.
+    /// Verifies the replicas of each Raft group that this node leads, one group after the other. A full round takes
+    /// `interval`, plus the time of the checks themselves. Runs until the future is dropped.
     pub async fn keep_verified(self, interval: Duration) {
         let verify = async {
             let (mut last, mut pause_max) = (self.any_group(), FIRST_PAUSE_MAX);

@@ -1,4 +1,5 @@
-//! The leader's part in a verification: has all replicas of a group checked at one position, and sends each its verdict.
+//! The leader's part in verifying a Raft group: it asks all replicas to check their rows at the same log position,
+//! compares the results, and tells each replica whether it is intact.
 //!
 //! `checking.rs` is the replicas' part, `core/verify.rs` has the rules, and `verifier.rs` says when it runs.
 
@@ -25,7 +26,8 @@ const LAG_MAX: u64 = 4_096;
 const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 
 impl Groups {
-    /// Verifies a group. `None` if this node does not lead it.
+    /// Checks that the replicas of a Raft group are intact and equal. Returns `None` if this node does not lead the
+    /// group.
     pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
         let (after, members) = group.with(|replica| Some((replica.verifies_after()?, replica.members())))?;
         let nodes = || members.members.keys().copied();

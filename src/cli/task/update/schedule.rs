@@ -14,7 +14,8 @@ pub(super) const RESETS: [Reset; 2] = [Reset::Calendar, Reset::Any];
 #[derive(Clone, Copy, Default)]
 pub(super) struct UpdateContext<'a> {
     pub(super) next_due_at: Option<Timestamp>,
-    /// Whether the callback has placeholders. They use the time zone, so it must be kept for every kind of schedule.
+    /// Whether the callback has placeholders. Placeholders use the schedule's time zone, so the update must then keep
+    /// the stored zone even if the new schedule does not need one.
     pub(super) is_template: bool,
     pub(super) resets: &'a [Reset],
 }

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use crate::raft::recover::replay_entries_with;
 use xcron_storage::store::{GroupMeta, GroupStore, StoreError};
 
-/// Applies the entries of a backup, the first of which has the index `first`. Blocks.
+/// Applies a backup's Raft log entries to `store`. `first` is the log index of the first entry. Blocks the calling
+/// thread.
 pub fn replay_entries(
     store: &GroupStore,
     meta: &mut GroupMeta,

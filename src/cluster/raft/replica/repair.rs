@@ -50,8 +50,8 @@ impl Replica {
         }
     }
 
-    /// Returns the last log entry, after which a verification can start. Returns `None` unless this replica is the
-    /// acting leader.
+    /// Returns the id of the last log entry. A verification that starts now checks the replicas at the first blank
+    /// entry after it. Returns `None` unless this replica is the acting leader.
     pub fn verifies_after(&self) -> Option<LogId> {
         self.acting_term().map(|_| self.log().last)
     }

@@ -1,4 +1,5 @@
-//! A follower whose node is sending a burst of runs.
+//! Tests that a Raft follower defers applying its log while its node is sending a burst of runs, and catches up when
+//! needed.
 
 use tokio::task::JoinSet;
 
@@ -6,7 +7,8 @@ use super::*;
 use crate::raft::burst::BUSY_RUNS;
 use crate::raft::replica::HEARTBEAT;
 
-/// Starts three nodes, of which node 2 has deferred the creation of the task `last`. Its burst lasts until the set is dropped.
+/// Starts three nodes, simulates a burst of runs on node 2, and creates the task `last`, whose log entry node 2
+/// therefore leaves unapplied. The burst lasts until the returned `JoinSet` is dropped.
 async fn deferring() -> (Cluster, JoinSet<()>) {
     let cluster = Cluster::start(3, 3).await;
     let (follower, mut burst) = (cluster.copy(2), JoinSet::new());
@@ -21,7 +23,7 @@ async fn deferring() -> (Cluster, JoinSet<()>) {
     })
     .await;
     assert!(create(&cluster.copy(1), "last").await);
-    // Without a burst, a follower applies its entries after three heartbeats.
+    // Without a burst, a follower applies its entries after three heartbeats. Wait longer, to show that it defers them.
     tokio::time::sleep(5 * HEARTBEAT).await;
     assert!(!has(&cluster.copy(2), "last"));
     (cluster, burst)

@@ -1,4 +1,5 @@
-//! A proposal holds the fences of its deletes.
+//! Tests that a Raft proposal keeps its `SendFence` guards, which block the callbacks of tasks that are being deleted,
+//! even if its caller stops waiting, and releases them when the leadership ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
