@@ -1,4 +1,4 @@
-//! Which program this is: its version, its commit, and the release of its time zone rules.
+//! Identifies this binary by its version, the commit that it was built from, and the release of its time zone rules.
 
 use std::sync::LazyLock;
 

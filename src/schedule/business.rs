@@ -1,4 +1,4 @@
-//! Cron expressions on the business days of a calendar.
+//! Finds the due times of cron expressions that run only on the business days of a calendar.
 //!
 //! A run is identified by its original date and its time of day. Its due time is found by applying the calendar's
 //! versions in order: a change moves the run only if neither the old nor the new time has passed. Each run therefore
@@ -23,15 +23,15 @@ use xcron_types::calendars::RunChangeKind;
 /// How many days to search beyond the calendar's last listed date. Every combination of date and weekday recurs within
 /// this span.
 const SEARCH_DAYS: i64 = 41 * 366;
-/// The cost in search steps of examining one time interval. `DAY_STEPS` is the cost of one day under one calendar
-/// version.
+/// The cost of examining one time interval, in steps (the units of the budget that limits a due-time search).
+/// `DAY_STEPS` is the cost of one day under one calendar version.
 const PERIOD_STEPS: u64 = 40;
 const DAY_STEPS: u64 = 4;
 
-/// Selects the business day on which a run is due. Stored, so add variants only at the end.
+/// Selects the business day on which a run is due. This type is stored on disk, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DayChoice {
-    /// The run is due on its own date if that is a business day, and is dropped otherwise.
+    /// The run is due on its own date if that is a business day. Otherwise the run does not happen.
     Same,
     Next,
     Previous,
@@ -79,7 +79,8 @@ struct Chain<'b> {
     line: &'b Cron,
     /// The index of the oldest relevant calendar version.
     first: usize,
-    /// The local day and second at which each version but the last has ended.
+    /// For each relevant calendar version except the current one, the local day and second of the day at which that
+    /// version was replaced.
     ends: Vec<(Day, i64)>,
 }
 
@@ -100,8 +101,8 @@ impl Business {
         })
     }
 
-    /// This schedule as if the current calendar had always applied. `None` if that cannot add runs: the calendar has no
-    /// earlier version, or runs on holidays are moved rather than dropped.
+    /// Returns this schedule as if the calendar's current version had always applied. `None` if doing so cannot add
+    /// runs, because the calendar has no earlier version, or runs on holidays are moved rather than dropped.
     pub fn in_hindsight(&self) -> Option<Self> {
         (self.choice == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
             created_ms: u64::MAX,
@@ -113,7 +114,8 @@ impl Business {
         self.lines.first().map(|(line, _)| line)
     }
 
-    /// The first due time after `after_ms` and before `end_ms`. `None` also if the budget of steps is used up.
+    /// The first due time after `after_ms` and before `end_ms`. `None` if there is none, or if the search has used up
+    /// its work budget (see `steps.rs`).
     pub(super) fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
         let last_day = Day::at(after_ms).0.max(self.calendar.days.last_listed()) + SEARCH_DAYS;
         let mut periods = self.periods(after_ms, end_ms.min(in_ms(last_day * DAY)));
@@ -138,8 +140,9 @@ impl Business {
         all
     }
 
-    /// Splits the range into intervals in which the calendar enables a fixed set of expressions. Yields those
-    /// expressions with each interval's exclusive start and end, skipping intervals that have none.
+    /// Splits the time between `after_ms` and `end_ms` into intervals, within each of which the calendar lets the same
+    /// cron expressions run. Yields those expressions with each interval's exclusive start and end, skipping intervals
+    /// that have none.
     fn periods(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
         let mut from = (after_ms / 1_000).cast_signed() + 1;
         let period = move || {
@@ -161,13 +164,14 @@ impl Business {
         std::iter::from_fn(period).filter(|(due, ..)| !due.series.is_empty())
     }
 
-    /// Whether the calendar lets `line` run at the Unix second `at`, and a later second before which that result does
-    /// not change.
+    /// Returns whether the calendar lets the cron expression `line` run at the Unix second `at`, and a later second
+    /// before which that result does not change.
     fn period_of(&self, line: &Cron, daily: &Cron, at: i64) -> (bool, i64) {
         let stretch = line.zone.stretch(at);
         let (day, second) = local(at + stretch.offset);
         let chain = self.chain(line, Day(day.0 - 1));
-        // If the clocks jump forward to midnight, the skipped times belong to the previous day, so that day decides.
+        // If the clocks jump forward to midnight, the skipped times belong to the previous day, so check whether runs
+        // are due on that day.
         if second == 0 && daily.is_due_for_gap(&stretch, at) && !daily.pattern.matches(at + stretch.offset) {
             return (chain.is_due(Day(day.0 - 1), DAY - 1), at + 1);
         }
@@ -203,13 +207,14 @@ impl Business {
         }
     }
 
-    /// Like [`Self::moved_to_ms`], but returns `due_ms` itself if the run was dropped or moved to an earlier time.
+    /// Like [`Self::moved_to_ms`], but returns `due_ms` itself if a calendar change removed the run or moved it to an
+    /// earlier time.
     pub fn moved_ms(&self, due_ms: u64) -> u64 {
         self.moved_to_ms(due_ms).map_or(due_ms, |moved_ms| moved_ms.max(due_ms))
     }
 
-    /// The current due time of the run that some calendar version scheduled at `due_ms`; the latest, if there are
-    /// several. `None` if all such runs are dropped.
+    /// Returns the current due time of the run that some version of the calendar scheduled at `due_ms`. If there are
+    /// several such runs, returns the latest time. `None` if calendar changes have removed all of them.
     pub fn moved_to_ms(&self, due_ms: u64) -> Option<u64> {
         let moved = |(line, _): &(Cron, Cron)| {
             let (day, second) = line.local(due_ms);
@@ -236,7 +241,7 @@ impl Business {
     }
 
     /// If a cron expression matches `at_ms`, returns that local date and the day on which the calendar makes the run
-    /// due. The day is `None` if the run is dropped.
+    /// due. The day is `None` if the calendar allows no day for the run, so that it does not happen.
     pub fn fate(&self, at_ms: u64) -> Option<(Day, Option<Day>)> {
         let (line, _) = self
             .lines
@@ -292,7 +297,7 @@ impl Chain<'_> {
     }
 
     /// The day on which the run with this original date and time of day is due, after all calendar changes. `None` if
-    /// the run is dropped.
+    /// the calendar allows no day for the run, so that it does not happen.
     fn day(&self, date: Day, second: i64) -> Option<Day> {
         steps::count(DAY_STEPS * (1 + self.ends.len() as u64));
         let mut days = self.versions().map(|version| self.business.choice.day(date, version));

@@ -1,8 +1,8 @@
-//! A calendar of business days, with the parts of its earlier versions that still matter. These types are stored, so
-//! their encoding is frozen.
+//! A calendar of business days, with the parts of its earlier versions that still matter. These types are stored on
+//! disk, so their encoding must not change.
 //!
-//! A change never alters what was due before it, so a schedule needs the versions that were in force around that time
-//! (doc/design/schedules.md#calendars).
+//! Changing a calendar never alters the runs that were due before the change, so a schedule also needs the earlier
+//! versions that were in force around the time of each run (doc/design/schedules.md#calendars).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,8 +22,8 @@ pub(super) const MOVE_DAYS_MAX: i64 = 366;
 const RECENT_DAYS: i64 = CALENDAR_RECENT_DAYS as i64;
 /// A replaced calendar version keeps its business days for this many days before and after its replacement.
 const KEPT_DAYS: i64 = 2 * RECENT_DAYS;
-/// A calendar change within this many days of today may move current runs: a month, plus the largest difference between
-/// time zones.
+/// A calendar change within this many days of today may move runs that are due around now. The span is a month plus the
+/// largest difference between time zones.
 const NEAR_DAYS: i64 = 33;
 
 /// A date, as the number of days since 1970-01-01.
@@ -140,9 +140,11 @@ impl BusinessDays {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calendar {
-    /// The version number, which the directory increases with each change.
+    /// The version number, which the directory (the Raft group that stores cluster settings) increases with each change
+    /// to the calendar.
     pub version: u64,
-    /// Runs due after this time follow `days`. Each group records its own time for a change.
+    /// Runs due after this time follow `days`. Each Raft group keeps its own copy of the calendar and records its own
+    /// time for a change, so this time can differ between groups.
     pub since_ms: u64,
     pub days: BusinessDays,
     /// The replaced versions that still matter, oldest first.
@@ -192,8 +194,9 @@ impl Calendar {
             .filter(|earlier| earlier.is_recent(since_ms))
             .cloned();
         let mut earlier: Vec<Earlier> = recent.chain(self.ending(&days, since_ms)).collect();
-        // Allow more versions than the limit: a group applies changes at different times than the directory, and so may
-        // need a few more.
+        // Keep more versions than `CALENDAR_VERSIONS_MAX`. That limit is checked on the directory (the Raft group that
+        // stores cluster settings). Other groups apply the same changes to their copies at different times, and so may
+        // need a few more versions.
         earlier.drain(..earlier.len().saturating_sub(2 * CALENDAR_VERSIONS_MAX));
         Self {
             version,
@@ -216,8 +219,8 @@ impl Calendar {
         let (first_day, last_day) = (common(-1), common(1));
         let moves_runs = (first_day..=last_day).any(differs);
         let bits = |first: i64| (0..8).fold(0, |bits, bit| bits | u8::from(self.days.has(Day(first + bit))) << bit);
-        // Keep the version even if no run moves, because placeholders' business-day offsets reach further than moves
-        // do.
+        // Keep the version even if no run moves, because a date placeholder in a callback can add or subtract business
+        // days, and so reach dates further away than a run is moved.
         (moves_runs || (today - RECENT_DAYS..=today + RECENT_DAYS).any(differs)).then(|| Earlier {
             until_ms,
             last_day: if moves_runs { last_day } else { 0 },
@@ -251,7 +254,7 @@ impl Earlier {
     }
 }
 
-/// The business days of one version.
+/// The business days of one version of a calendar, either the current one or a replaced one.
 #[derive(Clone, Copy, Debug)]
 pub struct CalendarVersion<'c> {
     present: &'c BusinessDays,

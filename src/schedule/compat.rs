@@ -4,7 +4,8 @@ use crate::{Cron, CronError, Seed};
 use xcron_types::task::Dialect;
 
 impl Cron {
-    /// [`Self::covering_in`] for a line in the Linux dialect.
+    /// Parses a cron expression whose times are excluded from a schedule. Like [`Self::covering_in`], but always uses
+    /// the Linux dialect.
     pub fn covering(expression: &str, timezone: &str, seed: Seed) -> Result<Self, CronError> {
         Self::covering_in(expression, timezone, Dialect::Linux, seed)
     }

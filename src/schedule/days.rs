@@ -1,4 +1,5 @@
-//! The days that a crontab line matches, 64 at a time as the bits of a word. Days are counted from 1970-01-01.
+//! Computes which days a cron expression matches, 64 days at a time, as the bits of one integer. Days are counted from
+//! 1970-01-01.
 
 use jiff::Timestamp;
 use jiff::tz::Offset;
@@ -10,7 +11,8 @@ use crate::{Cron, steps};
 
 /// Multiplying a week's seven bits by this number repeats them for five weeks.
 const WEEKS: Bits = 0x1020_4081;
-/// The cost in search steps of a month whose days must be tested one by one.
+/// The cost of a month whose days must be tested one by one, in steps (the units of the budget that limits a due-time
+/// search).
 const SIGN_STEPS: u64 = 150;
 
 pub(super) struct Month {

@@ -83,7 +83,8 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
         && weekdays != "*"
         && let Some(linux) = read(Dialect::Linux)
     {
-        // Kubernetes (robfig/cron) requires both fields if any item is a star without a step. Linux looks only at the first character.
+        // Kubernetes (robfig/cron) requires both day fields to match if any of their items is a star without a step.
+        // Linux cron requires that if either field's first character is a star.
         let needs_both = dates
             .split(',')
             .chain(weekdays.split(','))
@@ -122,7 +123,8 @@ fn long_step(expression: &str, dialect: Dialect) -> Option<&str> {
     fields.find_map(|(field, text)| text.split(',').find(|item| field.has_long_step(item)))
 }
 
-/// Whether a valid expression keeps to Vixie cron and the extensions that release 0.1.0 and the original API accept.
+/// Whether a valid expression uses only Vixie cron syntax and the extensions that xcron 0.1.0 and the original API (the
+/// legacy routes under `/xcron/`) accept.
 pub fn is_classic(expression: &str) -> bool {
     let fields = split_timezone(expression.trim_ascii()).1;
     let is_foreign = fields.contains('(') || fields.starts_with("@every");

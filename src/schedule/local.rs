@@ -96,8 +96,8 @@ impl LocalClock {
                     let day = Day::of(at.date());
                     let days = calendar.map_or(count, |calendar| {
                         let days = calendar.shifted(day, count).0 - day.0;
-                        // Charge the search budget one step per four days, including the year that the search may have
-                        // looked beyond its result.
+                        // Count this work against the budget in `steps`, at one step per four days. Add a year to the
+                        // days, because `shifted` may have looked that far beyond its result.
                         steps::count((days.abs() + MOVE_DAYS_MAX).unsigned_abs() / 4);
                         days
                     });

@@ -7,8 +7,8 @@ use crate::calendar::Day;
 use xcron_types::instant::read_date;
 use xcron_types::text::plain;
 
-/// The length of a period. Periods are indexed from 1970, and a business day has the same index as its calendar day.
-/// Stored, so add variants only at the end.
+/// The length of a period: the span of time that one run of a task processes. Periods are indexed from 1970, and a
+/// business day has the same index as its calendar day. This type is stored on disk, so add variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unit {
     Day,

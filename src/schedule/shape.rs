@@ -10,8 +10,8 @@ use crate::field::Bits;
 use crate::steps;
 use crate::times::{DAY, HOUR, MINUTE};
 
-/// The number of days in a search window. The 64th bit is spare, for an expression whose days begin at a different
-/// time.
+/// The number of days in a search window. Each day is one bit of a 64-bit mask. The last bit is kept free, because an
+/// expression in another time zone, whose days begin at a different time, overlaps one more day.
 pub(super) const WINDOW_DAYS: i64 = 63;
 
 const LEVELS: usize = 4;
@@ -25,8 +25,9 @@ const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), 
 /// A set of instants, in whole seconds, that a schedule makes due or excludes.
 #[derive(Clone, Copy)]
 enum Shape {
-    /// Every combination of the days, hours, minutes and seconds in `bits`. From the level `whole_from` on, each
-    /// selected unit is covered completely.
+    /// Every combination of the days, hours, minutes and seconds in `bits`. `whole_from` is an index into `bits`, after
+    /// which all masks are full. So at that level and finer ones, the shape contains every second of each selected day,
+    /// hour or minute.
     Fields {
         bits: [Bits; LEVELS],
         whole_from: usize,
@@ -45,8 +46,8 @@ enum Shape {
 }
 
 impl Shape {
-    /// Returns two bit masks over the units of `level`, counted from `start`: the units that contain any second of this
-    /// shape, and those known to be covered completely.
+    /// Returns two bit masks over the units of `level` (days, hours, minutes or seconds), counted from the second
+    /// `start`: the units that contain any second of this shape, and those known to be covered completely.
     fn units(&self, level: usize, start: i64) -> (Bits, Bits) {
         let length = LENGTH[level];
         match *self {
@@ -76,8 +77,8 @@ impl Shape {
         }
     }
 
-    /// A bit mask of the units, from `unit` on, in which this shape has the same seconds as in `unit`. The shape must
-    /// have a second in `unit`.
+    /// A bit mask of the units of `level` (days, hours, minutes or seconds), from `unit` on, in which this shape has
+    /// the same seconds as in `unit`. The shape must have a second in `unit`.
     fn alike(&self, level: usize, unit: i64) -> Bits {
         match self {
             Self::Fields { bits, .. } => bits[level],
@@ -112,7 +113,8 @@ pub(super) enum Wanted {
 #[derive(Default)]
 pub(super) struct Shapes(Vec<(Shape, Role)>);
 
-/// A shape that overlaps the unit being searched: the shape's index, and a bit mask of the sub-units that it touches.
+/// A shape (a set of seconds) that overlaps the window, day, hour or minute being searched. Holds the shape's index,
+/// and a bit mask of the next smaller units that the shape touches, such as the hours of that day.
 type ActiveShape = (usize, Bits);
 
 impl Shapes {
@@ -138,8 +140,9 @@ impl Shapes {
         self.add_shifted(role, bits, SECONDS, ahead);
     }
 
-    /// Adds `bits` shifted by `ahead`, level by level from the seconds up, as in long addition. Units with and without
-    /// a carry become separate shapes.
+    /// Adds the times in `bits` after converting them from a clock that is `ahead` of the search window's clock. The
+    /// shift is applied to the seconds, then the minutes, hours and days, as in long addition. Values with and without
+    /// a carry become separate shapes (sets of seconds).
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
         if level == 0 || ahead == 0 {
             bits[0] = (bits[0] >> ahead) & ALL[0];
@@ -164,8 +167,8 @@ impl Shapes {
         self.search(&mut stack, 0, 0, 0, wanted)
     }
 
-    /// Recursively searches the units of `level`, counted from `start`. `stack[bottom..]` has the shapes that overlap
-    /// them.
+    /// Recursively searches the units of `level` (days, hours, minutes or seconds) for due times, beginning at the
+    /// second `start`. `stack[bottom..]` lists the shapes (sets of due or excluded seconds) that overlap those units.
     fn search(
         &self,
         stack: &mut Vec<ActiveShape>,

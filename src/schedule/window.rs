@@ -1,5 +1,5 @@
-//! Converts a schedule's series and exclusions into the sets of seconds that `shape.rs` searches, for a window of up to
-//! two months without a clock change.
+//! Converts a schedule's cron expressions, intervals, one-off times and exclusions into the sets of seconds that
+//! `shape.rs` searches, for a window of up to two months without a clock change.
 
 use crate::days::{Month, months};
 use crate::series::Series;
@@ -8,7 +8,8 @@ use crate::times::DAY;
 use crate::zone::{LAST_SECOND, Stretch};
 use crate::{Cron, OFFSETS_APART_MAX, steps};
 
-/// The cost in search steps of setting up a window. `LINE_STEPS` is the cost of adding one cron expression.
+/// The cost of setting up a search window, in steps (the units of the budget that limits a due-time search).
+/// `LINE_STEPS` is the cost of adding one cron expression.
 const WINDOW_STEPS: u64 = 60;
 const LINE_STEPS: u64 = 30;
 
@@ -24,8 +25,8 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Creates a window from `from` to at most `end`. Its days are aligned to the time zone of `line`, so that
-    /// expressions in that zone need no shifting.
+    /// Creates a window from `from` to at most `end`. Its days are aligned to the time zone of the cron expression
+    /// `line`, so that expressions in that zone need no shifting.
     pub(super) fn new(from: i64, end: i64, line: Option<&Cron>) -> Self {
         steps::count(WINDOW_STEPS);
         let offset = line.map_or(0, |line| line.zone.offset(from));

@@ -1,4 +1,4 @@
-//! The year field of Quartz and AWS.
+//! Parses the year field that cron expressions have in the Quartz and AWS dialects.
 
 use std::sync::Arc;
 

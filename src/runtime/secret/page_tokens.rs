@@ -1,9 +1,9 @@
 //! Encrypts list cursors, so that a client can neither read nor change them, and every node of the cluster can decrypt
 //! them.
 //!
-//! The format is `tag 16 | ciphertext | Poly1305 tag 16`. The first tag is an HMAC of the list and the position, from
-//! which a single-use encryption key is derived. So no random nonce is needed, and the same position always gives the
-//! same token.
+//! The format is a 16-byte tag, the ciphertext, and a 16-byte Poly1305 tag. The first tag is an HMAC of the list's
+//! identity and the position in that list, from which a single-use encryption key is derived. So no random nonce is
+//! needed, and the same position always gives the same token.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
@@ -16,8 +16,8 @@ const FOR_TAG: &[u8] = &[1];
 const FOR_CIPHER: &[u8] = &[2];
 
 impl ClusterSecret {
-    /// Encrypts and authenticates a list cursor with the first key. The result can be decrypted only with the same
-    /// `list`.
+    /// Encrypts and authenticates a list cursor with the first key of the cluster secret. `list` identifies the list
+    /// that the cursor belongs to, and decrypting requires the same value.
     pub fn seal_position(&self, list: &[u8], position: &[u8]) -> Vec<u8> {
         let key = self.keys.borrow().pages[0];
         let tag = sign(&key, &[FOR_TAG, &(list.len() as u64).to_be_bytes(), list, position]);

@@ -1,4 +1,5 @@
-//! Signs the report URLs of long jobs, so that every node of the cluster can trust them without a lookup.
+//! Signs the URLs to which long jobs (runs that continue after the callback's response) report their progress and
+//! outcome, so that every node of the cluster can trust such a URL without a lookup.
 
 use ring::hmac::{self, HMAC_SHA256};
 
@@ -7,8 +8,9 @@ use crate::secret::ClusterSecret;
 const TAG_BYTES: usize = 32;
 
 impl ClusterSecret {
-    /// Returns `ticket` followed by its signature with the first key. The signature covers the `cluster` id, because
-    /// two clusters may share a secret.
+    /// Returns `ticket` (the encoded details of the job that a report URL is for) followed by its signature, made with
+    /// the first key of the cluster secret. The signature covers the `cluster` id, because two clusters may share a
+    /// secret.
     pub fn sign_report_url(&self, cluster: u128, ticket: &[u8]) -> Vec<u8> {
         let key = hmac::Key::new(HMAC_SHA256, &self.keys.borrow().reports[0]);
         [ticket, hmac::sign(&key, &message(cluster, ticket)).as_ref()].concat()

@@ -1,4 +1,5 @@
-// Describes a failed job for its run page: the cause, the stack trace, and the process that ran it.
+// Describes a failed job for the run's page in xcron's dashboard: the cause, the stack trace, and the process that ran
+// it.
 import { describe } from "./errors.js";
 import { clip, encode, env, isRecord } from "./util.js";
 

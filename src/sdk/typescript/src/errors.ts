@@ -60,7 +60,10 @@ export class UnexpectedResponseError extends XcronError {
   }
 }
 
-/** A list has ended without the items of some groups, which did not respond. */
+/**
+ * Thrown after the last item of a list if items are missing, because some of the Raft groups that hold the tasks did
+ * not respond.
+ */
 export class IncompleteListError extends XcronError {
   override name = "IncompleteListError";
 

@@ -1,5 +1,6 @@
-// Runs long jobs. A job first claims its run from xcron. If the claim wins, the handler runs while heartbeats send
-// progress and fetch any cancellation. Then the final report is retried until a node accepts it.
+// Runs long jobs: runs whose handler continues after the HTTP response. A job first claims its run, which asks xcron
+// for the sole right to execute it. If the claim wins, the handler runs while heartbeats send progress and fetch any
+// cancellation. Then the final report is retried until a node accepts it.
 //
 // For example, if two processes get the same callback, both send a claim, and only the winner calls its handler.
 import { instance, stackTrace, summary } from "./diagnosis.js";
@@ -19,8 +20,8 @@ export interface Job<Body = unknown> extends Run<Body> {
    */
   readonly signal: AbortSignal;
   /**
-   * A fencing token that increases with each claim of the task. `undefined` if the cluster has not been upgraded to
-   * support claims.
+   * A fencing token that increases each time a receiver claims (gets the sole right to run) a job of this task.
+   * `undefined` if the cluster has not been upgraded to support claims.
    */
   readonly fence?: number | undefined;
   /** Sets the progress, from 0 to 1. Call it as often as you like: the latest value is sent once a second. */
@@ -44,8 +45,8 @@ const PROGRESS_MS = 1_000;
 /** The longest interval between heartbeats. They are sent even if the task needs none, to fetch cancellations. */
 const HEARTBEAT_MAX_MS = 10_000;
 /**
- * The longest time between the starts of two report attempts, so that a new leader hears from the job before declaring
- * it lost.
+ * The longest time between the starts of two report attempts, so that after a failover the new leader node hears from
+ * the job before declaring it lost.
  */
 const RETRY_INTERVAL_MAX_MS = 5_000;
 const REPORT_TIMEOUT_MS = RETRY_INTERVAL_MAX_MS - PROGRESS_MS;
@@ -67,7 +68,10 @@ export function parseReportSettings(headers: Headers, run: Run): ReportSettings 
   };
 }
 
-/** Sends reports to a fixed list of origins, without a token. */
+/**
+ * Sends the reports of long jobs to a fixed list of xcron nodes (origins). Sends no API token, because the report URL
+ * is the credential.
+ */
 export class Reporter {
   /** One sender for each origin. The one whose origin accepted the last report comes first. */
   #senders: Sender[];
@@ -85,16 +89,17 @@ export class Reporter {
     let failure: unknown;
     for (const sender of this.#senders) {
       try {
-        // Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
+        // Mark this POST as a read, so that the sender throws the actual error instead of wrapping it in
+        // UnknownOutcomeError, as it does for a write that may have been applied.
         const options = { body, timeoutMs, signal, safety: "read" } as const;
         const response = await sender.send<ReportResponse | null>("POST", path, options).catch((error: unknown) => {
           if (!refusesClaims(error)) throw error;
-          // This node does not support claims yet, so resend without their fields. The next report tries them again,
-          // because the cluster's upgrade may finish at any time.
+          // This node does not accept the fields `claimant` and `in_doubt` yet, so resend without them. The next report
+          // includes them again, because the cluster's upgrade may finish at any time.
           const plain = { ...body, claimant: undefined, in_doubt: undefined };
           return sender.send<ReportResponse | null>("POST", path, { ...options, body: plain });
         });
-        // Check the body, so that a 200 from a server other than xcron is not mistaken for a won claim.
+        // Check the body, so that a 200 from a server other than xcron is not mistaken for permission to run the job.
         if (typeof response?.cancel !== "boolean") throw new UnexpectedResponseError(200, "not a report's response");
         this.#senders = [sender, ...this.#senders.filter((other) => other !== sender)];
         return response;
@@ -159,7 +164,8 @@ export class RunningJob {
   adopt(reportSettings: ReportSettings): boolean {
     if (!this.#hasWon || this.#cancelled.signal.aborted) return false;
     this.#reportSettings = reportSettings;
-    // A rerun must be claimed again. Copying the status makes the next tick send a heartbeat, which does that.
+    // If this callback is a rerun, xcron needs a new claim (a request for the sole right to run the job), and a
+    // heartbeat serves as one. Copying the status makes it look changed, so the next tick sends a heartbeat.
     this.#status = { ...this.#status };
     return true;
   }
@@ -195,8 +201,8 @@ export class RunningJob {
   }
 
   /**
-   * Reports a job as failed and in doubt, because it did not stop at shutdown. If the handler still finishes before the
-   * process exits, its result is reported too.
+   * Reports a job as failed and in doubt (its work may or may not be done), because it did not stop at shutdown. If the
+   * handler still finishes before the process exits, its result is reported too.
    */
   async abandon(giveUp: AbortSignal): Promise<void> {
     this.#ended.abort();
@@ -241,7 +247,8 @@ export class RunningJob {
   }
 
   #send(report: Report, timeoutMs: number, signal?: AbortSignal): Promise<ReportResponse> {
-    // A killed job sends no final report, so its heartbeats name the instance until the job sets a message.
+    // A killed job sends no final report, so its heartbeats carry this host's name and pid until the job sets a message
+    // of its own.
     const body = { ...(report.status === "running" && { message: instance() }), ...report, claimant: this.#claimant };
     return this.#reporter.send(this.#reportSettings.path, body, timeoutMs, signal);
   }

@@ -2,7 +2,10 @@
 // The types describe only the methods that are called, so the SDK depends on none of these packages.
 import type { Database, Value } from "./sql.js";
 
-/** SQLite is left out, because these libraries share one connection to it or need synchronous transactions. */
+/**
+ * The databases that the ORM adapters support. SQLite is left out, because the ORMs share one connection to it or need
+ * synchronous transactions.
+ */
 type ServerDialect = "postgresql" | "mysql";
 type Work<Tx> = (tx: Tx) => Promise<unknown>;
 

@@ -26,7 +26,10 @@ export class Pager<Item, Page extends AnyPage> implements AsyncIterable<Item> {
     } while (token !== undefined);
   }
 
-  /** Yields the items of all pages. If a group did not respond, throws `IncompleteListError` after the last item. */
+  /**
+   * Yields the items of all pages. If items are missing because one of the cluster's Raft groups did not respond,
+   * throws `IncompleteListError` after the last item.
+   */
   async *[Symbol.asyncIterator](): AsyncGenerator<Item, void> {
     const missing = new Map<number, Schemas["MissingGroup"]>();
     for await (const page of this.pages()) {

@@ -30,7 +30,10 @@ interface Settings {
 export type ReceiverOptions = Settings &
   (
     | {
-        /** One or several secrets of `xcron secret NAME`. `undefined`, as from an unset variable, throws. */
+        /**
+         * One or several signing secrets, as `xcron secret NAME` prints them. The constructor throws if this is
+         * `undefined`, as from an unset environment variable.
+         */
         secret: string | readonly string[] | undefined;
         unsigned?: never;
       }
@@ -48,7 +51,8 @@ export type Handler<Body> = (run: Run<Body>) => unknown;
 
 export interface HandlerOptions {
   /**
-   * Passes test calls to the handler, with `isTest` set. The response then waits for the handler, even for a long job.
+   * Passes test calls (requests that a user sends through xcron to try out the receiver) to the handler, with `isTest`
+   * set. The response then waits for the handler, even for a long job.
    */
   testCalls?: boolean | undefined;
 }
@@ -67,8 +71,8 @@ export type Endpoint = (headers: Headers, body: Uint8Array) => Promise<Reply>;
 /** The size of the largest request body that xcron sends: a full batch. */
 export const BODY_BYTES_MAX = 4 << 20;
 /**
- * How long the HTTP response to a job's callback waits for the claim, so that a refused claim shows in the run's
- * history.
+ * How long the HTTP response to a job's callback waits for the job's claim (its request to xcron for the sole right to
+ * run). If the claim is refused in that time, the response is an error, which shows in the run's history.
  */
 const CLAIM_WAIT_MAX_MS = 1_000;
 /** At shutdown: how long an aborted handler may take to stop. */
@@ -80,20 +84,23 @@ const ACCEPTED = reply(202, "accepted");
 const CLAIM_REFUSED = reply(500, "no node in `reportOrigins` accepted the claim");
 const TEST_SKIPPED = reply(200, "test call: the handler was skipped");
 const TEST_UNPROVEN = reply(409, "nothing was run: a test call must have a test id, which older nodes do not send");
-// 409 is retried like 503, but does not make the node slow down for the whole target.
+// xcron retries after a 409, as after a 503. But a 503 would also make xcron slow down all callbacks to this receiver.
 const NOT_CLAIMED: Record<Exclude<Claim, "claimed">, Reply> = {
   done: reply(200, "already done"),
   running: reply(409, "the run is in progress"),
   stale: reply(409, "a newer generation has taken over"),
 };
 
-/** Checks signatures, drops repeats and stale senders, unpacks batches, and reports long jobs. */
+/**
+ * Handles xcron's callbacks: verifies signatures, drops duplicates and callbacks from a node that no longer runs the
+ * task, unpacks batches, and reports the progress and results of long jobs.
+ */
 export class Receiver {
   readonly #settings: Settings;
   readonly #verifier: Verifier | undefined;
   readonly #store: RunStore;
   readonly #batchConcurrency: number;
-  /** The jobs that are claiming or running, by the id of the run. */
+  /** The jobs that are asking xcron for the right to run, or are running, by the id of the run. */
   readonly #jobs = new Map<string, RunningJob>();
   readonly #unfinished = new Set<Promise<unknown>>();
   readonly #graceOver = new AbortController();
@@ -140,8 +147,8 @@ export class Receiver {
   }
 
   /**
-   * Creates an endpoint for long jobs, which responds 202. If the claim wins, `handler` runs in the background with
-   * heartbeats, and its result is reported.
+   * Creates an endpoint for long jobs, which responds 202. If xcron grants this process the sole right to run the job,
+   * `handler` runs in the background with heartbeats, and its result is reported.
    */
   job<Body = unknown>(handler: JobHandler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");

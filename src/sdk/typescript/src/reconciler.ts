@@ -14,8 +14,8 @@ const BACKOFF_MAX_MS = 45 * 60_000;
 const RETRY_WAIT_MAX_MS = 10 * 60_000;
 
 /**
- * The repair for one timer. `rearm` creates a new task. A list holds the runs to redrive, and is empty if nothing is
- * needed. `failed` means that the repair failed, and the next reconciliation tries again.
+ * The repair for one timer. `rearm` creates a new task. An array holds the runs that xcron should retry now, and is
+ * empty if nothing is needed. `failed` means that the repair failed, and the next reconciliation tries again.
  */
 type Repair = "rearm" | "failed" | Schemas["FireRef"][];
 
@@ -54,7 +54,8 @@ export class Reconciler<Tx> {
           failure = `the task of the timer "${timer.id}" could not be read: ${describe(error)}`;
         }
       }
-      // In a burst, most timers with a delivered task have run since the page was read, and need no new task.
+      // Read the rows again before creating tasks. When many timers come due at once, most of those whose task has
+      // succeeded have been handled and deleted since the page was read, and need no new task.
       const candidates = page.filter((timer) => repairs.get(timer) === "rearm");
       const lost = await this.table.runInternal((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
       const problems = await this.tasks.create(lost.map(rearmed));
@@ -98,7 +99,8 @@ export class Reconciler<Tx> {
     const locked = await unchanged([...repairs.keys()], (ids) => this.table.tryLock(tx, ids));
     for (const timer of locked) {
       const repair = repairs.get(timer);
-      // A row without a token is the marker of a handler that committed by itself, and then failed.
+      // A row without a token is a marker, which replaces a timer's row while its handler runs. This one was left
+      // behind by a handler that committed by itself and then failed.
       if (timer.token === "") await this.table.delete(tx, timer.id);
       else if (repair === "failed") await this.table.update(tx, { ...timer, check_ms: Date.now() });
       else await this.table.update(tx, this.postponed(repair === "rearm" ? rearmed(timer) : timer));

@@ -36,7 +36,9 @@ export class Collection<Item, Definition> extends Named<Item, Definition> {
 export type Alerts = Collection<Schemas["Alert"], Schemas["AlertDefinition"]>;
 
 export class Calendars extends Collection<Schemas["Calendar"], Schemas["CalendarDefinition"]> {
-  /** Lists the runs that `put` would move, add or remove, in `effect`. */
+  /**
+   * Previews a `put` without applying it. The result's `effect` lists the runs that would be moved, added or removed.
+   */
   async preview(
     name: string,
     body: Schemas["CalendarDefinition"],
@@ -47,7 +49,10 @@ export class Calendars extends Collection<Schemas["Calendar"], Schemas["Calendar
 }
 
 export class Channels extends Collection<Schemas["Channel"], Schemas["ChannelDefinition"]> {
-  /** Sends one test message. A message that the service refuses is not an error: check `sent`. */
+  /**
+   * Sends one test message to an alert channel. If the chat, webhook or mail service refuses the message, nothing is
+   * thrown: check the result's `sent`.
+   */
   async test(name: string, options?: CallOptions): Promise<Schemas["ChannelTest"]> {
     return this.sender.send("POST", `${this.path(name)}/test`, options);
   }
@@ -58,7 +63,7 @@ export class Flows extends Named<Schemas["Flow"], Schemas["FlowLimits"]> {
     return (await this.sender.send<Schemas["FlowList"]>("GET", "/v1/flows", { ...options, query })).flows;
   }
 
-  /** Pauses a flow. Its tasks send no callbacks until the flow is resumed. */
+  /** Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed. */
   async pause(name: string, body: Schemas["PauseFlow"] = {}, options?: CallOptions): Promise<Schemas["Flow"]> {
     return this.sender.send("POST", `${this.path(name)}/pause`, { ...options, body, safety: "idempotent" });
   }

@@ -21,13 +21,13 @@ export interface Run<Body = unknown> {
   readonly generation: number;
   /** How the run was started, such as `schedule` or `manual`. `undefined` in a batch. */
   readonly trigger: Schemas["Trigger"] | undefined;
-  /** The label of the run's period, such as `2027-03-02`, if the task has `period`. */
+  /** The label of the day, week or month that the run processes, such as `2027-03-02`, if the task has `period`. */
   readonly period?: string;
   /** The JSON body, not checked against its type. `undefined` if the body is empty or not JSON. */
   readonly body: Body;
   /** The body as received. In a batch it is serialized again, which can round numbers. */
   readonly rawBody: Uint8Array;
-  /** Whether this is a test call, which reaches only a handler with `testCalls`. */
+  /** Whether this is a test call, sent to try out the receiver. Only handlers with `testCalls` get those. */
   readonly isTest?: boolean;
 }
 
@@ -76,7 +76,10 @@ function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8
   return { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest, ...optional };
 }
 
-/** Whether the value is a valid id or name. The length is limited, because the store keeps these values. */
+/**
+ * Whether the value is a valid id or name. The length is limited, because the receiver's deduplication store keeps
+ * these values.
+ */
 function isName(value: unknown): value is string {
   return typeof value === "string" && value.length > 0 && value.length <= 256;
 }

@@ -30,8 +30,9 @@ export interface ClientOptions {
    * `false` never batches. By default, only such creates are batched, and only while many are in progress, unless the
    * client has its own `fetch`, a shorter timeout or no retries.
    *
-   * `false` also makes all calls independent, so concurrent writes to one task can apply in any order. The same is the
-   * default in edge runtimes. Otherwise, the writes to a task are sent in the order of the calls.
+   * `false` also makes all calls independent, so concurrent writes to one task can apply in any order. In edge
+   * runtimes, calls are independent and unbatched by default. Otherwise, the writes to a task are sent in the order of
+   * the calls.
    */
   shareRequests?: boolean | undefined;
   /** Replaces the global `fetch`, for example to use a proxy. It must not retry. */
@@ -82,11 +83,14 @@ export interface Failure {
   endpoint?: number;
 }
 
-/** The state that write ordering or request batching hands to a call that sends its own request. */
+/**
+ * What a call must take into account when it sends its own request: earlier writes that it waits for, or a failed batch
+ * request that it was part of.
+ */
 export interface CallState {
   /** Earlier writes to the same task, which must end first. The wait counts towards the timeout of each attempt. */
   earlier?: Promise<unknown> | undefined;
-  /** The failure of a shared request, which counts as the call's first attempt. */
+  /** The failure of a batch request that carried this call, which counts as the call's first attempt. */
   failure?: Failure | undefined;
 }
 
@@ -122,8 +126,8 @@ export class Sender {
   }
 
   /**
-   * Sends a request with retries and failover. `afterDoubt` corrects the result if an earlier attempt may have been
-   * applied.
+   * Sends a request with retries and failover. `afterDoubt` is a hook that adjusts a successful result, called only if
+   * an earlier, failed attempt may have been applied too.
    */
   async send<T>(
     method: Method,
@@ -161,7 +165,8 @@ export class Sender {
       if (signal?.aborted) break;
       if (result.isNodeFault) {
         const next = (index + 1) % this.endpoints.length;
-        // Compare first, so that concurrent failures on one node advance the shared index only once.
+        // Advance the shared endpoint index only if it still points at the failed node, so that concurrent failures on
+        // that node advance it only once.
         if (this.#current === index) this.#current = next;
         index = next;
       }
@@ -177,7 +182,8 @@ export class Sender {
   /** Sends a batch once, without retries. After a failure, each call in the batch retries through `send`. */
   async postOnce(path: string, body: Serialized): Promise<{ value: unknown } | Failure> {
     const [endpoint, target] = [this.#current, this.#target("POST", path, {})];
-    // With any other values of these two options, `fetch` copies the request and its body in case it must resend them.
+    // With any other values of `redirect` and `window`, `fetch` copies the request and its body in case it must resend
+    // them.
     const init: RequestInit = { ...this.#prepare("POST", { body }).init, redirect: "error", window: null };
     return { ...(await this.#attempt(this.endpoints[endpoint] ?? "", target, init, this.#timeoutMs, {})), endpoint };
   }
@@ -231,7 +237,7 @@ export class Sender {
       const value = responseType === "json" ? parseJson(body) : responseType === "text" ? decode(body) : body;
       return value === undefined ? refusal(response, body) : { value };
     } catch (cause) {
-      // Errors name only the endpoint: the path of a report is a credential.
+      // Errors name only the endpoint, because the path of a long job's report URL contains a secret token.
       const reason = isRecord(cause) ? (cause.cause ?? cause) : cause;
       // Node.js reports a redirect in these words under `redirect: "error"`, without its status.
       if (init.redirect === "error" && isRecord(reason) && reason.message === "unexpected redirect") {

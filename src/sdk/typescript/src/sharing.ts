@@ -1,4 +1,5 @@
-// Lets concurrent calls share requests, because a request costs far more CPU than an item of a batch.
+// Combines concurrent calls into shared batch requests, because a separate request costs far more CPU than an item of a
+// batch.
 //
 // In the `automatic` mode, only the first attempt of a create is shared. If that fails, the call continues alone, with
 // its own retries and errors. The `explicit` mode also shares deletes. Only its batch's idempotency key makes such a
@@ -31,8 +32,7 @@ const ROUTE = "/v1/tasks:batch";
 /** Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency. */
 const ALONE_MAX = 8;
 /**
- * Once this many batches are in flight, further calls are queued until their batch is full or the gather time has
- * passed.
+ * Once this many batches are in flight, further calls are queued until their batch is full or `GATHER_MS` has passed.
  */
 const IN_FLIGHT = 2;
 const GATHER_MS = 10;
@@ -41,7 +41,7 @@ const FULL_ITEMS_MIN = 100;
 const FULL_ITEMS_MAX = 500;
 /** The longest item to batch, in UTF-16 units. A longer one gets its own request. */
 const ITEM_LENGTH_MAX = 8_192;
-/** The limit on the total length of a batch's items, which keeps the request below the node's 4 MiB. */
+/** The limit on the total length of a batch's items, which keeps the request below a node's size limit of 4 MiB. */
 const BATCH_LENGTH_MAX = FULL_ITEMS_MIN * ITEM_LENGTH_MAX;
 /** How long automatic batching stays off after a proxy has blocked a batch request. */
 const BLOCKED_MS = 60_000;
@@ -51,7 +51,8 @@ export function sharingMode({ shareRequests, fetch, timeoutMs, retries }: Client
   // Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item, and
   // after a failure each call needs a retry of its own.
   const isPatient = (timeoutMs ?? DEFAULT_TIMEOUT_MS) >= DEFAULT_TIMEOUT_MS && retries !== 0;
-  // A custom `fetch` may add credentials that depend on its caller, or expect certain routes.
+  // Never batch automatically with a custom `fetch`, which may add credentials that depend on its caller, or expect
+  // certain routes.
   return isPatient && !isEdgeRuntime() && !fetch ? "automatic" : undefined;
 }
 
@@ -111,7 +112,7 @@ export class Sharing {
     return queued.then((outcome) => ("result" in outcome ? item.response(outcome.result) : alone(outcome.alone)));
   }
 
-  /** Sends the batches that are ready, and starts the gather timer for any calls that remain. */
+  /** Sends the batches that are ready, and starts a timer that sends any remaining calls after `GATHER_MS`. */
   #flushOrGather(isOverdue = false): void {
     // Split the calls evenly, so that the node works on one batch while this process prepares the next.
     const fullItems = Math.min(Math.max(Math.ceil(this.#shareableCalls / IN_FLIGHT), FULL_ITEMS_MIN), FULL_ITEMS_MAX);
@@ -137,8 +138,8 @@ export class Sharing {
     } catch (error) {
       for (const { reject } of calls) reject(error);
     } finally {
-      // While another batch is in flight, leave the flush to the next call or the gather timer. This batch's callers
-      // are about to resume, and their next calls can then share a request with the waiting ones.
+      // While another batch is in flight, leave the flush to the next call or the `GATHER_MS` timer. This batch's
+      // callers are about to resume, and their next calls can then share a request with the waiting ones.
       if (--this.#batchesInFlight === 0) this.#flushOrGather();
     }
   }

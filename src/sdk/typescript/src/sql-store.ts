@@ -1,9 +1,10 @@
-// A store in the application's database, which all its processes share. The table has three kinds of rows:
+// Detects duplicate callbacks with a table in the application's database, which all its processes share. The table has
+// three kinds of rows:
 //
 // - `RUN` has the run's holder, or `done`. Nobody writes this row while the handler works, because under snapshot
 //   isolation the handler's `markDone` would then conflict with that write.
 // - `lease:RUN` is the lease that the holder renews meanwhile.
-// - `NAMESPACE/TASK` has the highest generation of the task.
+// - `NAMESPACE/TASK` has the highest generation (fencing token) of the task.
 import { XcronError } from "./errors.js";
 import type { Run } from "./run.js";
 import type { Database } from "./sql.js";
@@ -20,7 +21,10 @@ export interface SqlStoreOptions {
   table?: string | undefined;
 }
 
-/** A row for a run, a lease or a task's highest generation. The row expires at `check_ms`. */
+/**
+ * A row of the store's table. The row of a run, or of a run's lease, records which process holds the run. The row of a
+ * task records its highest generation (fencing token). The row expires at `check_ms`.
+ */
 interface Entry {
   id: string;
   holder: string;
@@ -31,7 +35,10 @@ interface Entry {
 const DONE = "done";
 const PAGE_ROWS = 250;
 const HOUR_MS = 3_600_000;
-/** How long a claim keeps out processes of release 0.3.0, which do not read lease rows. */
+/**
+ * How long a claimed run's own row stays valid, which keeps processes with SDK 0.3.0 from claiming the run too. Those
+ * processes do not read the separate lease rows that this release renews.
+ */
 const OLD_RELEASE_LEASE_MS = 300_000;
 /** Allowance for clock skew between a node and the application. */
 const SKEW_MS = 10_000;
@@ -72,12 +79,13 @@ export class SqlStore<Tx> implements RunStore {
       if (lease.check_ms > Date.now()) return "running";
       const known = await table.lock(tx, entry(id));
       if (known.holder === DONE) return "done";
-      // A holder without a lease row is a process of release 0.3.0.
+      // If the run has a holder but no matching lease row, the holder is a process with SDK 0.3.0, which writes no
+      // lease rows.
       if (known.check_ms > Date.now() && known.holder !== lease.holder) return "running";
       const fence = entry(`${namespace}/${task}`, "", this.#retentionMs, generation);
       const stored = await table.lock(tx, fence);
-      // A replaced node begins no new attempts. So a lower generation that was sent well after the higher one
-      // comes from a new installation of xcron, whose generations start again.
+      // A node that no longer runs the task begins no new attempts. So a lower generation (fencing token) that was sent
+      // well after the higher one comes from a new installation of xcron, whose generations start again.
       const isReinstalled = Number(sentAt) > stored.check_ms - this.#retentionMs + SKEW_MS;
       if (stored.generation > generation && !isReinstalled) return "stale";
       if (stored.check_ms !== fence.check_ms || stored.generation !== generation) await table.update(tx, fence);

@@ -1,4 +1,4 @@
-"""Lets the blocking code of timers and the SQL store use an asyncio connection, so that the protocol exists once.
+"""Lets the blocking code of timers and the SQL store use an asyncio connection, so that it needs no async copy.
 
 `drive` runs the blocking code in a thread. That code passes each awaitable to `wait`, and the task that called `drive`
 awaits it. The connection therefore never leaves its task, and the event loop never blocks.

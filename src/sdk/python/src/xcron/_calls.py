@@ -144,7 +144,7 @@ def get_task(task_id: str, /, *, stale: bool = False) -> Call[t.Task]:
 def delete_task(
     task_id: str, /, *, if_match: int | None = None, if_unsent: bool = False, idempotency_key: str | None = None
 ) -> Call[t.TaskDeleted]:
-    """Deletes a task. No attempt starts after the response, whose `fired` says whether one was sent before.
+    """Deletes a task. No callback starts after this call returns. The result's `fired` says if one was sent.
 
     With `if_unsent`, a task whose callback may have been sent is kept, and the call fails with `already_sent`.
     """
@@ -167,7 +167,7 @@ def resume_task(task_id: str, /, *, idempotency_key: str | None = None) -> Call[
 
 
 def run_task(task_id: str, /, *, identify: bool = False, idempotency_key: str | None = None) -> Call[t.RunTaskResponse]:
-    """Runs a task now, in addition to its schedule. With `identify`, the result has the new `run`."""
+    """Runs a task now, in addition to its schedule. With `identify`, the result's `run` identifies the new run."""
     return _action(task_id, "run", idempotency_key, {"identify": True} if identify else None)
 
 
@@ -204,26 +204,29 @@ def task_history(task_id: str, /, *, page_size: int | None = None) -> Pages[t.Fi
 
 
 def list_periods(task_id: str, /, **query: Unpack[t.PeriodQuery]) -> Pages[t.PeriodStatus]:
-    """Iterates over the periods of a task, newest first."""
+    """Iterates over the periods of a task (the days, weeks or months that its runs process), newest first."""
     return Pages(Call("GET", _path("tasks", task_id, "/periods"), READ, params=query), "periods")
 
 
 def run_period(
     task_id: str, /, *, idempotency_key: str | None = None, **run: Unpack[t.RunTaskRequest]
 ) -> Call[t.RunTaskResponse]:
-    """Runs the named `period` of a task, or else its oldest open one."""
+    """Runs a task for the given `period`: the day, week or month to process, such as `2027-03-02`.
+
+    Without `period`, runs the oldest open period: one that failed or was missed, and is not resolved yet.
+    """
     return _action(task_id, "run", idempotency_key, run)
 
 
 def resolve_period(
     task_id: str, period: str, /, *, note: str, idempotency_key: str | None = None
 ) -> Call[t.TaskRevision]:
-    """Closes a period without a run. The note says why."""
+    """Marks a period (a day, week or month that the task processes) as done without running it. `note` says why."""
     return _action(task_id, f"periods/{quote(period, safe='')}/resolve", idempotency_key, {"note": note})
 
 
 def explain_task(task_id: str, /, **query: Unpack[t.ExplainQuery]) -> Call[t.Explanation]:
-    """Says in words what a task is waiting for, or what became of the time `due`."""
+    """Says in words what a task is waiting for, or what happened to the run that was due at `due`."""
     return Call("GET", _path("tasks", task_id, "/explain"), READ, params=query)
 
 
@@ -281,12 +284,15 @@ def batch(items: Iterable[t.BatchItem], /, *, idempotency_key: str | None = None
 
 
 def list_runs(**query: Unpack[t.RunQuery]) -> Pages[t.Run]:
-    """Iterates over the finished runs of all tasks, newest first, or over those with another `status`."""
+    """Iterates over the runs of all tasks. By default lists finished runs, newest first; `status` selects others."""
     return Pages(Call("GET", "/v1/runs", READ, params=query), "runs")
 
 
 def list_failed(**query: Unpack[t.FailedQuery]) -> Pages[t.FailedFire]:
-    """Iterates over the failed runs that can be redriven. With `open=True`, over the open failures."""
+    """Iterates over the failed runs that `redrive` can send again.
+
+    With `open=True`, lists the open failures: those whose work is not done, and which no user has resolved.
+    """
     return Pages(Call("GET", "/v1/fires", READ, params=query), "fires")
 
 
@@ -302,7 +308,7 @@ def redrive(*, idempotency_key: str | None = None, **which: Unpack[t.RedriveRequ
 
 
 def resolve(*, idempotency_key: str | None = None, **which: Unpack["t.ResolveRequest"]) -> Call["t.ResolveResponse"]:
-    """Closes open failures with a `note`, without running them. It selects them as `redrive` does."""
+    """Marks failed runs as resolved, with a `note`, without running them again. Selects the runs as `redrive` does."""
     return _on_failures("resolve", which, idempotency_key)
 
 
@@ -339,27 +345,30 @@ def delete_calendar(name: str, /) -> Call[t.Removed]:
 
 
 def list_flows(*, activity: bool = False) -> Call[list[t.Flow]]:
-    """Lists the flows, with their current load if `activity` is set."""
+    """Lists the flows (sets of tasks that share a queue and limits), with their current load if `activity` is set."""
     return Call("GET", "/v1/flows", READ, params={"activity": activity or None}, pick="flows")
 
 
 def get_flow(name: str, /) -> Call[t.Flow]:
-    """Reads a flow, by its name or its target."""
+    """Reads a flow (a set of tasks that share a queue and limits).
+
+    `name` is the flow's name, or its target: the scheme, host and port of a callback URL.
+    """
     return Call("GET", _path("flows", name), READ)
 
 
 def put_flow(name: str, /, **limits: Unpack[t.FlowLimits]) -> Call[t.Flow]:
-    """Replaces the limits of a flow."""
+    """Replaces the rate and concurrency limits of a flow (a set of tasks that share a queue)."""
     return Call("PUT", _path("flows", name), IDEMPOTENT, limits)
 
 
 def pause_flow(name: str, /, **pause: Unpack[t.PauseFlow]) -> Call[t.Flow]:
-    """Pauses a flow. Its tasks send no callbacks until the flow is resumed."""
+    """Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed."""
     return Call("POST", _path("flows", name, "/pause"), IDEMPOTENT, pause)
 
 
 def resume_flow(name: str, /) -> Call[t.Flow]:
-    """Ends the pause of a flow."""
+    """Resumes a paused flow (a set of tasks that share a queue), so that its tasks send callbacks again."""
     return Call("POST", _path("flows", name, "/resume"), IDEMPOTENT)
 
 
@@ -367,27 +376,30 @@ def resume_flow(name: str, /) -> Call[t.Flow]:
 
 
 def list_channels() -> Call[list[t.Channel]]:
-    """Lists the channels, without their secrets."""
+    """Lists the channels (the chats, webhooks and mailboxes that receive alerts), without their secrets."""
     return Call("GET", "/v1/channels", READ, pick="channels")
 
 
 def get_channel(name: str, /) -> Call[t.Channel]:
-    """Reads a channel, without its secrets."""
+    """Reads a channel (a chat, webhook or mailbox that receives alerts), without its secrets."""
     return Call("GET", _path("channels", name), READ)
 
 
 def put_channel(name: str, /, **channel: Unpack[t.ChannelDefinition]) -> Call[t.Channel]:
-    """Creates or replaces a channel. A secret that is `***` keeps its stored value."""
+    """Creates or replaces a channel (a destination for alerts). A secret given as `***` keeps its stored value."""
     return Call("PUT", _path("channels", name), IDEMPOTENT, channel)
 
 
 def delete_channel(name: str, /) -> Call[t.Removed]:
-    """Deletes a channel that no alert rule uses."""
+    """Deletes a channel (a destination for alerts). Fails if an alert rule uses the channel."""
     return Call("DELETE", _path("channels", name), UNREPEATABLE)
 
 
 def test_channel(name: str, /) -> Call[t.ChannelTest]:
-    """Sends one test message. One that the service refuses is not an error: check `sent`."""
+    """Sends one test message to an alert channel.
+
+    If the chat, webhook or mail service refuses the message, nothing is raised: check the result's `sent`.
+    """
     return Call("POST", _path("channels", name, "/test"), UNREPEATABLE)
 
 

@@ -27,7 +27,7 @@ Transport = TypeVar("Transport")
 
 
 def _describe(method: Callable[..., object], call: Callable[..., object]) -> None:
-    """Gives a method the name, docstring and parameters of its call, for `help()` and for mocks."""
+    """Copies the name, docstring and parameters of `call` to the method that wraps it, for `help()` and mocks."""
     own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     method.__name__ = method.__qualname__ = call.__name__
     method.__doc__ = call.__doc__
@@ -208,7 +208,7 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
         return PerProcess(lambda: WriteOrder(namespace))
 
     async def _send(self, call: Call[T], earlier: Earlier) -> T:
-        # A write that must wait is sent alone, so that it delays no other call.
+        # A write that must wait for an earlier write to its task is never batched, so that it delays no other call.
         if self._sharing and not earlier:
             return cast(T, await self._sharing.get().send(call))
         return await send_async(self._transport, self._settings, call, earlier=earlier)

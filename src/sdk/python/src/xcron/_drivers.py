@@ -1,6 +1,7 @@
-"""The I/O of an exchange, blocking and with asyncio.
+"""Sends the HTTP requests of an `Exchange` (one API call with its retries), either blocking or with asyncio.
 
-Both use an httpx transport rather than an `httpx.Client`, which would log every URL: that of a report is a credential.
+Both use an httpx transport rather than an `httpx.Client`, which would log every URL. The report URL of a long job
+contains a secret token.
 """
 
 import asyncio

@@ -62,7 +62,7 @@ class UnexpectedResponseError(XcronError):
 
 
 class IncompleteListError(XcronError):
-    """Raised after the last item of a list that lacks the items of unreachable groups."""
+    """Raised at the end of a list if items are missing, because some of the cluster's Raft groups did not respond."""
 
     def __init__(self, groups: list[MissingGroup]) -> None:
         super().__init__(groups)

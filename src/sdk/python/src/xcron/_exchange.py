@@ -61,7 +61,8 @@ class Call(Generic[T]):
     # Whether a response that is not JSON is returned as bytes.
     allow_bytes: bool = False
     failover: bool = True
-    # Corrects the result if an earlier attempt may have been applied.
+    # A hook that adjusts a successful result in place. Called only if an earlier, failed attempt of this call may have
+    # been applied too.
     after_doubt: Callable[[T], None] | None = None
     # The equivalent item of a batch request, or None if the call cannot be batched.
     as_item: object = None
@@ -83,7 +84,7 @@ class Settings:
 
 @dataclass(frozen=True)
 class FailedAttempt:
-    """The failure of a shared request, and the index of the endpoint that it went to."""
+    """The failure of a batch request that carried several calls, and the index of the endpoint that it went to."""
 
     error: XcronError
     endpoint: int
@@ -271,7 +272,8 @@ class Exchange(Generic[T]):
         moves_on = is_node_fault and call.failover
         if moves_on:
             failed, self.endpoint = self.endpoint, (self.endpoint + 1) % len(settings.endpoints)
-            # Compare first, so that concurrent failures on one node advance the shared index only once.
+            # Advance the shared endpoint index only if it still points at the failed node, so that concurrent failures
+            # on that node advance it only once.
             if settings.current == failed:
                 settings.current = self.endpoint
 

@@ -88,8 +88,8 @@ class Heartbeats:
     def end(self, *, abandon: bool = False) -> None:
         """Stops the heartbeats.
 
-        With `abandon`, the heartbeat thread also reports the job as failed and in doubt. That thread is reused, because
-        no new one can start while Python exits.
+        With `abandon`, the heartbeat thread also reports the job as failed and in doubt (its work may or may not be
+        done). That thread is reused, because no new one can start while Python exits.
         """
         with self._changed:
             self._is_abandoned = abandon and not self._has_ended
@@ -132,7 +132,11 @@ class Job(Run):
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:
-        """Keeps heartbeats going in a step that cannot call `progress`. Only `require_progress` makes it necessary."""
+        """Keeps heartbeats going during a `with` block that cannot call `progress`.
+
+        This is needed only with `Receiver(require_progress=True)`, which otherwise stops the heartbeats of a job that
+        has stopped calling `progress`.
+        """
         self.raise_if_cancelled()
         self._heartbeats.update({"status": "running"}, blocks=1)
         try:
@@ -155,7 +159,7 @@ class Job(Run):
 
     @property
     def fence(self) -> int | None:
-        """A fencing token that increases with each claim of the task.
+        """A fencing token that increases each time a receiver claims (gets the sole right to run) a job of this task.
 
         `None` if the cluster has not been upgraded to support claims.
         """

@@ -56,7 +56,8 @@ class WriteOrder:
             return await send(call, own.earlier)
         finally:
             if last and not last.ended.done():
-                # This write gave up while it waited, or was a repeat. Later writes must still wait for the earlier one.
+                # This write ended before the earlier one: it gave up waiting, or was an identical request that did not
+                # have to wait. Later writes must still wait for the earlier one.
                 last.ended.add_done_callback(lambda _: self._release(keys, own))
             else:
                 self._release(keys, own)
@@ -92,7 +93,7 @@ def _written_ids(call: Call[Any]) -> list[str]:
 
 
 def _fingerprint(call: Call[Any]) -> bytes | None:
-    """Identifies the whole request of a touch, a run or a restart, and returns None for any other write.
+    """Encodes the whole request of `touch_task`, `run_task` or `put_task(restart=True)`. None for other writes.
 
     Applications repeat these writes in bursts, faster than one round trip each. Consecutive writes with the same
     fingerprint are sent concurrently, because their order makes no difference to the task.

@@ -1,6 +1,7 @@
 """Enforces the timers' concurrency limit while handlers hang.
 
-xcron cannot, because it sends the next timer once a request times out.
+xcron cannot enforce the limit then: once a request times out, xcron sends the next timer, although the handler is still
+running.
 """
 
 import threading

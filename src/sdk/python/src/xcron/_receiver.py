@@ -1,4 +1,7 @@
-"""The receiver's side, for any web framework: signatures, repeats, fencing, batches and long jobs."""
+"""Handles xcron's callbacks, independently of any web framework.
+
+Verifies signatures, drops duplicates and callbacks from a former leader, unpacks batches, and runs long jobs.
+"""
 
 import asyncio
 import atexit
@@ -35,8 +38,8 @@ log = logging.getLogger("xcron")
 
 # The size of the largest request body that xcron sends: a full batch.
 BODY_BYTES_MAX = 4 << 20
-# How long the HTTP response to a job's callback waits for the claim, so that a refused claim shows in the run's
-# history.
+# How long the HTTP response to a job's callback waits for the job's claim (its request to xcron for the sole right to
+# run). If the claim is refused in that time, the response is an error, which shows in the run's history.
 CLAIM_WAIT_SECS_MAX = 1.0
 # Time limit for each of two shutdown steps: waiting for cancelled handlers to stop, and sending their reports.
 STOP_SECS_MAX = 5.0
@@ -57,7 +60,8 @@ UNSIGNED: Final = Unsigned.UNSIGNED
 
 
 _ACCEPTED = respond(202, "accepted")
-# 409 makes xcron retry. So would 429 and 503, but they also slow down the receiver's other tasks.
+# 409 makes xcron retry. So would 429 and 503, but they also make xcron slow down the callbacks of other tasks to this
+# receiver.
 _KNOWN = {
     "done": respond(200, "already done"),
     "running": respond(409, "the run is still in progress"),
@@ -81,7 +85,8 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
         threading.Thread(target=job._heartbeats.send_until_ended, name="xcron-heartbeat", daemon=True).start()
         output = resolve(handler(job), loop, lambda: job.cancelled)
         if job._heartbeats.saw_cancel:
-            # The handler may have returned early, so reporting success could close a failure whose work is not done.
+            # The handler may have returned early, so reporting success could make xcron mark the failed run as resolved
+            # although its work is not done.
             return failure_report("returned after it was cancelled")
         if isinstance(output, str):
             return {"status": "succeeded", "output": clip(output, OUTPUT_BYTES_MAX, keep_end=True)}
@@ -134,7 +139,8 @@ class Receiver:
         self._pool = PerProcess(lambda: futures.ThreadPoolExecutor(max_threads, "xcron-callback"))
         self._batch_concurrency, self._arrivals = batch_concurrency, Arrivals()
         self._changed = threading.Condition()
-        # The jobs that are claiming or running, and the number of those that have not been reported yet.
+        # `_running` holds the jobs that are asking xcron for the right to run, or are running, by run id. `_unreported`
+        # counts the started jobs that have not finished sending their final report.
         self._running: dict[str, Heartbeats] = {}
         self._unreported = 0
         self._is_closing = False
@@ -147,7 +153,8 @@ class Receiver:
 
         If the handler raises, xcron retries that run.
 
-        Test calls reach the handler only with `test_calls`.
+        Test calls (requests that a user sends through xcron to try out the receiver) reach the handler only with
+        `test_calls`.
         """
         return self._handle(handler, headers, body, None, test_calls)
 
@@ -161,7 +168,7 @@ class Receiver:
     def start_job(
         self, handler: JobHandler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
     ) -> Response:
-        """Claims the run, starts `handler` in a thread if the claim wins, and returns 202.
+        """Asks xcron for the sole right to run the job, starts `handler` in a thread if granted, and returns 202.
 
         The handler's result or exception becomes the final report. Test calls reach the handler only with `test_calls`;
         the response then waits for the handler, and nothing is reported.
@@ -307,7 +314,8 @@ class Receiver:
         try:
             return response.result(CLAIM_WAIT_SECS_MAX)
         except TimeoutError:
-            # An unanswered claim may already have won, so accept the job and keep retrying the claim.
+            # xcron has not yet responded to the claim (the request for the sole right to run the job), but may have
+            # granted it. So accept the job, and let its thread keep retrying the claim.
             return _ACCEPTED
 
     def _admit(self, run: Run, path: str, heartbeats: Heartbeats, execute: Callable[[], None]) -> Response | None:
@@ -327,7 +335,8 @@ class Receiver:
                     return _KNOWN["running"]
                 assert running.reporter
                 running.reporter.redirect(path)
-                # Send a heartbeat soon, because a rerun must be claimed again.
+                # Send a heartbeat soon. If this callback is a rerun, xcron needs a new claim (a request for the sole
+                # right to run the job), and the heartbeat serves as one.
                 running.update({"status": "running"})
                 return _ACCEPTED
             if claim != "new":
@@ -360,7 +369,8 @@ class Receiver:
                     response.set_result(_ACCEPTED)
                     outcome = _work(handler, job, loop)
                 elif not claim and self._give_up.is_set():
-                    # Report a failure: if the unanswered claim won, xcron would otherwise wait for the job's timeout.
+                    # The receiver is closing, and the claim got no response. Report a failure, because xcron may have
+                    # granted the claim, and would then wait for the job until its timeout.
                     outcome = failure_report("the receiver closed before the job started")
             finally:
                 # Release the run before reporting, because the report may trigger a rerun at once.

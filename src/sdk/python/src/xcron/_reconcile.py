@@ -15,7 +15,8 @@ from .types import FireRef, Task
 # The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request.
 PAGE_ROWS = 250
 RECONCILE_SECS_MAX = 15
-# Only a retry that is further away than this is brought forward. Equals the default retry policy's longest delay.
+# If an overdue timer's next retry is further away than this, `reconcile` asks xcron to retry now. The value equals the
+# default retry policy's longest delay.
 RETRY_WAIT_MS_MAX = 10 * 60_000
 # The longest wait between two checks of a row. With RETRY_WAIT_MS_MAX added, attempts are less than an hour apart.
 BACKOFF_MS_MAX = 45 * 60_000
@@ -24,7 +25,8 @@ BACKOFF_MS_MAX = 45 * 60_000
 class NextStep(enum.Enum):
     WAIT = enum.auto()
     REARM = enum.auto()
-    # A redrive resends a failed run, and brings the next attempt of a waiting run forward.
+    # Ask xcron to try the run now. This resends a failed run, or starts the next attempt of a run that is waiting to
+    # retry.
     REDRIVE = enum.auto()
 
 
@@ -92,7 +94,8 @@ class Reconciliation:
         for timer in page:
             if time.monotonic() > deadline:
                 break
-            # Unless its step succeeds, the row goes to the back of the queue, and the next call tries again.
+            # Set the row's next check to now, unless a successful repair overwrites this below. The row then sorts
+            # behind the other due rows, and the next call of `reconcile` tries it again.
             changes[timer] = timer._replace(check_ms=now_ms())
             if not timer.token:
                 continue
@@ -117,7 +120,8 @@ class Reconciliation:
 
     def _rearm(self, lost: list[TimerRow]) -> dict[TimerRow, TimerRow]:
         """Creates new tasks, and returns each old row with its replacement."""
-        # Read the rows again: most timers with a delivered task have been deleted meanwhile, and need no new task.
+        # Read the rows again. If a timer's task has succeeded, its handler has usually deleted the row since the page
+        # was read, and the timer needs no new task.
         current = set(self.database.run_internal(lambda rows: rows.read([timer.id for timer in lost])))
         renewed = {timer: self._checked(timer._replace(arms=timer.arms + 1)) for timer in lost if timer in current}
         for timer, problem in zip(list(renewed), self.tasks.create(list(renewed.values())), strict=True):
@@ -137,6 +141,7 @@ def _store(rows: Rows, changes: dict[TimerRow, TimerRow]) -> bool:
         if timer.token:
             rows.update(changes[timer])
         else:
-            # A handler has committed this marker by itself, and then failed.
+            # A row without a token is a marker, which replaces a timer's row while its handler runs. This one was left
+            # behind by a handler that committed by itself and then failed.
             rows.delete(timer.id)
     return bool(locked)

@@ -1,4 +1,4 @@
-"""Sends the reports of long jobs to the origins that the user has listed."""
+"""Sends the reports of long jobs to the xcron nodes that the user has listed in `Receiver(origins=...)`."""
 
 import logging
 import re
@@ -19,8 +19,8 @@ from .types import ReportRequest, ReportResponse
 
 log = logging.getLogger("xcron")
 
-# The longest time between the starts of two report attempts, so that a new leader hears from the job before declaring
-# it lost.
+# The longest time between the starts of two report attempts, so that after a failover the new leader node hears from
+# the job before declaring it lost.
 RETRY_INTERVAL_MAX = 5.0
 # The timeout of one report. Leaves one second of RETRY_INTERVAL_MAX for the pause after a heartbeat.
 TIMEOUT = 4.0
@@ -76,15 +76,16 @@ class Origins:
         raise min(errors, key=_is_permanent)
 
     def _post(self, settings: Settings, path: str, report: ReportRequest) -> ReportResponse:
-        # Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
+        # Mark this POST as a read, so that `send` raises the actual error instead of wrapping it in
+        # UnknownOutcomeError, as it does for a write that may have been applied.
         call: Call[ReportResponse] = Call("POST", path, Effect.READ, report)
         try:
             return send(self._transport.get(), settings, call)
         except RejectedError as error:
             if error.code != "malformed" or not re.search("claimant|in_doubt", error.problem["detail"]):
                 raise
-        # This node does not support claims yet, so resend without their fields. The next report tries them again,
-        # because the cluster's upgrade may finish at any time.
+        # This node does not accept the fields `claimant` and `in_doubt` yet, so resend without them. The next report
+        # includes them again, because the cluster's upgrade may finish at any time.
         body = {name: value for name, value in report.items() if name not in ("claimant", "in_doubt")}
         return send(self._transport.get(), settings, replace(call, body=body))
 
@@ -130,7 +131,10 @@ class Reporter:
         return response if paths is self._paths else None
 
     def deliver(self, report: ReportRequest, give_up: threading.Event) -> ReportResponse | None:
-        """Repeats a claim or a final report until it is accepted. Returns `None` if it is refused or given up."""
+        """Sends a claim (the request for the sole right to run the job) or a final report, until a node accepts it.
+
+        Returns `None` if the report is permanently refused, if `give_up` is set, or if the time for retries runs out.
+        """
         what = "claim" if report["status"] == "running" else "result"
         deadline, retries = time.monotonic() + RETRY_SECS_MAX, 0
         while True:

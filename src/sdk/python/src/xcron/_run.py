@@ -14,7 +14,10 @@ TEST_ID_PREFIX = "7e577e577e577e57"
 
 @dataclass(frozen=True, kw_only=True)
 class Run:
-    """One run of a task, as a handler receives it. Outside a batch, the signature covers only `id` and `body`."""
+    """One run of a task, as a handler receives it.
+
+    Unless the run arrived in a batch (several runs in one request), the signature covers only `id` and `body`.
+    """
 
     id: str
     """The run's id, which is the same on every attempt: the `webhook-id` header, and the API's `fire_id`."""
@@ -23,19 +26,22 @@ class Run:
     due: datetime
     attempt: int
     generation: int
-    """The fencing token. Have your database refuse one that is lower than the task's highest."""
+    """A fencing token, which rises when another xcron node takes over the task.
+
+    Have your database refuse a write whose token is lower than the highest that it has seen for the task.
+    """
     body: bytes = field(repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The request's headers, with lower-case names. The runs of a batch share them."""
 
     @property
     def is_test(self) -> bool:
-        """Whether this is a test call, which reaches only a handler with `test_calls=True`."""
+        """Whether this is a test call, sent to try out the receiver. Only handlers with `test_calls=True` get those."""
         return self.id.startswith(TEST_ID_PREFIX)
 
     @property
     def period(self) -> str | None:
-        """The label of the run's period, such as `2027-03-02`, if the task has `period`."""
+        """The day, week or month that the run processes, such as `2027-03-02`, if the task has `period`."""
         return self.headers.get("xcron-period")
 
     def json(self) -> Any:
@@ -50,7 +56,7 @@ def _number(value: object) -> int:
 
 
 def _name(value: str) -> str:
-    # Limit the length, because the store keeps these values.
+    # Limit the length, because the receiver's deduplication store keeps these values.
     if not re.fullmatch(r"[!-~]{1,128}", value):
         raise ValueError("not a name")
     return value

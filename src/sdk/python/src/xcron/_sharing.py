@@ -1,4 +1,4 @@
-"""Lets concurrent calls share requests, because a request costs far more CPU than an item of a batch.
+"""Combines concurrent calls into shared batch requests, because a separate request costs far more CPU than an item.
 
 By default, only the first attempt of a create is shared. If that fails, the call continues alone, with its own retries
 and errors. The explicit mode also shares deletes. Only its batch's idempotency key makes such a delete safe to repeat,
@@ -20,12 +20,13 @@ from ._exchange import Call, Encoded, Exchange, FailedAttempt, Settings, classif
 
 # Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency.
 ALONE_MAX = 8
-# Once this many batches are in flight, further calls are queued until their batch is full or the gather time has
+# Once this many batches are in flight, further calls are queued until their batch is full or GATHER_SECONDS have
 # passed.
 IN_FLIGHT = 2
 GATHER_SECONDS = 0.01
 ITEMS_MAX = 100
-# The largest item to batch. A larger one gets its own request, so that a batch stays below the node's 4 MiB.
+# The largest item to batch. A larger one gets its own request, so that a batch stays below a node's request size limit
+# of 4 MiB.
 ITEM_BYTES_MAX = 32 << 10
 # How long automatic batching stays off after a proxy has blocked a batch request.
 BLOCKED_SECONDS = 60

@@ -93,7 +93,7 @@ class Rows:
         """Like `lock`, but fails after a second. SQLite has no row locks, and keeps its busy timeout."""
         if self.dialect == "postgresql":
             ((before, _),) = self.run("SELECT current_setting('lock_timeout'), set_config('lock_timeout', '1s', true)")
-            # After an error, the rollback restores the setting.
+            # If `lock` raises, lock_timeout need not be reset here, because the rollback restores it.
             locked = self.lock(row)
             self.run("SELECT set_config('lock_timeout', ?, true)", before)
             return locked

@@ -1,4 +1,4 @@
-"""A store in the application's database, which all its processes share.
+"""Detects duplicate callbacks with a table in the application's database, which all its processes share.
 
 A run has two rows. The row `lease:ID` says who is working on it, and is renewed meanwhile. The row `ID` says whether it
 is done. Nothing writes that row while the handler works, or `mark_done` would fail under snapshot isolation.
@@ -25,14 +25,19 @@ log = logging.getLogger("xcron")
 DONE = "done"
 PAGE_ROWS = 250
 LEASE = "lease:"
-# How long a claim keeps out processes of release 0.3.0, which do not read lease rows.
+# How long a claimed run's own row stays valid, which keeps processes with SDK 0.3.0 from claiming the run too. Those
+# processes do not read the separate lease rows that this release renews.
 OLD_RELEASE_HOLD = timedelta(minutes=5)
-# Allowance for clock skew, and for the time that a replaced leader needs to notice.
+# For this long after a task's highest generation (fencing token) was recorded, a callback with a lower one still counts
+# as stale. Allows for clock skew, and for the time that a leader node needs to notice that it was replaced.
 FENCE_MARGIN = timedelta(seconds=10)
 
 
 class Entry(NamedTuple):
-    """A row that records the holder of a run or lease, or the highest generation of `namespace/task`.
+    """A row of the store's table.
+
+    The row of a run, or of a run's lease, records which process holds the run. A row with the id `namespace/task`
+    records the task's highest generation (fencing token).
 
     The row expires at `check_ms`.
     """
@@ -137,7 +142,8 @@ class SqlStore:
         if known.holder == DONE:
             return "done"
         if known.holder != lease.holder and known.check_ms > _in():
-            # The holder is a process of release 0.3.0, which renews the run's own row.
+            # The run is held without a matching lease row, so its holder is a process with SDK 0.3.0. That release
+            # renews the run's own row instead.
             return "running"
         task = Entry(f"{run.namespace}/{run.task}", "", run.generation, _in(self._retention))
         if self._is_stale(run, stored := Entry(*rows.lock(task))):
@@ -149,10 +155,10 @@ class SqlStore:
         return "new"
 
     def _is_stale(self, run: Run, task: Entry) -> bool:
-        """Whether the callback comes from a former leader, judging by its generation.
+        """Whether the callback comes from a node that no longer leads the task, judging by its fencing token.
 
-        A former leader starts no new attempts, so a lower generation that was sent well after the higher one comes from
-        a new cluster, and is accepted.
+        A former leader starts no new attempts, so a lower token (`generation`) that was sent well after the higher one
+        comes from a new cluster, and is accepted.
         """
         sent = run.headers.get("webhook-timestamp", "")
         fenced_until = task.check_ms / 1000 + (FENCE_MARGIN - self._retention).total_seconds()

@@ -1,4 +1,4 @@
-"""The receiver's deduplication store, which records handled runs and each task's highest generation."""
+"""The receiver's deduplication store, which records handled runs and each task's highest fencing token."""
 
 import threading
 from collections import OrderedDict
@@ -18,11 +18,11 @@ class Store(Protocol):
     """
 
     def claim(self, run: Run) -> Claim:
-        """Atomically returns the first that applies:
+        """Tries to claim the run for the caller. Must atomically return the first of these results that applies:
 
         - `done`: this `run.id` has succeeded.
-        - `stale`: a run of the same namespace and task was claimed with a higher generation.
-        - `running`: it is claimed. A claim that outlives its process must expire.
+        - `stale`: a run of the same namespace and task was claimed with a higher `generation` (fencing token).
+        - `running`: another caller has claimed this run. A claim that outlives its process must expire.
         - `new`: the claim and the generation are now recorded.
         """
 
@@ -31,7 +31,11 @@ class Store(Protocol):
 
 
 class MemoryStore:
-    """Remembers the latest `capacity` successful runs, and as many tasks, until the process ends."""
+    """Detects duplicate callbacks within one process.
+
+    Remembers the latest `capacity` successful runs, and the highest generation (fencing token) of as many tasks, until
+    the process ends.
+    """
 
     def __init__(self, capacity: int = 100_000) -> None:
         if capacity < 1:
@@ -52,8 +56,8 @@ class MemoryStore:
                 return "stale"
             if run.id in self._running:
                 return "running"
-            # Record the generation only for new runs. It is not signed, so a replay of a known run could otherwise
-            # raise it and lock the task out.
+            # Record the generation (the fencing token) only for new runs. Its header is not signed, so a replay of a
+            # known run could otherwise raise it, and the task's real callbacks would be refused as stale.
             self._remember(self._generations, task, run.generation)
             self._running.add(run.id)
             return "new"

@@ -15,7 +15,8 @@ from .types import FireRef, Problem, Task
 
 log = logging.getLogger("xcron")
 
-# Three handlers and `reconcile` still leave the application one connection in a pool of five.
+# How many timer handlers run at once by default. In a pool of five database connections, three handlers and `reconcile`
+# still leave one for the application.
 DEFAULT_CONCURRENCY = 3
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -37,7 +38,8 @@ class TimerRow(NamedTuple):
     definition: str = ""
     due_ms: int = 0
     arms: int = 0
-    # When the reconciler next checks this row, in Unix milliseconds. 0 if xcron does not have the task yet.
+    # When `Timers.reconcile` next checks that this timer has a working task, in Unix milliseconds. 0 if xcron does not
+    # have the task yet.
     check_ms: int = 0
 
     @property
@@ -53,11 +55,11 @@ class TimerTasks:
 
     @property
     def flow(self) -> str:
-        """The name of the default flow, for timers that are scheduled without `flow`."""
+        """The name of the flow (an xcron queue with its own limits) for timers that are scheduled without `flow`."""
         return f"timers-{self._url_hash()}"
 
     def create(self, timers: Sequence[TimerRow]) -> list[Problem | None]:
-        """Creates the timers' tasks. Returns each timer's problem, or `None` if xcron now has its task."""
+        """Creates the timers' tasks. Returns xcron's error for each timer, or `None` if xcron now has its task."""
         problems = self._create([self._task(timer) for timer in timers])
         # xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
         late = [index for index, problem in enumerate(problems) if problem and problem["code"] == "past"]
@@ -79,7 +81,10 @@ class TimerTasks:
             return None
 
     def unfinished_run(self, task: Task) -> list[FireRef]:
-        """The run that waits for its next attempt, or else the open failure. Empty if the run has ended meanwhile."""
+        """Returns the task's run that is waiting to retry, or else its latest failed run that is still unresolved.
+
+        The list is empty if the run has ended meanwhile.
+        """
         runs: list[Any] = [outcome for outcome in task["outcomes"] if outcome.get("open")]
         if task["retrying"]:
             runs = self.client.request("GET", f"/v1/tasks/{task['id']}/fires").get("in_progress", [])
@@ -90,7 +95,7 @@ class TimerTasks:
             log.info("the task %s was not retried now: %s", refused["task"], refused["detail"])
 
     def limit_flow(self, concurrency: int | None) -> int:
-        """Sets the concurrency limit of the timers' flow, and returns the limit for this process to enforce.
+        """Sets the concurrency limit of the timers' flow (their xcron queue), and returns the limit to enforce locally.
 
         An existing limit is replaced only if `concurrency` is given. A flow that `xcron apply` manages is never
         changed.
@@ -103,7 +108,8 @@ class TimerTasks:
 
     def put_reconciler(self, every: timedelta) -> None:
         url = self.url()
-        # Using the last_success placeholder makes a successful run close the task's earlier failures.
+        # The body uses the last_success placeholder, because xcron then treats a successful run as covering the earlier
+        # failed ones, and marks those failures as resolved.
         body = {"reconcile": "{{last_success}}"}
         self.client.put_task(
             f"timers-reconcile-{self._url_hash()}",
@@ -124,7 +130,8 @@ class TimerTasks:
     def _task(self, timer: TimerRow) -> dict[str, Any]:
         definition = json.loads(timer.definition)
         due = EPOCH + timedelta(milliseconds=timer.due_ms)
-        # A task cannot be due in the past, so the name of a late replacement keeps the original time for alerts.
+        # A task cannot be due in the past, so a task that replaces an overdue one is due now. Put the original due time
+        # in its name, where alerts show it.
         is_late = timer.arms and timer.due_ms < now_ms()
         schedule: dict[str, object] = {"at": due}
         if "after_ms" in definition:

@@ -71,7 +71,10 @@ def _checked(key: str) -> str:
 
 
 class Timers:
-    """Schedules and cancels timers in your transactions. Serve `receive` at `url`."""
+    """Schedules and cancels timers inside your own database transactions.
+
+    xcron calls `url` when a timer is due, so your application must serve the `receive` method as the handler there.
+    """
 
     def __init__(
         self,
@@ -87,8 +90,8 @@ class Timers:
     ) -> None:
         """`timeout` is how many seconds `schedule` waits for each node.
 
-        `concurrency` is how many handlers run at once, in all processes together. By default the timers' flow keeps
-        its limit, or gets a limit of 3.
+        `concurrency` is how many handlers run at once, in all processes together. By default the timers' flow (their
+        queue in xcron) keeps its existing limit, or gets a limit of 3 if it has none.
         """
         if not isinstance(client, Client) or not callable(database):
             raise TypeError(
@@ -184,8 +187,9 @@ class Timers:
     def cancel(self, tx: Any, key: str) -> bool:
         """Removes the timer of `key`, if `tx` commits. Returns false if there is none, as after its handler has run.
 
-        Call it before you lock what the handler writes, or the two can deadlock. Let the order's own state decide
-        whether a payment counts, because an order may never have had a timer.
+        Call it before you lock what the handler writes, or the two can deadlock. Do not base a business decision on the
+        result. For example, when a payment cancels an order's timeout, let the order's own state decide whether the
+        payment counts, because the order may never have had a timer.
         """
         rows = self._database.join(tx)
         stored = TimerRow(*rows.lock(TimerRow(_checked(key))))
@@ -205,13 +209,15 @@ class Timers:
             error.add_note(f"in the timer {call.get('key')!r}")
             raise
 
-    # The timer's row already prevents duplicates, so the receiver can skip its store.
+    # The timer's row already prevents duplicates, so tell the receiver to skip its deduplication store for this
+    # handler.
     vars(receive)["xcron_deduplicates"] = True
 
     def reconcile(self) -> int:
-        """Replaces the lost tasks of overdue timers, and retries failed ones. xcron calls this by itself.
+        """Replaces the lost xcron tasks of overdue timers, and retries failed ones.
 
-        Returns the number of tasks that were created.
+        Returns the number of tasks that were created. You need not call this, because a recurring xcron task triggers
+        it.
         """
         return Reconciliation(self._database, self._tasks, to_ms(self._every)).run()
 
@@ -248,8 +254,9 @@ class Timers:
             if is_current := bool(stored.token) and token in (None, stored.token):
                 self._run_handler(tx, rows, stored)
             elif token and rows.read([MARKER_PREFIX + token]):
-                # A leftover marker means that the handler committed on its own. Fail the run: calling the handler
-                # again could repeat its writes, and a success would hide that some may be missing.
+                # The marker row exists only while this timer's handler runs, so a leftover one means that the handler
+                # committed on its own in an earlier attempt. Fail the run: calling the handler again could repeat its
+                # writes, and a success would hide that some may be missing.
                 raise XcronError(f"the handler of {key!r} has committed by itself: check whether its work is complete")
             return is_current
 
@@ -263,7 +270,8 @@ class Timers:
         rows.run(rename, marker, now_ms() + MARKER_MS, timer.id)
         definition = json.loads(timer.definition)
         adapter = self._database.adapter
-        # A timer with its own flow has only the limits of that flow.
+        # Skip this process's concurrency limit for a timer that was scheduled with its own `flow` (an xcron queue),
+        # because only the limits of that flow apply to it.
         admission = nullcontext() if definition.get("flow") else self._running.get().admit(timer.id)
         with admission, adapter.guard(adapter.connection(tx)):
             result = self._handler(definition["handler"])(tx, Timer(timer.id, definition.get("body")))
@@ -318,13 +326,15 @@ class Timers:
 
     def _put_reconciler(self, upkeep: _Upkeep) -> None:
         try:
-            # Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
+            # If the node runs on a simulated test clock, do not create the recurring task that calls `reconcile`,
+            # because it would add thousands of callbacks to each simulated day.
             if not self._tasks.client.request("GET", "/v1/clock")["frozen"]:
                 self._limit_flow(upkeep)
                 self._tasks.put_reconciler(self._every)
         except RejectedError as error:
-            # After a permanent rejection, no timer would ever run. Stop treating xcron as down, so that scheduling a
-            # timer contacts xcron and the application sees the error.
+            # While `is_down` is set, `schedule` only writes rows. If xcron rejects these requests permanently, the flag
+            # would stay set, and those timers would never run. So clear the flag: `schedule` then contacts xcron, and
+            # the application sees the error.
             upkeep.is_down &= error.problem["retry"] != "never"
             raise
         upkeep.is_down = False

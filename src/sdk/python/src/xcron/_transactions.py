@@ -115,7 +115,8 @@ class Transactions:
 
         def run(_: object, rows: Rows) -> T:
             if rows.dialect == "postgresql" and self._can_set_isolation:
-                # At SERIALIZABLE, even the reads of this transaction could abort that of a handler.
+                # Lower the isolation level, because at SERIALIZABLE even the reads of this transaction could abort a
+                # handler's transaction.
                 rows.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             return work(rows)
 

@@ -1,4 +1,4 @@
-"""Turns handlers into FastAPI or Starlette endpoints. Put the decorator below that of the route."""
+"""Turns handlers into FastAPI or Starlette endpoints. Put these decorators below the route's decorator."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -21,7 +21,8 @@ Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], Endpoint]:
     """Turns a handler that takes a `Run` into an endpoint, which responds when the handler has finished.
 
-    Test calls reach the handler only with `test_calls`.
+    Test calls (requests that a user sends through xcron to try out the receiver) reach the handler only with
+    `test_calls`.
     """
     return lambda handler: _endpoint(partial(receiver.handle_async, test_calls=test_calls), handler)
 

@@ -1,4 +1,4 @@
-"""Turns handlers into Flask views. Put the decorator below that of the route."""
+"""Turns handlers into Flask views. Put these decorators below the route's decorator."""
 
 import logging
 import re
@@ -25,14 +25,15 @@ View: TypeAlias = Callable[..., Response]
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], View]:
     """Turns a handler that takes a `Run` into a view, which responds when the handler has finished.
 
-    Test calls reach the handler only with `test_calls`.
+    Test calls (requests that a user sends through xcron to try out the receiver) reach the handler only with
+    `test_calls`.
     """
 
     def decorate(handler: Handler) -> View:
         @wraps(handler)
         def work(run: Run) -> object:
-            # `database` gives a timer's handler its own session. If the handler begins a transaction on the request's
-            # session instead, the setup is wrong.
+            # With `xcron.flask.database`, a timer's handler gets its own session. If the handler begins a transaction
+            # on the request's session instead, `Timers` was set up without it, so warn below.
             is_watched = hasattr(handler, "xcron_deduplicates") and not _has_open_session()
             result = _as_response(_handlers.resolve(handler(run)))
             if is_watched and _has_open_session():

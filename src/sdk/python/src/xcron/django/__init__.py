@@ -41,7 +41,7 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
         def work(run: Run) -> None:
             with _own_connections(), ExitStack() as stack:
                 for connection in connections.all():
-                    # Timers have their own transactions.
+                    # Skip the transaction for `Timers.receive` (marked by `xcron_deduplicates`), which begins its own.
                     if connection.settings_dict["ATOMIC_REQUESTS"] and not hasattr(handler, "xcron_deduplicates"):
                         stack.enter_context(_atomic(connection.alias))
                 resolve(call(run))

@@ -3,7 +3,7 @@ package xcron;
 import java.sql.Connection;
 import javax.sql.DataSource;
 
-/** The application's database, in which timers and the SQL store begin their own transactions. */
+/** The application's database, in which {@code Timers} and {@code SqlStore} begin their own transactions. */
 public interface Database {
     /** Code that runs inside one transaction. */
     @FunctionalInterface

@@ -49,7 +49,10 @@ public final class Definition {
         return with("/schedule/calendar/name", name);
     }
 
-    /** Runs once for each "day", "business_day", "week" or "month". */
+    /**
+     * Makes the task run once for each period. {@code unit} is the length of a period: "day", "business_day", "week" or
+     * "month".
+     */
     public Definition period(String unit) {
         return with("/period/unit", unit);
     }
@@ -76,7 +79,7 @@ public final class Definition {
         return new Definition(copy);
     }
 
-    /** Adds the fields of a JSON object. */
+    /** Returns a copy of this definition with the fields of the JSON object merged into it. */
     public Definition merge(String json) {
         try {
             return new Definition(Json.MAPPER.readerForUpdating(fields.deepCopy()).readValue(json));

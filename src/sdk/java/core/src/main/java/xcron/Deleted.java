@@ -1,6 +1,9 @@
 package xcron;
 
-/** The result of a delete. {@code fired} is "no", "yes" or "maybe": whether a callback was sent before it. */
+/**
+ * The result of deleting a task. {@code fired} says whether the task's callback was sent before the deletion: "no",
+ * "yes" or "maybe".
+ */
 public record Deleted(String fired) {
     public Deleted {
         fired = fired == null ? "maybe" : fired;

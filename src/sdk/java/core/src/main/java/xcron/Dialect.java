@@ -55,7 +55,7 @@ enum Dialect {
         if (this == POSTGRESQL) {
             String before = execute(tx, "SHOW lock_timeout");
             execute(tx, "SET LOCAL lock_timeout = '1s'");
-            // After a failure, the rollback restores the setting.
+            // If the work throws, lock_timeout need not be reset here, because the rollback restores it.
             T result = work.run(tx);
             execute(tx, "SET LOCAL lock_timeout = '" + before + "'");
             return result;

@@ -14,7 +14,7 @@ public interface Handler {
 
     /**
      * Whether all the handler's work is in one transaction that ends with {@link SqlStore#markDone}. A shutdown can
-     * then roll a long job back, so its outcome is not in doubt.
+     * then roll a long job back, so xcron knows that none of the job's work was done.
      */
     default boolean isTransactional() {
         return false;

@@ -16,8 +16,9 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /**
- * One execution of a long job. The job first claims its run from xcron. If the claim wins, the handler runs while
- * heartbeats are sent, and then the final report is retried until a node accepts it.
+ * One execution of a long job: a run whose handler continues after the HTTP response. The job first claims its run,
+ * which asks xcron for the sole right to execute it. If the claim wins, the handler runs while heartbeats are sent, and
+ * then the final report is retried until a node accepts it.
  *
  * <p>For example, if two instances get the same callback, both send a claim, and only the winner calls its handler.
  */
@@ -37,7 +38,10 @@ final class Job {
     private static final String INSTANCE = "Instance: " + hostName() + " (pid " + ProcessHandle.current().pid() + ")";
     private static final String ROLLED_BACK = "the receiver shut down, and rolled the job's transaction back";
 
-    /** Completes with whether a node has responded to the claim. */
+    /**
+     * Completes when the claim (the request for the sole right to run the job) has ended: with true if a node
+     * responded, whether or not the claim won, and with false if the request was refused or given up.
+     */
     final CompletableFuture<Boolean> claimed = new CompletableFuture<>();
     final CompletableFuture<Void> ended = new CompletableFuture<>();
     final CompletableFuture<Void> reported = new CompletableFuture<>();
@@ -70,8 +74,8 @@ final class Job {
     }
 
     /**
-     * Claims, runs and reports the job. {@code finish} learns whether the job succeeded before the report is sent,
-     * because the report may trigger a rerun at once.
+     * Claims, runs and reports the job. {@code finish} is called with whether the job succeeded before the report is
+     * sent, because the report may trigger a rerun at once.
      */
     void execute(Handler handler, Consumer<Boolean> finish) {
         try {
@@ -100,7 +104,8 @@ final class Job {
         if (!run.id().equals(repeat.run.id()) || !claimed.isDone() || ended.isDone() || run.jobState().isCancelled()) {
             return false;
         }
-        // The signature does not cover the URL, so switch only after a node has accepted a report there.
+        // The callback's signature does not cover the report URL, which could be forged, so switch only after a node
+        // has accepted a report there.
         run.jobState().applyResponse(send(repeat.path, run.jobState().heartbeat(), TIMEOUT));
         path = repeat.path;
         return !ended.isDone();
@@ -215,13 +220,15 @@ final class Job {
 
     private JsonNode send(String to, ObjectNode report, Duration timeout) {
         ObjectNode body = report.deepCopy().put("claimant", claimant);
-        // A killed job sends no final report, so its heartbeats name the instance.
+        // A killed job sends no final report, so put this host's name and pid in heartbeats that have no message of
+        // their own.
         if (body.path("status").asText().equals("running") && !body.hasNonNull("message")) {
             body.put("message", INSTANCE);
         }
-        // Mark the request as a read, so that a failure gives the actual error instead of an unknown outcome.
+        // Mark this POST as a read, so that the sender throws the actual error instead of wrapping it in
+        // UnknownOutcome, as it does for a write that may have been applied.
         JsonNode response = sender.with(timeout, 0).send("POST", to, body, Sender.Effect.READ, Map.of()).json();
-        // Check the body, so that a 200 from a server other than xcron is not mistaken for a won claim.
+        // Check the body, so that a 200 from a server other than xcron is not mistaken for permission to run the job.
         if (!response.path("cancel").isBoolean()) {
             throw new XcronException("not the response to a report", null);
         }

@@ -5,7 +5,10 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Set;
 
-/** Remembers the latest 100,000 runs, and as many tasks, until the process ends. */
+/**
+ * Detects duplicate callbacks within one process. Remembers the latest 100,000 successful runs, and the highest
+ * generation (fencing token) of as many tasks, until the process ends.
+ */
 public final class MemoryStore implements RunStore {
     private static final int CAPACITY = 100_000;
 
@@ -25,8 +28,8 @@ public final class MemoryStore implements RunStore {
         if (!running.add(run.id())) {
             return Claim.RUNNING;
         }
-        // Record the generation only for new runs. It is not signed, so a replay of a known run could otherwise raise
-        // it and lock the task out.
+        // Record the generation (the fencing token) only for new runs. Its header is not signed, so a replay of a known
+        // run could otherwise raise it, and the task's real callbacks would be refused as stale.
         remember(generations, task, run.generation());
         return Claim.NEW;
     }

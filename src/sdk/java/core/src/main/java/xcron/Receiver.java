@@ -23,13 +23,16 @@ public final class Receiver {
 
     private static final int JOBS_MAX = 100;
     /**
-     * How long the HTTP response to a job's callback waits for the claim, so that a refused claim shows in the run's
-     * history.
+     * How long the HTTP response to a job's callback waits for the job's claim (its request to xcron for the sole right
+     * to run). If the claim is refused in that time, the response is an error, which shows in the run's history.
      */
     private static final Duration CLAIM_WAIT = Duration.ofSeconds(1);
     /** Time limit for each of two shutdown steps: waiting for cancelled handlers to stop, and sending their reports. */
     private static final Duration STOP_MAX = Duration.ofSeconds(5);
-    /** At shutdown: how long an interrupted handler may take to end. Its run is then free for a rerun at once. */
+    /**
+     * How long shutdown waits for an interrupted transactional handler to roll back and end. If the handler ends in
+     * time, its run is released and can be retried at once.
+     */
     private static final Duration ROLLBACK_MAX = Duration.ofSeconds(1);
 
     /** The HTTP response to send to xcron. The body is JSON. */
@@ -43,7 +46,10 @@ public final class Receiver {
     private final Set<Job> jobs = ConcurrentHashMap.newKeySet();
     private boolean isClosing;
 
-    /** {@code secret} is the output of {@code xcron secret NAME}. Long jobs report to the nodes of the client. */
+    /**
+     * Creates a receiver. {@code secret} verifies callbacks, and is the output of {@code xcron secret NAME}. Long jobs
+     * send their heartbeats and results to the nodes that {@code client} uses.
+     */
     public Receiver(String secret, Xcron client, RunStore store, int batchConcurrency) {
         if (batchConcurrency < 1) {
             throw new IllegalArgumentException("batchConcurrency must be at least 1");
@@ -107,7 +113,7 @@ public final class Receiver {
         awaitJobs(job -> job.reported, STOP_MAX);
     }
 
-    /** Takes jobs again after {@link #close}. */
+    /** Accepts new jobs again after {@link #close}. */
     public synchronized void reopen() {
         isClosing = false;
     }
@@ -118,7 +124,8 @@ public final class Receiver {
 
     private Reply run(Handler handler, Run run, Job job) {
         try {
-            // 409 makes xcron retry. So would 429 and 503, but they also slow down the receiver's other tasks.
+            // 409 makes xcron retry. So would 429 and 503, but they also make xcron slow down the callbacks of other
+            // tasks to this receiver.
             return switch (handler.deduplicates() ? RunStore.Claim.NEW : store.claim(run)) {
                 case DONE -> reply(200, "already done");
                 case STALE -> reply(409, "a newer generation has taken over the task");
@@ -158,7 +165,8 @@ public final class Receiver {
         job.reported.thenRun(() -> jobs.remove(job));
         Background.daemon(() -> job.execute(handler, succeeded -> finish(handler, run, succeeded))).start();
         Background.await(job.claimed, CLAIM_WAIT);
-        // An unanswered claim may already have won, so accept the job and keep retrying the claim.
+        // If xcron has not yet responded to the claim (the request for the sole right to run the job), it may still
+        // have granted it. So accept the job, and let its thread keep retrying the claim.
         return job.claimed.getNow(true) ? reply(202, "accepted") : reply(500, "no node accepted the claim");
     }
 

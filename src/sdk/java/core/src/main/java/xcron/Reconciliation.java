@@ -11,12 +11,16 @@ import java.util.Map;
 import java.util.Set;
 
 /**
- * One call of {@link Timers#reconcile}: compares each overdue or unsent row with its task, and repairs the task. A task
- * that is retrying or has failed is never replaced, because its age and its open failure are what alerts a person.
+ * One call of {@link Timers#reconcile}: finds the timers in the database that are overdue or were never sent to xcron,
+ * and repairs or creates the xcron task of each. A task that is retrying or has failed is never replaced, because
+ * alerts depend on the task's age and on its unresolved failure.
  */
 final class Reconciliation {
     private static final long WORK_MS_MAX = 15_000;
-    /** The longest delay of the default retry policy. Only an attempt that is further away is brought forward. */
+    /**
+     * The longest delay of the default retry policy. If an overdue timer's next attempt is further away than this, the
+     * reconciliation asks xcron to make that attempt now.
+     */
     private static final long RETRY_WAIT_MS_MAX = 600_000;
 
     private enum Action { WAIT, REARM, BRING_FORWARD, REDRIVE }
@@ -26,7 +30,10 @@ final class Reconciliation {
     private final Table<TimerRow> table;
     private final TimerTasks tasks;
     private final Duration every;
-    /** The keys that this call could not repair. They do not hold up other rows, and the next call tries them again. */
+    /**
+     * The keys of the timers whose tasks this reconciliation could not repair. They do not hold up other rows, and the
+     * next call tries them again.
+     */
     private final Set<String> failedKeys = new HashSet<>();
     private String failure;
 
@@ -69,7 +76,8 @@ final class Reconciliation {
                 fail(timer.id(), "the task of the timer \"" + timer.id() + "\" was not checked: " + e.getMessage());
             }
         }
-        // Read the rows again: in a burst, most have been handled and deleted meanwhile, and need no new task.
+        // Read the rows of the timers that seem to need a new task again. When many timers come due at once, most have
+        // been handled and deleted since the page was read, and need none.
         lost.retainAll(database.transaction(tx -> table.read(tx, Table.ids(lost), "")));
         tasks.create(lost.stream().map(timer -> timer.with(timer.arms() + 1, 0)).toList()).forEach((key, problem) ->
                 fail(key, "xcron has refused the timer \"" + key + "\": " + problem.detail()));

@@ -9,7 +9,10 @@ import java.util.concurrent.CancellationException;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 
-/** One run of a task, as a handler receives it. Outside a batch, the signature covers only the id and the body. */
+/**
+ * One run of a task, as a handler receives it. Unless the run arrived in a batch (several runs in one request), the
+ * callback's signature covers only the id and the body.
+ */
 public final class Run {
     static final String TEST_ID_PREFIX = "7e577e577e577e57";
 
@@ -77,7 +80,10 @@ public final class Run {
         return generation;
     }
 
-    /** The label of the run's period, such as "2027-03-02", or null if the task has no periods. */
+    /**
+     * The label of the day, week or month that the run processes, such as "2027-03-02", or null if the task has no
+     * periods.
+     */
     public String period() {
         return header("xcron-period");
     }
@@ -95,7 +101,10 @@ public final class Run {
         return Json.as(body, type);
     }
 
-    /** In a long job: a fencing token that rises with each claim of the task. Otherwise 0. */
+    /**
+     * In a long job, returns a fencing token that rises each time xcron lets a receiver start one of the task's jobs.
+     * In any other run, returns 0.
+     */
     public long fence() {
         return jobState.fence();
     }

@@ -7,7 +7,8 @@ package xcron;
 public interface RunStore {
     /**
      * The result of claiming a run. DONE: the run has already succeeded. RUNNING: another caller holds it. STALE: its
-     * task has been seen with a higher generation. NEW: the caller now holds the run.
+     * task has been seen with a higher generation (fencing token), so the callback comes from a node that no longer
+     * runs the task. NEW: the caller now holds the run.
      */
     enum Claim { DONE, RUNNING, STALE, NEW }
 

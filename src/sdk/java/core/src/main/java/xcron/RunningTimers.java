@@ -4,8 +4,9 @@ import java.util.HashMap;
 import java.util.Map;
 
 /**
- * Enforces the timers' concurrency limit while handlers hang. xcron cannot, because it sends the next timer once a
- * request times out. Refusing a timer uses up one of its attempts, so none is refused while all handlers are quick.
+ * Enforces the timers' concurrency limit while handlers hang. xcron cannot enforce the limit then: once a request times
+ * out, xcron sends the next timer, although the handler is still running. Refusing a timer uses up one of its attempts,
+ * so none is refused while all handlers are quick.
  */
 final class RunningTimers {
     /**
@@ -14,7 +15,7 @@ final class RunningTimers {
      */
     static final long SLOW_NANOS = 5_000_000_000L;
 
-    /** When each handler of this process began. */
+    /** The start time of each timer handler that is running in this process, from {@code System.nanoTime}. */
     private final Map<String, Long> began = new HashMap<>();
     private int limit = Integer.MAX_VALUE;
 

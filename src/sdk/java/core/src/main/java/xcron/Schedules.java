@@ -18,8 +18,8 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /**
- * Keeps the tasks that an application declares in its code, while old and new instances run side by side. No task is
- * ever deleted.
+ * Keeps the tasks that an application declares in its code up to date in xcron, even while old and new instances run
+ * side by side. No task is ever deleted.
  *
  * <p>A task's label {@code declared} lists the digests of its last definitions, newest first. In each round, an
  * instance looks for its own digest there:
@@ -32,19 +32,27 @@ import java.util.stream.Stream;
  * For example, a deploy changes the label from "a" to "b.a". After the rollback it becomes "b.a.?", and then "a.b".
  */
 public final class Schedules implements AutoCloseable {
-    /** How many digests fit into one label, beside a challenge. */
+    /**
+     * How many digests of earlier and current definitions fit into a task's {@code declared} label, leaving room for
+     * the {@code CHALLENGE} suffix.
+     */
     private static final int HISTORY_MAX = 6;
     private static final String CHALLENGE = ".?";
     private static final Duration ROUND = Duration.ofSeconds(10);
     /**
-     * How many rounds to wait for another instance to remove a challenge, before this instance restores its own
-     * definition.
+     * How many rounds (10-second checks) this instance waits before it restores its own definition of a task. During
+     * the wait, the task's label has a challenge: a suffix that an instance with the stored definition removes, to show
+     * that it is still running.
      */
     private static final int CHALLENGE_ROUNDS = 3;
-    /** Rounds between a task's last change and the next challenge, so that a long deploy causes few writes. */
+    /**
+     * How many rounds (10-second checks) a task must stay unchanged before this instance adds another challenge: a
+     * label suffix that tests whether an instance with the stored definition is still running. The pause keeps a long
+     * deploy from causing many writes.
+     */
     private static final int QUIET_ROUNDS = 6;
 
-    /** A task's revision, and the number of rounds for which this instance has seen it unchanged. */
+    /** A task's revision, and the number of rounds (10-second checks) for which this instance has seen it unchanged. */
     private record Observation(long revision, int rounds) { }
 
     private final Xcron client;
@@ -76,7 +84,8 @@ public final class Schedules implements AutoCloseable {
             declareInAnyOrder();
             return null;
         } catch (XcronException e) {
-            // Restart the round counts, because during an outage the other instances cannot remove a challenge either.
+            // Forget how long each task has been unchanged. During an outage, other instances cannot show that they are
+            // running by updating the task's label, so their silence must not count against them.
             observations.clear();
             throw e;
         }
@@ -148,7 +157,7 @@ public final class Schedules implements AutoCloseable {
         }
     }
 
-    /** Returns for how many rounds the task has been unchanged. */
+    /** Records the task's revision, and returns for how many rounds (10-second checks) it has been unchanged. */
     private int observe(String id, JsonNode task) {
         return observations.merge(id, new Observation(task.path("revision").asLong(), 0), (last, now) ->
                 last.revision == now.revision ? new Observation(now.revision, last.rounds + 1) : now).rounds;

@@ -28,7 +28,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
     private static final long BACKOFF_MS_MAX = 2_000;
     /** The longest Retry-After that the client waits for. With a longer one, the caller gets the error. */
     private static final long RETRY_AFTER_MS_MAX = 30_000;
-    /** The minute in which an untrusted certificate was last logged. */
+    /** The minute, counted from the Unix epoch, in which an untrusted certificate was last logged. */
     private static final AtomicLong UNTRUSTED_MINUTE = new AtomicLong();
 
     /** Decides whether a request is sent again after a node may have received it. */
@@ -69,7 +69,8 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
             // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
             inDoubt |= failure.mayBeApplied && effect != Effect.READ;
             if (failure.isNodeFault) {
-                // Compare first, so that concurrent failures on one node advance the shared index only once.
+                // Advance the shared node index only if it still points at the failed node, so that concurrent failures
+                // on that node advance it only once.
                 current.compareAndSet(index, (index + 1) % nodes.size());
                 index = (index + 1) % nodes.size();
             }
@@ -113,13 +114,13 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
     }
 
     /**
-     * Makes one HTTP request, and returns a JsonNode or a Failure. Errors omit the path, because a report's path is a
-     * credential.
+     * Makes one HTTP request, and returns a JsonNode or a Failure. Errors omit the path, because the path of a long
+     * job's report URL contains a secret token.
      */
     private Object exchange(HttpRequest request, String node) {
         long deadlineNanos = System.nanoTime() + timeout.toNanos();
         try {
-            // On one or two cores, sendAsync would start a new thread for each response.
+            // Use the blocking send, because on one or two cores sendAsync would start a new thread for each response.
             return read(http.send(request, info -> new BoundedBody(deadlineNanos)));
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();

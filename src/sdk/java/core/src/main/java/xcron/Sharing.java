@@ -14,7 +14,8 @@ import java.util.function.Function;
 import java.util.stream.Collectors;
 
 /**
- * Lets concurrent calls share requests, because a request costs far more CPU than an item of a batch.
+ * Combines concurrent calls into shared batch requests, because a separate request costs far more CPU than an item of a
+ * batch.
  *
  * <p>In the automatic mode, only the first attempt of a create is shared. If that fails, the call continues alone, with
  * its own retries and errors. The explicit mode also shares deletes. Only its batch's idempotency key makes such a
@@ -26,13 +27,16 @@ final class Sharing {
      */
     private static final int ALONE_MAX = 8;
     /**
-     * Once this many batches are in flight, further calls are queued until their batch is full or the gather time has
+     * Once this many batches are in flight, further calls are queued until their batch is full or {@code GATHER} has
      * passed.
      */
     private static final int IN_FLIGHT = 2;
     private static final Duration GATHER = Duration.ofMillis(10);
     private static final int ITEMS_MAX = 100;
-    /** The longest item to batch. A longer one gets its own request, so that a batch stays below the node's 4 MiB. */
+    /**
+     * The longest item to batch. A longer one gets its own request, so that a batch stays below a node's request size
+     * limit of 4 MiB.
+     */
     private static final int ITEM_LENGTH_MAX = 8_192;
     /** How long automatic batching stays off after a proxy has blocked a batch request. */
     private static final Duration BLOCKED = Duration.ofMinutes(1);
@@ -201,7 +205,7 @@ final class Sharing {
 
     /**
      * Guesses whether a proxy blocks the batch route. Some proxies do so by closing the connection, but if a batch has
-     * succeeded before, that more likely means an outage.
+     * succeeded before, a closed connection more likely means an outage.
      */
     private boolean isBlockedByProxy(Sender.Failure failure) {
         return !(failure.error() instanceof XcronException.Rejected)

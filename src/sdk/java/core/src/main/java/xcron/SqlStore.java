@@ -14,21 +14,26 @@ import java.util.concurrent.ExecutorService;
 /**
  * Remembers runs for 30 days in the application's database, which all its processes share.
  *
- * <p>A claimed run has two rows. Only its lease row is renewed. Nobody writes the run's own row while the handler
- * works, because under snapshot isolation {@link #markDone} could then never commit.
+ * <p>A run in progress has two rows: a lease row, which the process that holds the run keeps renewing, and the run's
+ * own row, which records whether it is done. Nobody writes the run's own row while the handler works, because under
+ * snapshot isolation {@link #markDone} could then never commit.
  */
 public final class SqlStore implements RunStore, AutoCloseable {
     private static final String DONE = "done";
     private static final Duration RETENTION = Duration.ofDays(30);
     private static final String LEASE_PREFIX = "lease:";
-    /** How long a claim keeps out processes of release 0.3.0, which do not read lease rows. */
+    /**
+     * How long a claimed run's own row stays valid, which keeps processes with SDK 0.3.0 from claiming the run too.
+     * Those processes do not read the separate lease rows that this release renews.
+     */
     private static final Duration OLD_RELEASE_LEASE = Duration.ofMinutes(5);
     /** Allowance for clock skew between a node and this process. */
     private static final long SKEW_MS = 10_000;
 
     /**
-     * A row that records the holder of a run or lease, or the highest generation of "namespace/task". The row expires
-     * at {@code checkMs}.
+     * A row of the store's table. The row of a run, or of a run's lease, records which process holds the run. A row
+     * with the id "namespace/task" records the task's highest generation (fencing token). The row expires at
+     * {@code checkMs}.
      */
     private record Entry(String id, String holder, long generation, long checkMs) implements Table.Row {
         @Override
@@ -46,7 +51,8 @@ public final class SqlStore implements RunStore, AutoCloseable {
     private final ExecutorService upkeep;
 
     /**
-     * Creates a store. Once a process has been dead for {@code lease}, others can claim its runs; 15 seconds suit most.
+     * Creates a store. Once a process has been dead for {@code lease}, others can claim its runs. A lease of 15 seconds
+     * suits most applications.
      */
     public SqlStore(Database database, Duration lease) {
         if (lease.toSeconds() < 1) {
@@ -91,7 +97,8 @@ public final class SqlStore implements RunStore, AutoCloseable {
             table.delete(tx, leased.id);
             return Claim.DONE;
         }
-        // A holder without a lease row is a process of release 0.3.0.
+        // If the run has a holder but no matching lease row, the holder is a process with SDK 0.3.0, which writes no
+        // lease rows.
         if (known.checkMs > in(Duration.ZERO) && !known.holder.equals(leased.holder)) {
             return Claim.RUNNING;
         }
@@ -109,8 +116,9 @@ public final class SqlStore implements RunStore, AutoCloseable {
     }
 
     /**
-     * Whether xcron sent the request after {@code ms}, allowing for clock skew. A former leader sends no new requests,
-     * so a later request with a lower generation must come from a new cluster.
+     * Whether xcron sent the request after {@code ms}, allowing for clock skew. A node that is no longer the task's
+     * leader sends no new requests. So a later request with a lower generation (fencing token) must come from a new
+     * cluster, whose generations have started again.
      */
     private static boolean wasSentAfter(Run run, long ms) {
         String seconds = Objects.toString(run.header("webhook-timestamp"), "");

@@ -65,8 +65,9 @@ final class Table<R extends Table.Row> {
             case POSTGRESQL -> Dialect.execute(tx, "SELECT to_regclass('" + name + "')") != null;
             case MYSQL -> Dialect.execute(tx, "SELECT 1 FROM information_schema.tables "
                     + "WHERE table_schema = DATABASE() AND table_name = '" + name + "'") != null;
-            // Skip the check: in SQLite, IF NOT EXISTS takes no write lock for an existing table, and a transaction
-            // that has already read would not wait for that lock.
+            // Skip the check in SQLite. It is not needed, because IF NOT EXISTS takes no write lock for an existing
+            // table. It would also do harm: a transaction that has already read fails instead of waiting for the write
+            // lock.
             case SQLITE -> false;
         };
     }

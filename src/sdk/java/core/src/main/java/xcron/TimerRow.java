@@ -11,9 +11,11 @@ import java.util.Map;
 /**
  * A timer's database row.
  *
- * @param token a random id for this scheduling of the key; empty in a row that only locks its key or is a marker
+ * @param token a random id that changes each time the key is scheduled; empty in a placeholder row that only locks its
+ *     key, and in the marker row that replaces a timer's row while its handler runs
  * @param arms how many times the timer's task has been replaced
- * @param checkMs when the reconciler next checks the row; 0 if xcron does not have the task yet
+ * @param checkMs when {@code Timers.reconcile} next checks that the timer has a working task; 0 if xcron does not have
+ *     the task yet
  */
 record TimerRow(String id, String token, String definition, long dueMs, int arms, long checkMs) implements Table.Row {
     private static final int DEFINITION_BYTES_MAX = 16_000;
@@ -71,7 +73,10 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         return new TimerRow(id, token, definition, dueMs, otherArms, otherCheckMs);
     }
 
-    /** Sets the next check of a row that has a task. The wait doubles while the timer stays overdue. */
+    /**
+     * Returns a copy of the row for a timer whose task exists in xcron, with the time at which {@code Timers.reconcile}
+     * next checks that task. The wait between checks doubles while the timer stays overdue.
+     */
     TimerRow armed(int otherArms, Duration every) {
         long nowMs = System.currentTimeMillis();
         long waitMs = Math.min(Math.max(nowMs - dueMs, every.toMillis()), BACKOFF_MS_MAX);
@@ -92,7 +97,8 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         long afterMs = arms == 0 ? stored.path("after_ms").asLong() : dueMs - System.currentTimeMillis();
         Definition when = stored.has("after_ms")
                 ? Definition.after(Duration.ofMillis(afterMs)) : Definition.at(Instant.ofEpochMilli(dueMs));
-        // A late replacement is due now, so its name carries the original due time for alerts.
+        // A task that replaces an overdue timer's task is due now, so put the original due time in its name, where
+        // alerts show it.
         String name = arms == 0 || afterMs >= 0 ? Texts.clip(id, 128)
                 : Texts.clip(id, 100) + " (due " + Instant.ofEpochSecond(dueMs / 1_000) + ")";
         return new Definition(stored.retain(OPTIONS).setAll(when.fields()))

@@ -15,7 +15,9 @@ import java.util.stream.Stream;
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     static final int DEFAULT_CONCURRENCY = 3;
 
-    /** Creates the timers' tasks. Returns the problem of each timer whose task was not created, by the timer's key. */
+    /**
+     * Creates the timers' tasks. Returns xcron's error for each timer whose task was not created, by the timer's key.
+     */
     Map<String, Problem> create(List<TimerRow> timers) {
         Map<String, Problem> problems = create(timers, TimerRow::task);
         // xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
@@ -51,7 +53,10 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return url.get().matches(shown) && task.at("/callback/sign_with").asText().equals(signWith);
     }
 
-    /** The flow that limits how many of this application's timers run at once. */
+    /**
+     * The name of the flow (an xcron queue with its own limits) that limits how many of this application's timers run
+     * at once.
+     */
     String flow() {
         return "timers-" + urlDigest();
     }
@@ -69,8 +74,9 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     }
 
     /**
-     * Sets the flow's limit, and returns the limit in force. With a null {@code concurrency}, a limit that an operator
-     * has set stays. A flow with an owner is never changed.
+     * Sets the concurrency limit of the timers' flow (their queue in xcron), and returns the limit in force. With a
+     * null {@code concurrency}, a limit that an operator has set stays. A flow with an owner, such as one that
+     * {@code xcron apply} manages, is never changed.
      */
     int limitFlow(Integer concurrency) {
         String path = Xcron.path("flows", flow());
@@ -86,10 +92,12 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     }
 
     void putReconciler(Duration every) {
-        // Using the last_success placeholder makes a successful run close the task's earlier failures.
+        // The body uses the last_success placeholder, because xcron then treats a successful run as covering the
+        // earlier failed ones, and marks those failures as resolved.
         Definition task = Definition.every(every).to(url.get(), signWith).body(Map.of("reconcile", "{{last_success}}"))
                 .with("/callback/template", true).with("/callback/timeout", "1m")
-                // While the application is down, one run keeps retrying, so there is one alert.
+                // While the application is down, one run keeps retrying and later runs are skipped, so that the outage
+                // causes only one alert.
                 .with("/overlap", "skip").with("/retry", Map.of("max_attempts", 1_000, "factor", 1, "max_delay", "7d"))
                 .with("/retry/initial_delay", every);
         String id = "timers-reconcile-" + urlDigest();

@@ -39,7 +39,7 @@ public final class Timers implements Handler, AutoCloseable {
         default void check(Timer timer) { }
     }
 
-    /** {@code timeout} is how long {@code schedule} waits for each node. */
+    /** The settings of {@code Timers}. {@code timeout} is how long {@code schedule} waits for each xcron node. */
     public record Options(Duration timeout, Duration reconcileEvery, String table) {
         public static final Options DEFAULT = new Options(null, null, null);
 
@@ -76,7 +76,10 @@ public final class Timers implements Handler, AutoCloseable {
     private boolean hasWarnedOfFlow;
     private long nextPutMs;
 
-    /** {@code url} is where xcron reaches this handler. */
+    /**
+     * Creates the timers. {@code url} supplies the URL at which your application serves this object as a handler, and
+     * to which xcron sends the timers' callbacks.
+     */
     public Timers(Xcron client, Database database, Supplier<String> url, String signWith, Options options) {
         this(database, options, new TimerTasks(client.withLimits(Duration.ofSeconds(5), 1), url, signWith),
                 new TimerTasks(client.withLimits(options.timeout, 0), url, signWith));
@@ -106,7 +109,7 @@ public final class Timers implements Handler, AutoCloseable {
 
     /**
      * Sets how many timers run at once, in all instances together. Keep the limit below the size of the connection
-     * pool. Default: the limit that an operator has given the timers' flow, or else 3.
+     * pool. Default: the limit that an operator has given the timers' flow (their queue in xcron), or else 3.
      */
     public void setConcurrency(int limit) {
         if (limit < 1) {
@@ -116,8 +119,9 @@ public final class Timers implements Handler, AutoCloseable {
     }
 
     /**
-     * Creates the reconciler's task only while the condition holds, so that a failed start leaves no task behind. Call
-     * this right after the constructor.
+     * Delays creating the recurring xcron task that calls {@code reconcile}: the task is created or renewed only while
+     * the condition holds, so that an application that fails to start leaves no task behind. Call this right after the
+     * constructor.
      */
     public void registerWhen(BooleanSupplier condition) {
         isStarted = condition;
@@ -199,14 +203,16 @@ public final class Timers implements Handler, AutoCloseable {
             TimerRow stored = lockQuickly(tx, call.path("key").asText());
             String token = call.path("token").asText();
             if (!stored.token().equals(token) && !table.read(tx, List.of(Table.markerId(token)), "").isEmpty()) {
-                // A leftover marker means that the handler committed on its own. Fail the run: calling the handler
-                // again could repeat its writes, and a success would hide that some may be missing.
+                // The marker row exists only while this timer's handler runs, so a leftover one means that the handler
+                // committed on its own in an earlier attempt. Fail the run: calling the handler again could repeat its
+                // writes, and a success would hide that some may be missing.
                 throw new XcronException("the handler has committed by itself: check that its work is complete", null);
             }
             if (stored.token().isEmpty()) {
                 table.delete(tx, stored.id());
             } else if (stored.token().equals(token)) {
-                // Rename the row to a marker. The key stays locked, but the handler can schedule it again.
+                // Rename the timer's row to a marker row, whose absence after the handler reveals a rollback. The key
+                // stays locked, but the handler can schedule it again.
                 TimerRow marker = stored.marker();
                 table.replace(tx, stored.id(), marker);
                 JsonNode definition = stored.parsed();
@@ -247,7 +253,10 @@ public final class Timers implements Handler, AutoCloseable {
         return true;
     }
 
-    /** Creates the tasks that xcron never got or has lost, and retries failed ones. xcron calls this by itself. */
+    /**
+     * Creates the tasks that xcron never got or has lost, and retries failed ones. You need not call this, because a
+     * recurring xcron task triggers it.
+     */
     public void reconcile() throws Exception {
         if (tasks != null) {
             new Reconciliation(internalTransactions, table, tasks, every).run();
@@ -307,14 +316,16 @@ public final class Timers implements Handler, AutoCloseable {
     private Void maintain() throws Exception {
         if (isStarted.getAsBoolean() && (isDown || System.currentTimeMillis() > nextPutMs)) {
             try {
-                // Skip the reconciler on a test clock, where it would add thousands of callbacks to each simulated day.
+                // If the node runs on a simulated test clock, do not create the recurring task that calls reconcile(),
+                // because it would add thousands of callbacks to each simulated day.
                 if (!tasks.isOnTestClock()) {
                     limitFlow();
                     tasks.putReconciler(every);
                 }
             } catch (XcronException e) {
-                // After a permanent rejection, no timer would ever run. Stop treating xcron as down, so that scheduling
-                // a timer contacts xcron and the application sees the error.
+                // While isDown is set, schedule() only writes rows. If xcron rejects these requests permanently, the
+                // flag would stay set, and those timers would never run. So clear the flag: schedule() then contacts
+                // xcron, and the application sees the error.
                 isDown = isDown && !e.isFinal();
                 throw e;
             }

@@ -89,7 +89,7 @@ public final class Xcron {
     public Written create(String id, Definition task) {
         JsonNode fields = task.with("/id", id).fields();
         // Two kinds of create are never batched. One without an id needs its own idempotency key to be retried safely.
-        // One with a period needs the response's notes, which batch results lack.
+        // One with a "period" field needs the notes in the response, which batch results lack.
         if (id == null || fields.hasNonNull("period") || fields.has("delete")) {
             return Json.as(call("POST", "/v1/tasks", fields), Written.class);
         }
@@ -97,8 +97,8 @@ public final class Xcron {
     }
 
     /**
-     * Creates a task, or replaces its definition. Without a period, the task keeps its period and needs;
-     * {@code task.with("/period", null)} removes both.
+     * Creates a task, or replaces its definition. If the definition has no {@code period}, the task keeps its stored
+     * {@code period} and {@code needs} (the tasks that it waits for). {@code task.with("/period", null)} removes both.
      */
     public Written put(String id, Definition task) {
         return Json.as(call("PUT", path("tasks", id), task.fields()), Written.class);
@@ -115,7 +115,7 @@ public final class Xcron {
         }
     }
 
-    /** Deletes a task. No attempt starts after the response. */
+    /** Deletes a task. Once this call has returned, xcron starts no further attempt to send the task's callback. */
     public Deleted delete(String id) {
         return Json.as(shared(Json.object().put("delete", id), "DELETE", path("tasks", id), null), Deleted.class);
     }

@@ -22,13 +22,17 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 import xcron.Xcron;
 
 /**
- * A real node whose clock moves only when you say so. The binary comes from XCRON_BIN or the PATH. As a static
- * {@code @RegisterExtension} field it serves a whole class, and otherwise one test.
+ * A real xcron node for tests, whose clock moves only when you call {@code advance} or {@code advanceTo}. The binary
+ * comes from XCRON_BIN or the PATH. As a static {@code @RegisterExtension} field it serves a whole class, and otherwise
+ * one test.
  */
 public final class TestNode implements BeforeAllCallback, AfterAllCallback, AfterEachCallback, AutoCloseable {
     private static final long WAIT_SECS_MAX = 60;
 
-    /** A callback that was made while the clock advanced. The status is 0 without a response. */
+    /**
+     * A callback that was made while the clock advanced. {@code status} is the HTTP status, or 0 if there was no
+     * response.
+     */
     public record Attempt(String task, Instant at, int attempt, int status) { }
 
     private final Process process;

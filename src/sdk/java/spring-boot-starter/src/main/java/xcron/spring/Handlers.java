@@ -21,7 +21,10 @@ import xcron.SqlStore;
 import xcron.Timer;
 import xcron.Timers;
 
-/** The annotated methods of an application, by their routes, and the tasks that they declare. */
+/**
+ * Finds the application's {@code @XcronJob}, {@code @XcronCallback} and {@code @XcronTimer} methods. Holds their
+ * handlers by route name, and the tasks that the jobs declare.
+ */
 final class Handlers {
     static final String TIMERS = "timers";
 
@@ -103,7 +106,8 @@ final class Handlers {
         }
         String id = job.id().isEmpty() ? method.method().getName() : resolve(job.id());
         add(id, handler(id, method, run -> {
-            // Compare with the signed body, because the signature covers neither the path nor the period header.
+            // Check that the signed body names this job and period, because the signature covers neither the request's
+            // path nor its period header.
             if (!run.body(Map.class).equals(body(id, run.period()))) {
                 throw new IllegalArgumentException("the request was signed for another job or period");
             }

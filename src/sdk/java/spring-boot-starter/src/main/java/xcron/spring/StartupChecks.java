@@ -11,8 +11,9 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.annotation.MergedAnnotations;
 
 /**
- * Finds the mistakes of a migration from another scheduler. A mistake that would record undone work as done fails the
- * start, and any other is a warning. Other libraries' types are matched by name, because they are not dependencies.
+ * Checks for common mistakes in code that was migrated from another scheduler. A mistake that would record undone work
+ * as done stops the application from starting, and any other logs a warning. Other libraries' types are matched by
+ * name, because they are not dependencies.
  */
 final class StartupChecks {
     private static final Set<String> UNDERSTOOD_RESULTS = Set.of("void", "Void", "ResponseEntity", "ProblemDetail");

@@ -5,7 +5,10 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/** Receives the tasks whose URL ends in /xcron/NAME. The method may take a {@link xcron.Run}, and the body. */
+/**
+ * Marks the method that handles the callbacks of tasks whose URL ends in /xcron/NAME, where NAME is this annotation's
+ * value. The method may take a {@link xcron.Run}, and the body.
+ */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
 public @interface XcronCallback {

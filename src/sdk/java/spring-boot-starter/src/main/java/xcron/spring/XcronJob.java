@@ -5,23 +5,26 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/** Declares a recurring task, and runs the method for it as a long job. Texts may have property placeholders. */
+/**
+ * Declares a recurring task, and runs the method for it as a long job: in the background, with heartbeats, and with its
+ * result reported to xcron. String attributes may contain Spring property placeholders.
+ */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
 public @interface XcronJob {
     /** The task's id. Default: the method's name, so set it before you rename the method. */
     String id() default "";
 
-    /** Five fields as in a crontab, or six as in {@code @Scheduled}. */
+    /** The cron expression: five fields as in a crontab, or six as in {@code @Scheduled}. */
     String cron();
 
     /** A time zone, such as "Asia/Shanghai". Default: UTC, with a warning if the JVM has another zone. */
     String zone() default "";
 
-    /** Runs only on the business days of this calendar, which must exist. */
+    /** The name of an existing xcron calendar. If set, the job runs only on that calendar's business days. */
     String calendar() default "";
 
-    /** Runs once for each "day", "business_day", "week" or "month". */
+    /** Makes the job run once for each period of this length: "day", "business_day", "week" or "month". */
     String period() default "";
 
     /** How long a run may take. */
