@@ -12,6 +12,12 @@ cargo semver-checks --version 2>/dev/null || { echo 'NOT RUN: cargo-semver-check
 git cat-file -e "$release^{commit}" 2>/dev/null ||
     { echo "NOT RUN: the check of the Rust API needs the commit $release, which this clone lacks" && exit; }
 
+baseline=$(mktemp -d)
+trap 'rm -rf "$baseline"' EXIT
+git archive "$release" | tar -x -C "$baseline"
+# The tool builds each crate alone, and this example in the release's types compiles only beside other crates.
+sed -i 's/example = \["failed"\]/example = vec!["failed"]/' "$baseline/src/types/periods.rs"
+
 # Cargo's rules let 0.4 break the API of 0.3, so without `--release-type minor` the tool would skip every check.
 # The types are checked separately, because the tool does not follow the SDK's re-exports into another crate.
-cargo semver-checks --package xcron-client --package xcron-types --baseline-rev "$release" --release-type minor
+cargo semver-checks --package xcron-client --package xcron-types --baseline-root "$baseline" --release-type minor

@@ -183,7 +183,7 @@ impl PeriodWait {
 #[non_exhaustive]
 pub struct PeriodQuery {
     /// Only periods in this state; repeat it for several.
-    #[schemars(example = ["failed"])]
+    #[schemars(example = vec!["failed"])]
     #[serde(default, skip_serializing_if = "is_default")]
     pub state: Vec<PeriodState>,
     /// The maximum number of periods on a page, up to 1,000. Default: 50.
