@@ -140,7 +140,7 @@ impl Cluster {
             .0
             .peers
             .as_ref()
-            .map(crate::net::Peers::offsets)
+            .map(|peers| peers.offsets_since(Duration::ZERO))
             .unwrap_or_default();
         let is_reached = |(node, member): &(&NodeId, &Member)| {
             if links.is_down(member) {
