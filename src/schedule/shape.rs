@@ -113,8 +113,9 @@ pub(super) enum Wanted {
 #[derive(Default)]
 pub(super) struct Shapes(Vec<(Shape, Role)>);
 
-/// A shape (a set of seconds) that overlaps the window, day, hour or minute being searched. Holds the shape's index,
-/// and a bit mask of the next smaller units that the shape touches, such as the hours of that day.
+/// A shape (the instants of one schedule or exclusion) that overlaps the range of days, the day, the hour or the minute
+/// being searched. Holds the shape's index, and a bit mask of the next smaller units that the shape touches, such as
+/// the hours of that day.
 type ActiveShape = (usize, Bits);
 
 impl Shapes {

@@ -59,7 +59,7 @@ pub struct QuotaLine {
 }
 
 impl QuotaLine {
-    /// The value of `namespace` in the line of the default quota.
+    /// Stands in for a namespace's name in the line of an export file that holds the default quota.
     pub const DEFAULT: &str = "*";
 }
 

@@ -48,7 +48,8 @@ impl Allowance {
         used_until.saturating_sub(BURST.saturating_sub(self.interval))
     }
 
-    /// Charges one attempt at `now` to the rate budget, and returns the new `used_until`.
+    /// Charges one attempt at `now` to the rate budget, and returns the new `used_until`: the time up to which the
+    /// attempts so far have spent the budget, at one `interval` each.
     pub(super) fn use_up(self, used_until: Duration, now: Duration) -> Duration {
         used_until.max(now) + self.interval
     }

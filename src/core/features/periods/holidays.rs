@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use crate::features::periods::ledger::PeriodLedger;
 use xcron_schedule::{Calendar, Day, LocalClock};
 
-/// Maximum number of former holidays in an exported ledger. A calendar's earlier versions reach back fewer days than this.
+/// Maximum number of former holidays in a task's exported record of periods. These are past dates that were holidays at
+/// the time, but which the calendar no longer lists. A calendar remembers fewer past days than this, so none is lost.
 pub(super) const FORMER_HOLIDAYS_MAX: u32 = 500;
 
 /// A calendar with its earlier versions, as one task sees it.
