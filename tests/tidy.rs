@@ -19,12 +19,13 @@ use rules::{check_manifest, check_rust, check_text, same_names};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Folders and files of the project.
-const OWN: [&str; 9] = [
+const OWN: [&str; 10] = [
     "src",
     "tests",
     "sim",
     "scripts",
     "doc",
+    ".cargo",
     ".ci",
     "README.md",
     "Cargo.toml",

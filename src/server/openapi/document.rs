@@ -78,6 +78,7 @@ impl Schemas {
     }
 
     /// A type that is both sent and received gets its request schema, which requires fewer fields, so clients have one type for it.
+    #[inline]
     fn into_components(mut self) -> Map<String, Value> {
         for generator in [&mut self.requests, &mut self.responses] {
             widen::<TaskSpec>(
@@ -147,6 +148,7 @@ fn document(endpoints: &[Arc<Endpoint>]) -> Value {
     })
 }
 
+#[inline]
 fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
     let Endpoint { operation, signature } = endpoint;
     let tag = TAGS.iter().find(|(start, _)| operation.path.starts_with(start));
@@ -173,6 +175,7 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
 }
 
 /// The parameter objects for one argument of a handler.
+#[inline]
 fn parameters(parameter: &Parameter, path: &str, generator: &mut SchemaGenerator) -> Vec<Value> {
     let object = |name: &str, place: &str, is_required: bool, description: Value, schema: Value, example: Value| {
         let mut object =
@@ -240,6 +243,7 @@ fn parameters(parameter: &Parameter, path: &str, generator: &mut SchemaGenerator
     }
 }
 
+#[inline]
 fn request_body(body: &RequestBody, examples: &[&str], schemas: &mut Schemas) -> Value {
     let mut content = json!({"schema": inline(body.schema, &mut schemas.requests)});
     for (at, example) in examples.iter().enumerate() {
@@ -254,6 +258,7 @@ fn request_body(body: &RequestBody, examples: &[&str], schemas: &mut Schemas) ->
     request
 }
 
+#[inline]
 fn responses(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
     let Endpoint { operation, signature } = endpoint;
     let common = |name: String| json!({"$ref": format!("#/components/responses/{name}")});
@@ -311,6 +316,7 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
 }
 
 /// The error responses that every operation has.
+#[inline]
 fn common_responses(schemas: &mut Schemas) -> Map<String, Value> {
     let problems = problems(COMMON.iter(), schemas).into_iter();
     let problems = problems.map(|(status, response)| (format!("Problem{status}"), response));
@@ -323,6 +329,7 @@ fn common_responses(schemas: &mut Schemas) -> Map<String, Value> {
 }
 
 /// One response for each status of these codes. All have the schema `Problem`, and list their codes in `x-problem-codes`.
+#[inline]
 fn problems<'c>(codes: impl Iterator<Item = &'c Code>, schemas: &mut Schemas) -> Vec<(u16, Value)> {
     let mut by_status: BTreeMap<u16, BTreeSet<&Code>> = BTreeMap::new();
     for code in codes {

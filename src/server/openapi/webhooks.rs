@@ -10,6 +10,7 @@ use xcron_types::webhook::{
     SIGNATURE,
 };
 
+#[inline]
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     let parameters = REQUEST_HEADERS
         .iter()
@@ -72,6 +73,7 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     })
 }
 
+#[inline]
 fn batch(generator: &mut SchemaGenerator) -> Value {
     json!({"post": {
         "operationId": "callbackBatch",
