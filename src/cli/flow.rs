@@ -66,8 +66,10 @@ fn adaptive_limit(flow: &MeasuredFlow) -> Option<usize> {
 
 const LEARNED: Table<MeasuredFlow> = Table {
     columns: &[
-        Column::id("learned of", |flow: &MeasuredFlow| flow.name.clone()),
-        Column::text("connect limit", |flow: &MeasuredFlow| optional(adaptive_limit(flow))),
+        Column::id("flow", |flow: &MeasuredFlow| flow.name.clone()),
+        Column::text("connect limit per node", |flow: &MeasuredFlow| {
+            optional(adaptive_limit(flow))
+        }),
         Column::text("batch bytes", |flow: &MeasuredFlow| {
             optional(flow.learned.and_then(|learned| learned.batch_bytes))
         }),

@@ -28,7 +28,7 @@ declare! {
         behind_ms: Gauge = "fires_behind_ms";
         /// Callback requests in progress.
         in_flight: Gauge = "fires_in_flight";
-        /// Runs held back by the per-target or global concurrency limit.
+        /// Due runs that wait for a limit of their flow, their target or this node, or for a paused flow.
         queued: Gauge = "fires_queued";
         /// Fires that wait on this node for the limits or the pause of their flow.
         flow_waiting: Gauges = "flow_waiting", "flow";

@@ -20,12 +20,15 @@ pub(super) struct Recorder {
 struct Flow {
     key: String,
     is_failing: bool,
-    /// Attempts by the second in which they began, of the latest seconds that had any.
-    began: BTreeMap<u64, u32>,
+    /// When the latest attempt began, in seconds since the Unix epoch.
+    used_secs: u64,
+    /// Requests by the second in which they ended, of the latest seconds that had any.
+    ended: BTreeMap<u64, u32>,
 }
 
 impl Recorder {
-    /// An attempt begins. `key` is called only for a flow that is not known yet.
+    /// Lists the flow as active. `key` is called only for a flow that is not known yet. The attempt is not counted yet,
+    /// because it may wait for its target and be withdrawn.
     pub(super) fn begin(&mut self, now_ms: u64, target: Target, key: impl FnOnce() -> String) {
         self.advance(now_ms);
         if self.flows.len() >= ACTIVE_FLOWS_MAX && !self.flows.contains_key(&target) {
@@ -34,11 +37,21 @@ impl Recorder {
         let flow = self.flows.entry(target).or_insert_with(|| Flow {
             key: key(),
             is_failing: false,
-            began: BTreeMap::new(),
+            used_secs: 0,
+            ended: BTreeMap::new(),
         });
-        *flow.began.entry(self.now_secs).or_default() += 1;
-        if flow.began.len() > FLOW_RATE_SECS as usize + 1 {
-            flow.began.pop_first();
+        flow.used_secs = self.now_secs;
+    }
+
+    /// Counts a request that has ended towards its flow's rate.
+    pub(super) fn count_request(&mut self, now_ms: u64, target: Target) {
+        self.advance(now_ms);
+        let Some(flow) = self.flows.get_mut(&target) else {
+            return;
+        };
+        *flow.ended.entry(self.now_secs).or_default() += 1;
+        if flow.ended.len() > FLOW_RATE_SECS as usize + 1 {
+            flow.ended.pop_first();
         }
     }
 
@@ -65,7 +78,7 @@ impl Recorder {
         self.advance(now_ms);
         let measured = self.now_secs.saturating_sub(FLOW_RATE_SECS.into())..self.now_secs;
         let activity = |flow: &Flow| FlowActivity {
-            attempts: flow.began.range(measured.clone()).map(|(_, count)| count).sum(),
+            attempts: flow.ended.range(measured.clone()).map(|(_, count)| count).sum(),
             is_failing: flow.is_failing,
             ..FlowActivity::default()
         };
@@ -88,11 +101,7 @@ impl Recorder {
         // When there is no room, idle flows leave it to busy ones.
         let is_full = self.flows.len() >= ACTIVE_FLOWS_MAX;
         let kept = last(if is_full { FLOW_RATE_SECS.into() } else { FLOW_KEPT_SECS });
-        self.flows.retain(|_, flow| {
-            flow.began
-                .last_key_value()
-                .is_some_and(|(second, _)| kept.contains(second))
-        });
+        self.flows.retain(|_, flow| kept.contains(&flow.used_secs));
     }
 }
 
@@ -105,6 +114,7 @@ mod tests {
         let (mut recorder, target) = (Recorder::default(), Target::default());
         for now_ms in (0..=500_000).step_by(250) {
             recorder.begin(now_ms, target, || "a".to_owned());
+            recorder.count_request(now_ms, target);
             recorder.end(now_ms, "http_200", Some(1));
         }
         assert_eq!(recorder.flows(500_000)[&target].1.attempts, 40);
@@ -114,6 +124,13 @@ mod tests {
             recorder.flows(100_000).is_empty() && recorder.seconds().is_empty(),
             "the clock is set back"
         );
+    }
+
+    #[test]
+    fn an_attempt_that_only_waits_does_not_count_towards_the_rate() {
+        let (mut recorder, target) = (Recorder::default(), Target::default());
+        recorder.begin(1_000, target, String::new);
+        assert_eq!(recorder.flows(2_000)[&target].1.attempts, 0);
     }
 
     #[test]

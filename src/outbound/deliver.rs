@@ -132,6 +132,8 @@ pub struct Learned {
     pub connect_limit: Option<usize>,
     /// How long the attempt waited for the adaptive limit. That time makes the run late, and is no part of the request.
     pub waited: Duration,
+    /// Whether the attempt was withdrawn because it had waited too long for the adaptive limit.
+    pub is_still_held: bool,
 }
 
 /// The attempts of one flow that wait for their target's adaptive limit, and have therefore sent nothing yet.

@@ -217,12 +217,26 @@ impl Dispatcher {
                 }
                 // A delete may fence the task until its commit: do not reconnect in a tight loop.
                 Delivered::Withdrawn if task.at_most_once => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
-                Delivered::Withdrawn => {
-                    let blocked = self.look(fire, attempt, || group.may_fire()).err();
-                    return Err(blocked.unwrap_or(Blocked::Unsure).next_step(fire, &task.state));
-                }
+                Delivered::Withdrawn => return Err(self.after_withdrawal(group, fire, (task, attempt), learned)),
             }
             now_ms = self.admit_claimed(group, fire, task, attempt).await?;
+        }
+    }
+
+    /// Returns the next step for a task whose attempt was withdrawn before anything was sent.
+    pub(super) fn after_withdrawal(
+        &self,
+        group: &Group,
+        fire: Queued,
+        (task, attempt): (&Fired, DueAttempt),
+        learned: Learned,
+    ) -> NextStep {
+        match self.look(fire, attempt, || group.may_fire()) {
+            Err(blocked) => blocked.next_step(fire, &task.state),
+            // The runs of a burst give up waiting together. A pause would leave the target idle, and hide them from
+            // the counts of waiting runs.
+            Ok(_) if learned.is_still_held => NextStep::Defer(0),
+            Ok(_) => NextStep::Requeue,
         }
     }
 

@@ -54,11 +54,13 @@ impl Dispatcher {
         // No time passes on the test clock, or retries would come at other times in each test.
         let took = self.0.parts.clock.frozen().map_or(took, |_| Duration::ZERO);
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let at_ms = began_ms + millis(took);
+        self.0.recorder.lock().count_request(at_ms, target);
         Ended {
             answer,
             is_sent,
             was_stale: learned.was_stale,
-            at_ms: began_ms + millis(took),
+            at_ms,
             // Leaving out the wait for the adaptive limit moves the attempt's start, so the wait counts as lateness.
             took_ms: millis(took.saturating_sub(learned.waited)),
         }

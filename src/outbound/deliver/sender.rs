@@ -266,6 +266,7 @@ impl Sending<'_> {
             }
         };
         let Some((mut link, permit)) = acquired else {
+            progress.learned.is_still_held = true;
             return Ok(None);
         };
         let (start, rest) = self.request(site, headers, link.may_be_kept())?;

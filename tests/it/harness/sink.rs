@@ -69,7 +69,11 @@ impl Sink {
     }
 
     pub async fn start_on(address: &str) -> Self {
-        let listener = TcpListener::bind(address).await.expect("a free port");
+        Self::accept_from(TcpListener::bind(address).await.expect("a free port"))
+    }
+
+    /// Starts to accept the listener's connections, including those that are already waiting.
+    pub fn accept_from(listener: TcpListener) -> Self {
         let address = listener.local_addr().expect("it listens");
         let state = Arc::new(State::default());
         let accept = tokio::spawn(serve(listener, Arc::clone(&state)));

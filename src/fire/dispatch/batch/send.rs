@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep};
+use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::fired::{Ended, Fired, Settled};
 use crate::dispatch::outcomes::Begun;
 use crate::dispatch::{Dispatcher, Queued};
@@ -108,8 +108,7 @@ impl Dispatcher {
                     let mut refused = std::mem::take(&mut *refused.lock()).into_iter();
                     for member in members.extract_if(.., |_| refused.next().unwrap_or(true)) {
                         let Begun { fire, group, .. } = &member.begun;
-                        let blocked = self.look(*fire, member.attempt, || group.may_fire()).err();
-                        let next_step = blocked.unwrap_or(Blocked::Unsure).next_step(*fire, &member.task.state);
+                        let next_step = self.after_withdrawal(group, *fire, (&member.task, member.attempt), learned);
                         ended.push(member.unsent(next_step));
                     }
                 }

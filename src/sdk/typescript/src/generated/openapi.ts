@@ -1909,7 +1909,7 @@ export interface components {
             changes: components["schemas"]["ClusterChange"][];
             /** @description The tasks that are due within 1, 10 and 60 seconds. */
             due: components["schemas"]["DueSoon"][];
-            /** @description The number of groups without a leader. Their tasks do not run, and are not counted here. */
+            /** @description The number of Raft groups without a leader. Their tasks do not run, and are missing from the other figures. */
             groups_without_leader: number;
             /** @description The number of callbacks in flight. */
             in_flight: number;
@@ -1923,7 +1923,7 @@ export interface components {
             pending: number;
             /** @description The number of `problems` in `GET /v1/cluster`. */
             problems: number;
-            /** @description The attempts of the last minute, by reason. */
+            /** @description The number of attempts in the last minute, by how they ended, such as `http_200` or `timeout`. */
             reasons: {
                 [key: string]: number;
             };
@@ -2104,7 +2104,7 @@ export interface components {
             /** @description The error message. Shown only with the scope `write`. */
             message?: string | null;
         };
-        /** @description A heartbeat or final report of a long job. The message and the output require the scope `write`. */
+        /** @description A heartbeat or final report of a long job. The message and the output are shown only to a token with the scope `write`. */
         AttemptReport: {
             /**
              * Format: date-time
@@ -2123,7 +2123,7 @@ export interface components {
             /** @description The state that the job reported. */
             status: components["schemas"]["ReportedStatus"];
         };
-        /** @description A target's response, with secrets replaced by `***`. The body requires the scope `write`. */
+        /** @description A target's response, with secrets replaced by `***`. The body is shown only to a token with the scope `write`. */
         AttemptResponse: {
             /** @description The first 1 KiB of the body, if it is UTF-8. */
             body?: string | null;
@@ -2945,7 +2945,7 @@ export interface components {
         Dialect: "linux" | "quartz" | "spring" | "aws";
         /** @description The tasks that are due within some time. */
         DueSoon: {
-            /** @description Whether `tasks` is only a lower bound. A node counts a few thousand at most, and none in a group without a leader. */
+            /** @description Whether `tasks` is only a lower bound. Each node counts a few thousand tasks at most, and the tasks of a Raft group without a leader are not counted. */
             more: boolean;
             /** @description The number of tasks. */
             tasks: number;
@@ -3022,7 +3022,7 @@ export interface components {
             next: string;
             /** @description The time ranges in which the task ran without `period`, each as its first and last due time. */
             ran_without_period?: string[][];
-            /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished after being run with `again`, `-` not opened. */
+            /** @description A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a` unfinished after being run with `again`, `-` not opened (never recorded as due). */
             states: string;
             /** @description If the task's next run was rescheduled: the new time, and the due time that it replaces. */
             touched?: string[] | null;
@@ -3412,7 +3412,7 @@ export interface components {
         HealthFinding: {
             /** @description Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. */
             cause?: string | null;
-            /** @description The command that fixes the problem, or that shows what to decide. */
+            /** @description The command that fixes the problem, or that shows the details you need to decide on a fix. */
             command?: string | null;
             /** @description The number of affected runs or periods. */
             count?: number;
@@ -3519,7 +3519,7 @@ export interface components {
             /** @description The length of each period. */
             unit: components["schemas"]["PeriodUnit"];
         };
-        /** @description How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty. */
+        /** @description How a write would affect a task's periods. Each list holds period labels such as `2027-03-02`, oldest first, and is omitted if it is empty. */
         LedgerEffect: {
             /**
              * Format: date-time
@@ -3541,7 +3541,7 @@ export interface components {
             /** @description The past periods that will run, at the next due time or as soon as nothing blocks them. */
             would_run?: string[];
         };
-        /** @description A page of retired ledgers. */
+        /** @description A page of retired ledgers: the period records of tasks that were deleted or lost their `period`. */
         LedgerPage: {
             /** @description The ledgers, in no particular order. */
             ledgers: components["schemas"]["RetiredLedger"][];
@@ -3599,7 +3599,7 @@ export interface components {
          * @enum {string}
          */
         MisfirePolicy: "latest" | "skip" | "all";
-        /** @description A group that could not be read. Its entries are missing from the response. */
+        /** @description A Raft group (one partition of the tasks) that could not be read. Its entries are missing from the response. */
         MissingGroup: {
             /** @description The group's number. */
             group: number;
@@ -3751,7 +3751,7 @@ export interface components {
             /** @description A warning about the remaining fault tolerance, if too few nodes are left. */
             warning?: string | null;
         };
-        /** @description The settings of one node that a new node would need too. */
+        /** @description One node's settings, limited to those that a new node would also need to join the cluster. */
         NodeSettings: {
             /** @description The name or IP address at which other nodes reach the node. */
             host: string;
@@ -4088,7 +4088,7 @@ export interface components {
             from_secs: number;
             /** @description The highest lateness. Null without runs. */
             max_ms: number | null;
-            /** @description The median lateness, overestimated by up to an eighth. Null without runs. */
+            /** @description The median lateness (how late a run's first attempt started), overestimated by up to an eighth. Null without runs. */
             p50_ms: number | null;
             /** @description The 99th percentile of lateness, overestimated by up to an eighth. Null without runs. */
             p99_ms: number | null;
@@ -4108,7 +4108,7 @@ export interface components {
         PeriodPolicy: {
             /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period. Default: the period of the first due time. */
+            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
@@ -4124,7 +4124,7 @@ export interface components {
         PeriodPolicyPatch: {
             /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
             catch_up?: number | null;
-            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period. Default: the period of the first due time. */
+            /** @description The label of the first period to process, at most ten years back. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
@@ -4247,7 +4247,7 @@ export interface components {
             /** @description The number of runs that already count towards `max_runs`. */
             runs?: number | null;
         };
-        /** @description A request to discard a retired ledger. */
+        /** @description A request to discard a retired ledger: the period record of a task that was deleted or lost its `period`. */
         PurgeLedger: {
             /** @description Why the ledger is no longer needed, in up to 256 characters. The audit log keeps the note. */
             note: string;
@@ -4375,7 +4375,7 @@ export interface components {
         };
         /** @description A heartbeat of a long job, or its outcome. */
         ReportRequest: {
-            /** @description A random id that is the same in all reports of one execution. The first claimant may run the job; all others are told to cancel. */
+            /** @description A random id that a worker sends in all reports of one execution. The first worker to send an id wins the claim and may run the job; all others are told to cancel. */
             claimant?: string | null;
             /** @description With `failed`: some or all of the work may be done, so the job is not rerun automatically. */
             in_doubt?: boolean | null;
@@ -4535,7 +4535,7 @@ export interface components {
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
         };
-        /** @description The ledger of a task that was deleted, or whose `period` was removed. */
+        /** @description The ledger (the record of which periods are done) that is kept after its task was deleted or lost its `period`. */
         RetiredLedger: {
             /** @description The id of the task. */
             id: string;
@@ -4758,7 +4758,7 @@ export interface components {
         RunStatus: "running" | "retrying" | "finished";
         /** @description Runs a task now. All fields but `identify` are for tasks with `period`. */
         RunTaskRequest: {
-            /** @description Run a closed period once more, under a new `webhook-id`. Requires `note`. */
+            /** @description Run a period that has succeeded or was resolved once more, under a new `webhook-id`. Requires `note`. */
             again?: boolean | null;
             /** @description Allow running a period that is not due yet, or has not ended. */
             early?: boolean | null;
@@ -4768,7 +4768,7 @@ export interface components {
             ignore_needs?: boolean | null;
             /** @description The reason for this run, which is stored with the period and in the audit log. */
             note?: string | null;
-            /** @description The label of the period to run. Default: the oldest open period. */
+            /** @description The label of the period to run. Default: the oldest period that has failed or was missed. */
             period?: string | null;
         };
         /** @description The response to running a task. */
@@ -5073,7 +5073,7 @@ export interface components {
              * @description When the next run starts, if jitter delays it.
              */
             next_start_at?: string | null;
-            /** @description The number of the task's open failures. Omitted if there are none. */
+            /** @description The number of the task's open failures: failed runs whose work is not done, and that nobody has resolved. Omitted if there are none. */
             open_failures?: number;
             /** @description The latest outcomes, oldest first. */
             outcomes: components["schemas"]["Outcome"][];
@@ -5137,7 +5137,7 @@ export interface components {
             fired?: components["schemas"]["Fired"] | null;
             /** @description In a dry run: the consequences of the write, in sentences. */
             notes?: string[];
-            /** @description In a dry run for a task with a ledger: what the write means for its periods. */
+            /** @description In a dry run for a task with a ledger (a record of which periods are done): how the write would affect its periods. */
             periods?: components["schemas"]["LedgerEffect"] | null;
         };
         /** @description The record of a deleted task, which is kept until the task's id can be reused. */
@@ -5179,7 +5179,7 @@ export interface components {
             next_due_at: string;
             /**
              * Format: date-time
-             * @description When a debounce timer was first restarted. `max_wait` counts from this time.
+             * @description For a debounce timer (a task that is postponed with `restart`): the first restart since its last run. `max_wait` counts from this time.
              */
             restarts_since?: string | null;
         };
@@ -5298,7 +5298,7 @@ export interface components {
             in_doubt: number;
             /**
              * Format: date-time
-             * @description The next run of the revived task. A time in the past means that it runs now, within `misfire.grace`.
+             * @description The next run of the revived task. If this time is in the past, the task runs now, unless it is later than `misfire.grace` allows.
              */
             next_due_at?: string | null;
             /** @description Whether the revived task is paused. */
@@ -8292,7 +8292,7 @@ export interface operations {
                  */
                 open?: boolean;
                 /**
-                 * @description Only runs of this task. All of them are returned on one page.
+                 * @description Only runs of the task with this id. All of them are returned on one page.
                  * @example clearing
                  */
                 task?: string;
@@ -8687,7 +8687,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Allow a name over the length limit, which an export may contain. Requires a token for all namespaces.
+                 * @description Allow a flow name that exceeds the length limit, so that such a flow can be imported from an export. Requires a token for all namespaces.
                  * @example false
                  */
                 imported?: boolean;
@@ -8789,7 +8789,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Allow a name over the length limit, which an export may contain. Requires a token for all namespaces.
+                 * @description Allow a flow name that exceeds the length limit, so that such a flow can be imported from an export. Requires a token for all namespaces.
                  * @example false
                  */
                 imported?: boolean;
@@ -9780,7 +9780,7 @@ export interface operations {
                  */
                 until?: string;
                 /**
-                 * @description The length of a bucket: whole minutes, at most `7d`. Defaults to `1m` for a period of up to 3 hours, and otherwise to `1h`.
+                 * @description The length of a bucket: whole minutes, at most `7d`. Defaults to `1m` for a time range of up to 3 hours, and otherwise to `1h`.
                  * @example 1h
                  */
                 step?: string;

@@ -44,8 +44,8 @@ class ReportRequest(TypedDict):
     """A heartbeat of a long job, or its outcome."""
 
     claimant: NotRequired[str | None]
-    """A random id that is the same in all reports of one execution. The first claimant may run the job; all others
-    are told to cancel."""
+    """A random id that a worker sends in all reports of one execution. The first worker to send an id wins the claim
+    and may run the job; all others are told to cancel."""
     in_doubt: NotRequired[bool | None]
     """With `failed`: some or all of the work may be done, so the job is not rerun automatically."""
     message: NotRequired[str | None]

@@ -159,7 +159,7 @@ class ExportedLedger(TypedDict):
     """The time ranges in which the task ran without `period`, each as its first and last due time."""
     states: str
     """A letter for each period from `first` on: `s` succeeded, `r` resolved, `m` missed, `u` unfinished, `a`
-    unfinished after being run with `again`, `-` not opened."""
+    unfinished after being run with `again`, `-` not opened (never recorded as due)."""
     touched: NotRequired[Sequence[str | datetime] | None]
     """If the task's next run was rescheduled: the new time, and the due time that it replaces."""
 
@@ -239,7 +239,7 @@ class PeriodPolicy(TypedDict):
     periods become `missed`. Default: 31."""
     first: NotRequired[str | None]
     """The label of the first period to process, at most ten years back. Can be corrected until the task has opened
-    its first period. Default: the period of the first due time."""
+    its first period, that is, recorded it as due. Default: the period of the first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
@@ -258,7 +258,7 @@ class PeriodPolicyPatch(TypedDict):
     periods become `missed`. Default: 31."""
     first: NotRequired[str | None]
     """The label of the first period to process, at most ten years back. Can be corrected until the task has opened
-    its first period. Default: the period of the first due time."""
+    its first period, that is, recorded it as due. Default: the period of the first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]

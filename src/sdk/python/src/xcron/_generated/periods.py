@@ -25,7 +25,7 @@ class RunTaskRequest(TypedDict):
     """Runs a task now. All fields but `identify` are for tasks with `period`."""
 
     again: NotRequired[bool | None]
-    """Run a closed period once more, under a new `webhook-id`. Requires `note`."""
+    """Run a period that has succeeded or was resolved once more, under a new `webhook-id`. Requires `note`."""
     early: NotRequired[bool | None]
     """Allow running a period that is not due yet, or has not ended."""
     identify: NotRequired[bool]
@@ -35,7 +35,7 @@ class RunTaskRequest(TypedDict):
     note: NotRequired[str | None]
     """The reason for this run, which is stored with the period and in the audit log."""
     period: NotRequired[str | None]
-    """The label of the period to run. Default: the oldest open period."""
+    """The label of the period to run. Default: the oldest period that has failed or was missed."""
 
 
 class PeriodQuery(TypedDict):

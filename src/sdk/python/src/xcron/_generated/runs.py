@@ -22,7 +22,7 @@ class AttemptError(TypedDict):
 
 
 class AttemptResponse(TypedDict):
-    """A target's response, with secrets replaced by `***`. The body requires the scope `write`."""
+    """A target's response, with secrets replaced by `***`. The body is shown only to a token with the scope `write`."""
 
     body: NotRequired[str | None]
     """The first 1 KiB of the body, if it is UTF-8."""
@@ -68,7 +68,8 @@ class RefusedFire(TypedDict):
 
 
 class AttemptReport(TypedDict):
-    """A heartbeat or final report of a long job. The message and the output require the scope `write`."""
+    """A heartbeat or final report of a long job. The message and the output are shown only to a token with the scope
+    `write`."""
 
     at: str
     """When the report arrived."""
@@ -97,7 +98,7 @@ class FailedQuery(TypedDict):
     """List all open failures, including runs that were cancelled or are being redriven. Failures whose details a
     task no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`."""
     task: NotRequired[str]
-    """Only runs of this task. All of them are returned on one page."""
+    """Only runs of the task with this id. All of them are returned on one page."""
     all_namespaces: NotRequired[bool]
     """List the runs of every namespace, unless the request or its token specifies a namespace. Defaults to `false`."""
     page_size: NotRequired[int]

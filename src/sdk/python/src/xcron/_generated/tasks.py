@@ -108,7 +108,8 @@ KindFilter: TypeAlias = Literal["periodic", "one_shot"]
 
 
 class LedgerEffect(TypedDict):
-    """How a write would affect a task's periods. Each list has labels, oldest first, and is omitted if it is empty."""
+    """How a write would affect a task's periods. Each list holds period labels such as `2027-03-02`, oldest first,
+    and is omitted if it is empty."""
 
     end_at_for_next: NotRequired[str | None]
     """A later `schedule.end_at` that would let the task run one more period: the one after `last`."""
@@ -134,7 +135,7 @@ oldest first. `name`: alphabetical, by the name or else the id."""
 
 
 class MissingGroup(TypedDict):
-    """A group that could not be read. Its entries are missing from the response."""
+    """A Raft group (one partition of the tasks) that could not be read. Its entries are missing from the response."""
 
     group: int
     """The group's number."""
@@ -271,7 +272,8 @@ class TaskDeleted(TypedDict):
     notes: NotRequired[list[str]]
     """In a dry run: the consequences of the write, in sentences."""
     periods: NotRequired[LedgerEffect | None]
-    """In a dry run for a task with a ledger: what the write means for its periods."""
+    """In a dry run for a task with a ledger (a record of which periods are done): how the write would affect its
+    periods."""
 
 
 class QueuedRun(TypedDict):
@@ -503,7 +505,8 @@ class Task(TypedDict):
     next_start_at: NotRequired[str | None]
     """When the next run starts, if jitter delays it."""
     open_failures: NotRequired[int]
-    """The number of the task's open failures. Omitted if there are none."""
+    """The number of the task's open failures: failed runs whose work is not done, and that nobody has resolved.
+    Omitted if there are none."""
     outcomes: list[Outcome]
     """The latest outcomes, oldest first."""
     overdue: NotRequired[int]
