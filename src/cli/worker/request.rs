@@ -143,7 +143,8 @@ mod tests {
         for (result, status, cause) in [
             (parse("other", ID, BODY, 1_000), 401, "no signature matches"),
             (parse("new", ID, BODY, 1_301), 401, "clock"),
-            (parse("new", "../lock", BODY, 1_000), 400, "webhook-id"),
+            (parse("new", "../lock", BODY, 1_000), 401, "no signature matches"),
+            (parse("new", "/run/lock", BODY, 1_000), 400, "webhook-id"),
             (parse("new", ID, r#"{"command":"ls"}"#, 1_000), 400, "names a job"),
         ] {
             let Refusal(actual, text) = result.expect_err(cause);

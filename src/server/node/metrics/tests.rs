@@ -64,7 +64,7 @@ HELP xcron_fires_behind_ms Age of the oldest due run without an outcome, in grou
 TYPE xcron_fires_behind_ms gauge
 HELP xcron_fires_in_flight Callback requests in progress.
 TYPE xcron_fires_in_flight gauge
-HELP xcron_fires_queued Runs held back by the per-target or global concurrency limit.
+HELP xcron_fires_queued Due runs that wait for a limit of their flow, their target or this node, or for a paused flow.
 TYPE xcron_fires_queued gauge
 HELP xcron_low_water_healed Replicas whose low-water mark hid due runs and was lowered on becoming leader. Each indicates a bug.
 TYPE xcron_low_water_healed counter
