@@ -62,7 +62,7 @@ def costs(trial: Trial) -> Figures:
     for name, count, options in (
         ("single", 100_000, "--pending -c 256"),
         ("batched", 500_000, "--pending --batch 1000 -c 8"),
-        ("batched and run", 200_000, "--delay 10 --batch 1000 -c 8"),
+        ("batched and run", 200_000, "--delay 10 --batch 1000 -c 8 --wait 200"),
     ):
         trial.bench(f"-n {count} {options} --no-probes")
         after = spent_ns()
