@@ -1,4 +1,4 @@
-//! What users see of runs that wait for their target's adaptive concurrency limit.
+//! Tests the counts, explanations and history of runs that wait for their target's adaptive concurrency limit.
 
 use std::time::Duration;
 
