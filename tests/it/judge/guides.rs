@@ -66,8 +66,10 @@ pub fn resolve(task: &str, period: Option<&str>) -> Vec<String> {
     adapt(start, task, period)
 }
 
+/// Returns the manual's command that retries recent failures, without its label filter, so that it covers every task.
 pub fn redrive() -> Vec<String> {
-    find("xcron task retry --since ")
+    let words = find("xcron task retry --since ").into_iter();
+    words.take_while(|word| word != "--label").collect()
 }
 
 pub fn delete(task: &str) -> Vec<String> {
