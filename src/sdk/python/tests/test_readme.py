@@ -15,7 +15,7 @@ pytestmark = pytest.mark.xcron(clock="2100-01-01T00:00:00Z")
 
 @pytest.fixture
 def shop(xcron_node, monkeypatch, tmp_path):
-    """The names of the stories' application, which is being served."""
+    """Serves the README's example shop, and yields the global variables that its code defines."""
     monkeypatch.setenv("XCRON_API", xcron_node.url)
     monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
     monkeypatch.chdir(tmp_path)

@@ -44,14 +44,17 @@ function undefinedIfMissing(error: unknown): undefined {
 
 export class TimerTasks {
   /** The concurrency limit of the timers' flow (their queue in xcron), as `register` last read or set it. */
-  concurrency = DEFAULT_CONCURRENCY;
+  concurrency: number;
   #hasWarnedOfLimit = false;
 
   constructor(
     readonly client: Xcron,
     readonly target: () => { url: string; sign_with: string },
     readonly onError: (error: unknown) => void,
-  ) {}
+    readonly configuredConcurrency: number | undefined,
+  ) {
+    this.concurrency = configuredConcurrency ?? DEFAULT_CONCURRENCY;
+  }
 
   /** Creates the timers' tasks. Returns each timer's problem, or `undefined` if xcron now has its task. */
   async create(timers: TimerRow[], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
@@ -98,12 +101,12 @@ export class TimerTasks {
   }
 
   /** Sets the timers' concurrency limit in xcron, and creates or replaces the recurring task that calls `reconcile`. */
-  async register(everyMs: number, concurrency: number | undefined): Promise<void> {
+  async register(everyMs: number): Promise<void> {
     // If the node has a test clock, do not create the task that calls `reconcile`. That task would add thousands of
     // callbacks to each simulated day.
     if ((await this.client.request<Schemas["ClockReading"]>("GET", "/v1/clock", IN_BACKGROUND)).frozen) return;
     const [hash, every] = [await this.#urlHash(), `${everyMs}ms`];
-    await this.#limit(`timers-${hash}`, concurrency);
+    await this.#limit(`timers-${hash}`, this.configuredConcurrency);
     // Using the last_success placeholder makes a successful run close the task's earlier failures.
     const callback = { ...this.target(), template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
     // While the application is down, one run keeps retrying. That raises one alert instead of one for each run.
@@ -122,9 +125,14 @@ export class TimerTasks {
   async #limit(name: string, configured: number | undefined): Promise<void> {
     try {
       const flow = await this.client.flows.get(name, IN_BACKGROUND).catch(undefinedIfMissing);
+      if (flow?.owner) {
+        // A lower local limit would refuse timers that xcron sends, and use up their attempts.
+        this.concurrency = flow.concurrency ?? Infinity;
+        return;
+      }
       const concurrency = configured ?? flow?.concurrency ?? DEFAULT_CONCURRENCY;
       this.concurrency = concurrency;
-      if (flow?.owner || flow?.concurrency === concurrency) return;
+      if (flow?.concurrency === concurrency) return;
       await this.client.flows.put(name, { concurrency, rate: flow?.rate ?? null }, IN_BACKGROUND);
     } catch (cause) {
       if (!(cause instanceof RejectedError) || cause.status >= 500) throw cause;

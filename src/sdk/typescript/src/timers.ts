@@ -73,7 +73,6 @@ export class Timers<Tx> {
   readonly #table: Table<Tx, TimerRow>;
   readonly #tasks: TimerTasks;
   readonly #reconciler: Reconciler<Tx>;
-  readonly #concurrency: number | undefined;
   readonly #timeoutMs: number;
   readonly #everyMs: number;
   readonly #onError: (error: unknown) => void;
@@ -88,7 +87,6 @@ export class Timers<Tx> {
     if (!url || !signWith) throw new TypeError("timers need `url` and `signWith`");
     const types = { token: "VARCHAR(32)", definition: "TEXT", due_ms: "BIGINT", arms: "INTEGER" };
     this.#table = new Table(database, options.table ?? "xcron_timers", types);
-    this.#concurrency = options.concurrency;
     if (!Number.isInteger(atLeast(1, "concurrency", options.concurrency ?? 1))) {
       throw new TypeError("concurrency must be a whole number");
     }
@@ -96,7 +94,7 @@ export class Timers<Tx> {
     this.#everyMs = Math.ceil(atLeast(1_000, "reconcileEveryMs", options.reconcileEveryMs ?? 30_000));
     this.#onError = options.onError ?? ((error) => console.warn("xcron: timers:", error));
     const target: TimerTasks["target"] = () => ({ url: typeof url === "string" ? url : url(), sign_with: signWith });
-    this.#tasks = new TimerTasks(client, target, this.#onError);
+    this.#tasks = new TimerTasks(client, target, this.#onError, options.concurrency);
     this.#reconciler = new Reconciler(this.#table, this.#tasks, this.#everyMs);
     void this.#maintain();
   }
@@ -204,7 +202,7 @@ export class Timers<Tx> {
     const own = { key, beganMs: performance.now() };
     if (!flow) {
       const [oldest = own] = this.#running;
-      const isFull = this.#running.size >= (this.#concurrency ?? this.#tasks.concurrency);
+      const isFull = this.#running.size >= this.#tasks.concurrency;
       if (isFull && own.beganMs - oldest.beganMs >= HUNG_AFTER_MS) {
         throw new BusyError(`all handlers are busy, and that of "${oldest.key}" may hang`);
       }
@@ -248,7 +246,7 @@ export class Timers<Tx> {
       if (this.#isClosed) return;
       try {
         if (this.#isDown || Date.now() > nextPutMs) {
-          await this.#tasks.register(this.#everyMs, this.#concurrency);
+          await this.#tasks.register(this.#everyMs);
           [this.#isDown, nextPutMs] = [false, Date.now() + 2 * this.#everyMs];
         }
         await this.#deleteObsolete();

@@ -58,6 +58,26 @@ test("a hung handler keeps its place in the concurrency limit", async () => {
   expect([meanwhile, await hung, await fire({ key: "next", token: "a" })]).toEqual([409, 200, 200]);
 });
 
+test.for([2, undefined])("the limit %s of a flow that apply manages replaces the option", async (concurrency) => {
+  const [began, ended] = [gate(), gate()];
+  const handler = vi.fn().mockImplementationOnce(() => (began.open(), ended.opened));
+  const { fire, task } = await scheduled(handler, { concurrency: 1, reconcileEveryMs: 1_000 }, `/owned-${concurrency}`);
+  const { flow } = await node.xcron.tasks.get(task);
+  await eventually(async () => expect((await node.xcron.flows.get(String(flow))).concurrency).toBe(1));
+  await node.xcron.request("PUT", `/v1/flows/${flow}`, { query: { owner: "ops" }, body: { concurrency, rate: "9/s" } });
+  await rows("INSERT INTO xcron_timers SELECT 'next', 'a', definition, due_ms, arms, check_ms FROM xcron_timers");
+  const hung = fire();
+  await began.opened;
+  const now = performance.now.bind(performance);
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => now() + 60_000);
+  onTestFinished(async () => {
+    clock.mockRestore();
+    ended.open();
+    await hung;
+  });
+  await eventually(async () => expect(await fire({ key: "next", token: "a" })).toBe(200));
+});
+
 test("a handler may catch the error of a nested transaction", async () => {
   const { fire } = await scheduled((tx) => tx.transaction((inner) => inner.raw("SELECT 1 / 0")).catch(() => {}));
   expect([await fire(), await rows("SELECT id FROM xcron_timers")]).toEqual([200, []]);

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import logging
+import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -101,8 +102,11 @@ class TimerTasks:
         changed.
         """
         flow = self.client.get_flow(self.flow)
+        if flow.get("owner"):
+            # A lower local limit would refuse timers that xcron sends, and use up their attempts.
+            return flow["concurrency"] or sys.maxsize
         wanted = concurrency or flow["concurrency"] or DEFAULT_CONCURRENCY
-        if wanted != flow["concurrency"] and not flow.get("owner"):
+        if wanted != flow["concurrency"]:
             self.client.put_flow(self.flow, concurrency=wanted, rate=flow["rate"])
         return wanted
 
