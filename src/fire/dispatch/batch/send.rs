@@ -81,6 +81,8 @@ impl Dispatcher {
             let Some(first) = members.first() else { break };
             let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
             let may_begin = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
+            ended.extend(self.remove_blocked(&mut members));
+            let Some(first) = members.first() else { break };
             let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| may_begin) else {
                 break;
             };
@@ -120,6 +122,26 @@ impl Dispatcher {
         }
         ended.extend(members.into_iter().map(|member| member.unsent(NextStep::Requeue)));
         ended
+    }
+
+    /// Removes the runs that may not start now, and returns their next steps. The pre-send check is not enough,
+    /// because a connection that fails never reaches that check, and still counts as an attempt.
+    fn remove_blocked(&self, members: &mut Vec<Member>) -> Vec<(Begun, AttemptReport)> {
+        // The members are sorted by group, so remembering one group's result checks each lease only once.
+        let mut checked = None;
+        let blocked = members.extract_if(.., |member| {
+            let Begun { fire, group, .. } = &member.begun;
+            checked.take_if(|(id, _)| *id != fire.group);
+            let (_, may_fire) = *checked.get_or_insert_with(|| (fire.group, group.may_fire()));
+            let Err(blocked) = self.look(*fire, member.attempt, || may_fire) else {
+                return false;
+            };
+            member.next_step = blocked.next_step(*fire, &member.task.state);
+            true
+        });
+        blocked
+            .map(|member| (member.begun, AttemptReport::nothing(member.next_step)))
+            .collect()
     }
 
     /// Returns whether the target rejected a batch of several runs with 413, and remembers a lower size limit if so.
