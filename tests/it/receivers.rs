@@ -98,6 +98,7 @@ async fn receivers_take_a_callback_once() {
         let other = SigningSecret::new(b"another");
         assert_eq!(forged(Some((&other, 0))), "unsigned 401", "{tool}");
         assert_eq!(forged(Some((&signer, 3_600))), "unsigned 401", "{tool}: an old request");
+        assert_eq!(post("dotted.id", generation), "unsigned 401", "{tool}");
         assert_eq!(post(&fire, generation), "repeated 200", "{tool}");
         assert_eq!(post("another", generation - 1), "outdated 409", "{tool}");
         assert_eq!(post("another", generation + 1), "done 200", "{tool}");
