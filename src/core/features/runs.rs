@@ -198,7 +198,7 @@ impl RunUsage {
         self.hours += 1;
     }
 
-    /// Adds a new run to the size of its list.
+    /// Adds a finished run to the count and bytes of the namespace's list of runs with that verdict.
     pub fn add_run(&mut self, key: &AuxKey, row: &RunRow) {
         let (list, at_ms) = (&mut self.lists[row.outcome.verdict as usize], row.outcome.at_ms);
         list.oldest_ms = if list.runs == 0 {

@@ -31,10 +31,13 @@ pub struct Known {
 pub fn candidates(known: &[Known], replicas: u8, replace_after_ms: u64) -> Vec<Candidate> {
     let (counted, others): (Vec<&Known>, Vec<&Known>) =
         known.iter().filter(|known| !known.is_leaving).partition(|known| {
+            let is_settled = known.known_ms >= SETTLED_MS || known.is_member;
             if known.is_alive {
-                known.known_ms >= SETTLED_MS || known.is_member
+                is_settled
             } else {
-                known.unchanged_ms < replace_after_ms
+                // Gossip shows a new node as dead until it has seen enough heartbeats. Such a node must wait too, or
+                // it would overtake nodes that joined earlier, and its zone could get a majority.
+                (is_settled || known.unchanged_ms >= SETTLED_MS) && known.unchanged_ms < replace_after_ms
             }
         });
     let is_dead_member = |known: &&Known| !known.is_alive && known.is_member;
@@ -124,6 +127,18 @@ mod tests {
         assert_eq!(with(back(LONG_MS)), [1, 2, 3]);
         assert_eq!(with(back(SETTLED_MS)), [1, 2, 3]);
         assert_eq!(with(back(SETTLED_MS - 1)), [1, 2]);
+    }
+
+    #[test]
+    fn a_node_that_was_never_seen_alive_waits_like_a_new_one() {
+        let unseen = |unchanged_ms| Known {
+            known_ms: 0,
+            is_member: false,
+            ..dead(3, unchanged_ms)
+        };
+        assert_eq!(chosen(&[alive(1), alive(2), unseen(SETTLED_MS - 1)]), [1, 2]);
+        // A leader that started after the node died must reach the same plan as the other leaders.
+        assert_eq!(chosen(&[alive(1), alive(2), unseen(SETTLED_MS)]), [1, 2, 3]);
     }
 
     #[test]
