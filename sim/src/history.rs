@@ -452,9 +452,6 @@ pub struct History {
     pub attempts_max: u16,
     /// Largest error of a node's wall clock during the run, in milliseconds.
     pub skew_ms_max: u64,
-    /// The most that a node's monotonic clock drifted during one pause, in microseconds. The node can mistake this
-    /// drift for a jump of its wall clock, and then takes timestamps from the monotonic clock until peers confirm the time.
-    pub pause_drift_us_max: u64,
 }
 
 impl History {

@@ -253,12 +253,6 @@ impl Host {
         self.process = None;
     }
 
-    /// How far the monotonic clock has drifted from true time since the process last ran.
-    pub(crate) fn pause_drift_us(&self, now_us: u64) -> u64 {
-        let paused_us = self.process.as_ref().map_or(0, |process| now_us - process.true_us);
-        own_us(paused_us, self.rate_ppm).abs_diff(paused_us)
-    }
-
     /// Runs its process until the true time `until_us`. Returns how it ended, if it ended in this step.
     pub fn step(&mut self, until_us: u64) -> Option<Ended> {
         if self.is_paused {

@@ -283,12 +283,7 @@ impl World {
             Act::Kill(node) => self.hosts[node].kill(),
             Act::LosePower(node) => self.hosts[node].lose_power(),
             Act::Pause(node) => self.hosts[node].is_paused = true,
-            Act::Resume(node) => {
-                self.hosts[node].is_paused = false;
-                let drift_us = self.hosts[node].pause_drift_us(self.now_us);
-                let mut history = self.recorder.lock();
-                history.pause_drift_us_max = history.pause_drift_us_max.max(drift_us);
-            }
+            Act::Resume(node) => self.hosts[node].is_paused = false,
             Act::Wipe(node) => {
                 self.hosts[node].lose_power();
                 self.note_roster();

@@ -322,7 +322,7 @@ impl<'a> Run<'a> {
 
     /// By how much two clocks may differ, in microseconds. A node also measures durations by a clock that drifts.
     pub fn clock_error_us(&self) -> u64 {
-        2 * self.history.skew_ms_max * 1_000 + self.history.pause_drift_us_max + DRIFT_US
+        2 * self.history.skew_ms_max * 1_000 + DRIFT_US
     }
 
     /// The end of an attempt, or of the run if it has not ended.
