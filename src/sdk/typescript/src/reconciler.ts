@@ -42,7 +42,7 @@ export class Reconciler<Tx> {
     let count = 0;
     let failure: string | undefined;
     for (let hasMore = true; hasMore && hasTime(); ) {
-      const page = await this.table.runInternal((tx) => this.table.due(tx, beganMs, PAGE_ROWS));
+      const page = await this.table.runReadOnly((tx) => this.table.due(tx, beganMs, PAGE_ROWS));
       if (page.length === 0) break;
       const repairs = new Map<TimerRow, Repair>();
       for (const timer of page) {
@@ -57,7 +57,7 @@ export class Reconciler<Tx> {
       // Read the rows again before creating tasks. When many timers come due at once, most of those whose task has
       // succeeded have been handled and deleted since the page was read, and need no new task.
       const candidates = page.filter((timer) => repairs.get(timer) === "rearm");
-      const lost = await this.table.runInternal((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
+      const lost = await this.table.runReadOnly((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
       const problems = await this.tasks.create(lost.map(rearmed));
       for (const [index, timer] of lost.entries()) {
         if (!problems[index]) continue;

@@ -9,6 +9,8 @@ export interface Database<Tx> {
   query(tx: Tx, statement: string, values: Value[]): unknown;
   /** Commits if `work` resolves, and rolls back if it rejects. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+  /** Runs `work`, which only reads committed rows. Provide this if `transaction` begins by taking a write lock. */
+  readOnlyTransaction?<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Whether `tx` is a transaction rather than a pool. Without this method, the SDK asks the database. */
   isTransaction?(tx: Tx): boolean;
 }
@@ -90,15 +92,17 @@ export function mysql<Tx extends MysqlConnection & { release(): void; destroy():
 export function sqlite<Tx extends SqliteConnection>(db: Tx): Database<Tx> {
   let last: Promise<unknown> = Promise.resolve();
   const ignore = (): void => undefined;
+  function enqueue<T>(begin: string, work: (tx: Tx) => Promise<T>): Promise<T> {
+    const result = last.then(() => atomically(db.exec.bind(db), begin, () => work(db), ignore));
+    last = result.catch(ignore);
+    return result;
+  }
   return {
     dialect: "sqlite",
     query: (tx, statement, values) =>
       tx.prepare(statement)[/^SELECT| RETURNING /.test(statement) ? "all" : "run"](...values),
-    transaction(work) {
-      const result = last.then(() => atomically(db.exec.bind(db), "BEGIN IMMEDIATE", () => work(db), ignore));
-      last = result.catch(ignore);
-      return result;
-    },
+    transaction: (work) => enqueue("BEGIN IMMEDIATE", work),
+    readOnlyTransaction: (work) => enqueue("BEGIN DEFERRED", work),
   };
 }
 

@@ -66,6 +66,11 @@ export class Table<Tx, Row extends Keyed> {
     }
   }
 
+  /** Like `runInternal`, for work that only reads, and therefore need not wait for SQLite's write lock. */
+  runReadOnly<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    return this.database.readOnlyTransaction?.(work) ?? this.runInternal(work);
+  }
+
   /**
    * Creates the table unless it exists. Checks the catalog first, because even `CREATE INDEX IF NOT EXISTS` waits for
    * all writers and blocks new ones.
@@ -77,8 +82,8 @@ export class Table<Tx, Row extends Keyed> {
       mysql: `FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '${this.name}'`,
       sqlite: `FROM sqlite_master WHERE name = '${this.name}'`,
     }[dialect];
+    if ((await this.runReadOnly((tx) => this.#run(tx, `SELECT 1 AS found ${exists}`))).length > 0) return;
     await this.runInternal(async (tx) => {
-      if ((await this.#run(tx, `SELECT 1 AS found ${exists}`)).length > 0) return;
       if (dialect === "postgresql") await this.#run(tx, `SELECT 1 AS locked FROM pg_advisory_xact_lock(${CREATE_LOCK})`);
       for (const statement of this.#schema()) await this.#run(tx, statement);
     });

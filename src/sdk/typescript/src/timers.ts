@@ -269,7 +269,7 @@ export class Timers<Tx> {
     for (const queue = this.#obsolete.splice(0); queue.length > 0; ) {
       const page = queue.splice(0, PAGE_ROWS);
       const ids = page.map(({ id }) => id);
-      const rows = await this.#table.runInternal((tx) => this.#table.read(tx, ids));
+      const rows = await this.#table.runReadOnly((tx) => this.#table.read(tx, ids));
       const live = new Set(rows.map(({ token }) => token));
       this.#obsolete.push(...page.filter(({ token, untilMs }) => live.has(token) && untilMs > Date.now()));
       await this.#tasks.delete(page.filter(({ token }) => !live.has(token)));
