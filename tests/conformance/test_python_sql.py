@@ -1,5 +1,6 @@
 """The Python SDK in this process, on a real database: wrappers, migrations, isolation levels and lost transactions."""
 
+import re
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -136,12 +137,17 @@ def test_creating_an_existing_table_waits_for_no_order(shop: Shop, pool: ThreadP
 
 
 def test_alembic_keeps_existing_tables(shop: Shop) -> None:
+    if DATABASE in ("mysql", "mariadb"):
+        # Alembic assumes that an index named after its column belongs to a foreign key, and ignores that index.
+        readme = (Path(__file__).parents[2] / "src/sdk/python/README.md").read_text()
+        for statement in re.findall(r"ALTER TABLE \w+ RENAME INDEX [^;]+", readme):
+            shop.world.sql(statement)
     add_tables(models := sqlalchemy.MetaData())
     options = {"include_name": lambda name, kind, _: kind != "table" or name.startswith("xcron_")}
     with shop.engine().connect() as connection:
         changes = compare_metadata(MigrationContext.configure(connection, opts=options), models)
-    # MySQL has named the indexes by itself, and SQLite allows NULL in a primary key. The README mentions both.
-    expected = {"postgresql": set(), "sqlite": {"modify_nullable"}}.get(DATABASE, {"add_index", "remove_index"})
+    # SQLite allows NULL in a primary key, as the README mentions.
+    expected = {"modify_nullable"} if DATABASE == "sqlite" else set()
     assert {change[0][0] if isinstance(change, list) else change[0] for change in changes} == expected
 
 
