@@ -30,7 +30,23 @@ fi
 python=$CARGO_TARGET_DIR/sdk-python/venv/bin/python
 plan=$("$python" tests/conformance/matrix.py "$CONFORMANCE_MODE" "$@")
 sed -n '/^NOT RUN/p' <<<"$plan"
-# shellcheck disable=SC2016 # The inner shell expands these.
-sed '/^NOT RUN/d' <<<"$plan" | xargs -r -P "$at_once" -I {} env CONFORMANCE={} \
-    bash -c 'output=$("$@" 2>&1); status=$?; echo "$CONFORMANCE: $output"; exit $((status > 0))' - \
-    timeout -s INT 1200 "$python" "${arguments[@]}"
+pairs=$(sed '/^NOT RUN/d' <<<"$plan")
+
+# Runs the pairs on standard input, $1 at a time.
+run_pairs() {
+    # shellcheck disable=SC2016 # The inner shell expands these.
+    xargs -r -P "$1" -I {} env CONFORMANCE={} \
+        bash -c 'output=$("$@" 2>&1); status=$?; echo "$CONFORMANCE: $output"; exit $((status > 0))' - \
+        timeout -s INT 1200 "$python" "${arguments[@]}"
+}
+
+if [ "$CONFORMANCE_MODE" != full ]; then
+    run_pairs "$at_once" <<<"$pairs"
+    exit
+fi
+# Each SQLite pair runs alone. SQLite has one write lock, which an order holds while it waits for xcron or for a CPU.
+# Beside other pairs, the customers of test_trial.py occupy that lock, and the timers' handlers fall minutes behind.
+status=0
+sed '/-sqlite$/d' <<<"$pairs" | run_pairs "$at_once" || status=$?
+sed -n '/-sqlite$/p' <<<"$pairs" | run_pairs 1 || status=$?
+exit $status
