@@ -4,6 +4,7 @@
 //! start of the run, whatever the clocks of the nodes show. Wall times are in milliseconds since the Unix epoch.
 
 pub mod calendars;
+mod job_outcomes;
 pub mod ledger;
 pub mod reached;
 pub mod runs;
@@ -431,6 +432,8 @@ pub struct History {
     pub attempts: Vec<Attempt>,
     /// What was seen of their runs.
     pub runs: Runs,
+    /// When the outcomes of job reports were stored.
+    pub(crate) job_outcomes: job_outcomes::JobOutcomes,
     /// What was seen of the ledger.
     pub ledger: ledger::Ledger,
     /// The times at which all data was lost, and a new cluster began.

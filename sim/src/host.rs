@@ -253,6 +253,12 @@ impl Host {
         self.process = None;
     }
 
+    /// How much the monotonic clock has gained on true time since the process last ran. Zero for a slow clock.
+    pub(crate) fn pause_gain_us(&self, now_us: u64) -> u64 {
+        let paused_us = self.process.as_ref().map_or(0, |process| now_us - process.true_us);
+        own_us(paused_us, self.rate_ppm).saturating_sub(paused_us)
+    }
+
     /// Runs its process until the true time `until_us`. Returns how it ended, if it ended in this step.
     pub fn step(&mut self, until_us: u64) -> Option<Ended> {
         if self.is_paused {

@@ -125,7 +125,7 @@ impl World {
             config,
             log_steps: options.log_steps,
             secrets,
-            on_commit: commit_check(commits.clone(), recorder.clone()),
+            on_commit: commit_check(commits.clone(), recorder.clone(), groups),
             origin: Instant::now(),
         };
         let hosts = (0..options.nodes).map(|index| {
@@ -259,6 +259,15 @@ impl World {
         self.hosts[node].start(join, now_us);
     }
 
+    fn resume(&mut self, node: usize) {
+        let host = &mut self.hosts[node];
+        if let Some(identity) = host.disk.identity().filter(|_| host.is_paused) {
+            let outcomes = &mut self.recorder.lock().job_outcomes;
+            outcomes.record_resume(identity.node, self.now_us, host.pause_gain_us(self.now_us));
+        }
+        host.is_paused = false;
+    }
+
     fn act(&mut self, act: Act) {
         let what = format!("{:.3} s: {act:?}", seconds(self.now_us));
         tracing::info!("{what}");
@@ -283,7 +292,7 @@ impl World {
             Act::Kill(node) => self.hosts[node].kill(),
             Act::LosePower(node) => self.hosts[node].lose_power(),
             Act::Pause(node) => self.hosts[node].is_paused = true,
-            Act::Resume(node) => self.hosts[node].is_paused = false,
+            Act::Resume(node) => self.resume(node),
             Act::Wipe(node) => {
                 self.hosts[node].lose_power();
                 self.note_roster();
@@ -377,10 +386,19 @@ fn note_end(stage: &Stage, ended: &Ended) {
 }
 
 /// Checks every commit of every node.
-fn commit_check(commits: Arc<Mutex<(Commits, Vec<Violation>)>>, recorder: Recorder) -> CommitCheck {
+fn commit_check(
+    commits: Arc<Mutex<(Commits, Vec<Violation>)>>,
+    recorder: Recorder,
+    group_count: GroupCount,
+) -> CommitCheck {
     Arc::new(move |node, writes, rows| {
         let hidden = low_water::look(node, writes, rows);
         commits.lock().1.extend(hidden);
+        {
+            let mut history = recorder.lock();
+            let now_us = history.roster.now_us;
+            history.job_outcomes.record_commit(writes, rows, group_count, now_us);
+        }
         let groups = writes.iter().filter(|write| {
             let prefix = key::fact(Fact::Applied, xcron_types::id::GroupId(0));
             write.table == Table::State && write.key.len() == prefix.len() && write.key[..3] == prefix[..3]

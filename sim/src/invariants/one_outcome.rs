@@ -5,7 +5,7 @@ use xcron_core::task::{Outcome, Trigger, Verdict};
 use xcron_types::limits::JOB_TAKEOVER_MS;
 
 use crate::history::runs::{Completion, Receipt, Report, ShownRun, Status};
-use crate::history::{Answered, Attempt, Call, Violation, true_us};
+use crate::history::{Answered, Attempt, Call, Violation, task_id, true_us};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, describe_report, due};
 use crate::invariants::no_loss::{LATE_US, RECOVERY_US};
 
@@ -124,11 +124,22 @@ impl Jobs<'_, '_> {
         {
             return None;
         }
-        let by_us = report.to_us + self.run.clock_error_us();
         let reason = format!("job_{}", report.status.name());
         let is_heeded =
-            outcome.is_some_and(|outcome| true_us(outcome.at_ms) <= by_us && outcome.reason.name() == reason);
+            outcome.is_some_and(|outcome| outcome.reason.name() == reason && self.precedes(outcome, report));
         (!is_heeded).then(|| format!("after {}, the outcome is {outcome:?}", describe_report(report, of)))
+    }
+
+    /// Whether the outcome was stored before the report was acknowledged, both in true time and by the leader's timestamp.
+    fn precedes(&self, outcome: &Outcome, report: &Report) -> bool {
+        let task = task_id(self.facts.id)
+            .expect("a task with outcomes has a valid id")
+            .key();
+        let commit = self.run.history.job_outcomes.first_commit(task, outcome);
+        commit.is_some_and(|commit| {
+            let stamped_us = true_us(outcome.at_ms).saturating_sub(commit.leader_gain_us);
+            commit.at_us <= report.to_us && stamped_us <= report.to_us + self.run.clock_error_us()
+        })
     }
 
     /// An accepted job that has no outcome long after its timeout.

@@ -17,6 +17,8 @@ use xcron_types::id::{FireId, TaskKey};
 
 /// The due time of the jobs. It is after all attempts of the sample, so that indexes of attempts stay.
 const DUE_MS: u64 = 125_000;
+/// The id of the node that leads the group of the jobs.
+const LEADER: u64 = 1;
 
 fn job(id: &str) -> Task {
     let completion = Completion {
@@ -62,11 +64,18 @@ impl Sample {
             at_ms: wall(at_ms + 3_005),
             ..outcome(DUE_MS, 1, Verdict::Failed)
         };
+        self.commit_outcome(id, &failed, at_ms + 3_006);
         for node in &mut self.nodes {
             let stored = (Some(spec(&task, 100_050)), over(Life::Finished, failed));
             node.groups[0].tasks.insert(key(id), stored);
             reindex(&mut node.groups[0]);
         }
+    }
+
+    fn commit_outcome(&mut self, id: &str, outcome: &Outcome, at_ms: u64) {
+        self.history
+            .job_outcomes
+            .record(TaskKey(key(id)), outcome, Some(LEADER), at_ms * 1_000);
     }
 
     /// A report for the last attempt.
@@ -179,6 +188,41 @@ fn a_job_needs_one_outcome_that_its_reports_explain() {
             }),
         ],
     );
+}
+
+/// When the report of [`failed_job`] is acknowledged.
+const ACKNOWLEDGED_MS: u64 = DUE_MS + 3_010;
+
+/// Whether I34 holds for a failed job whose outcome has the given timestamp and true commit time.
+fn accepts_outcome(mut sample: Sample, stamped_ms: u64, committed_ms: u64) -> bool {
+    failed_job(&mut sample);
+    sample.change("job", |(_, state)| state.outcomes[0].at_ms = wall(stamped_ms));
+    let outcome = sample.nodes[0].groups[0].tasks[&key("job")].1.outcomes[0];
+    sample.commit_outcome("job", &outcome, committed_ms);
+    !sample.breaks().contains(&one_outcome::NAME)
+}
+
+#[test]
+fn an_outcome_must_be_stored_before_its_report_is_acknowledged() {
+    assert!(accepts_outcome(super::good(), ACKNOWLEDGED_MS, ACKNOWLEDGED_MS));
+    assert!(!accepts_outcome(super::good(), ACKNOWLEDGED_MS, ACKNOWLEDGED_MS + 1));
+}
+
+#[test]
+fn only_a_recent_pause_of_the_leader_explains_a_late_timestamp() {
+    let accepts_after_pause = |node_id: u64, ago_ms: u64, gain_ms: u64| {
+        let mut sample = super::good();
+        let resumed_us = (ACKNOWLEDGED_MS - ago_ms) * 1_000;
+        sample
+            .history
+            .job_outcomes
+            .record_resume(node_id, resumed_us, gain_ms * 1_000);
+        accepts_outcome(sample, ACKNOWLEDGED_MS + 400, ACKNOWLEDGED_MS)
+    };
+    assert!(accepts_after_pause(LEADER, 500, 400));
+    assert!(!accepts_after_pause(LEADER + 1, 500, 400), "another node was paused");
+    assert!(!accepts_after_pause(LEADER, 3_000, 400), "the pause is long over");
+    assert!(!accepts_after_pause(LEADER, 500, 99), "the clock gained too little");
 }
 
 #[test]
