@@ -21,8 +21,9 @@ const CLOCK_COMPARED_US: u64 = 3_000_000;
 pub(crate) struct FirstCommit {
     /// True time of the commit.
     pub at_us: u64,
-    /// What the leader's fast monotonic clock gained during a pause that had just ended, otherwise zero. A node cannot
-    /// tell this gain from a backward jump of its wall clock, so its timestamps include the gain until peers confirm the time.
+    /// Microseconds by which the leader's monotonic clock ran ahead of true time during a pause just before the commit.
+    /// Zero if there was no such pause. A node can mistake this drift for a backward jump of its wall clock, and its
+    /// timestamps then include the drift until peers confirm the time.
     pub leader_gain_us: u64,
 }
 
@@ -76,7 +77,7 @@ impl JobOutcomes {
             .or_insert(FirstCommit { at_us, leader_gain_us });
     }
 
-    /// `None` means that no commit had the outcome in the task's state.
+    /// Returns the outcome's first commit. `None` means that no commit had the outcome in the task's state.
     pub fn first_commit(&self, task: TaskKey, outcome: &Outcome) -> Option<FirstCommit> {
         self.commits.get(&(task, outcome.fire.due_ms, outcome.at_ms)).copied()
     }
