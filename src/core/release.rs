@@ -14,14 +14,16 @@ pub const SECOND: u16 = 2;
 pub const THIRD: u16 = 3;
 /// Version 0.4.0.
 pub const FOURTH: u16 = 4;
+/// Version 0.5.0.
+pub const FIFTH: u16 = 5;
 
 /// The number of this release.
-pub const RELEASE: u16 = FOURTH;
+pub const RELEASE: u16 = FIFTH;
 /// What a node with `allow_downgrade` announces.
 pub const PREVIOUS: u16 = RELEASE - 1;
 
 /// The version of each release, from [`FIRST`] on.
-pub const VERSIONS: [&str; RELEASE as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+pub const VERSIONS: [&str; RELEASE as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 macro_rules! features {
     ($($(#[$about:meta])* $name:ident since $release:ident,)+) => {
@@ -95,6 +97,8 @@ features! {
     Undeletes since FOURTH,
     /// The request that asks a leader whether its adaptive limit is holding back a flow.
     AdaptiveLimit since FOURTH,
+    /// The persistent retry policy, bulk retries of waiting runs, and nodes that stand down for a slow disk.
+    Recovery since FIFTH,
 }
 
 impl Feature {
@@ -135,7 +139,7 @@ mod tests {
     #[test]
     fn a_published_release_gains_no_feature() {
         let count = |release| SINCE.iter().filter(|since| **since == release).count();
-        assert_eq!((FIRST..RELEASE).map(count).collect::<Vec<_>>(), [1, 22, 5]);
+        assert_eq!((FIRST..RELEASE).map(count).collect::<Vec<_>>(), [1, 22, 5, 5]);
     }
 
     #[test]

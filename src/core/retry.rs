@@ -134,7 +134,23 @@ impl RetryPolicy {
         ..Self::STANDARD
     };
 
-    /// The policies that have a name in the API.
+    /// Retries for three days, and resumes as soon as the receiver works again. Stored tasks refer to these values, so
+    /// they must never change.
+    pub const PERSISTENT: Self = Self {
+        attempts_max: u16::MAX,
+        first_delay_ms: 1_000,
+        factor_percent: 200,
+        delay_max_ms: 6 * 60 * 60 * 1_000,
+        jitter_percent: 20,
+        age_max_ms: 3 * 24 * 60 * 60 * 1_000,
+    };
+
+    /// Whether only the run's age limits its attempts. No other policy may allow more than [`ATTEMPTS_MAX`] attempts.
+    pub const fn is_persistent(&self) -> bool {
+        self.attempts_max == Self::PERSISTENT.attempts_max
+    }
+
+    /// The policies that have a name in the API, and a limited number of attempts.
     pub const PRESETS: [(&'static str, Self); 3] = [
         (
             "none",

@@ -64,6 +64,8 @@ sections! {
     OWNER = 33 in Owners,
     PERIOD = 34 in Periods,
     OVERDUE_AFTER = 35 in Overdue,
+    /// Replaces `RETRY` for a persistent policy. `None` stands for the preset, which saves space in each pending order.
+    PERSISTENT_RETRY = 36 in Recovery,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -208,7 +210,8 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(BODY_FORM, (form != 0).then_some(form));
         sections.put(CONTENT_TYPE, content_type.as_ref());
         sections.put(SUCCESS, (!success.0.is_empty()).then_some(&success.0));
-        sections.put(RETRY, retry.as_ref().map(RetryV1::from));
+        let counted_retry = retry.as_ref().filter(|policy| !policy.is_persistent());
+        sections.put(RETRY, counted_retry.map(RetryV1::from));
         sections.put(NAME, (!name.is_empty()).then_some(name));
         sections.put(LABELS, (!labels.is_empty()).then_some(labels));
         let limits = (bounds.start_ms, bounds.end_ms, bounds.runs_max);
@@ -297,7 +300,7 @@ impl Definition {
                 sign_with: sections.get(WHAT, SIGN_WITH)?,
                 handling: handling(sections)?,
             },
-            retry: sections.get::<RetryV1>(WHAT, RETRY)?.map(Into::into),
+            retry: retry_policy(sections)?,
             delivery: delivery.map_or(Delivery::default(), Into::into),
             retention_ms: sections.get(WHAT, RETENTION)?,
             flow: sections.get(WHAT, FLOW)?,
@@ -325,6 +328,22 @@ fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
     sections.put(OWNER, definition.owner.as_ref());
     sections.put(PERIOD, definition.period.as_ref());
     sections.put(OVERDUE_AFTER, definition.overdue_after_ms);
+
+    if let Some(policy) = &definition.retry
+        && policy.is_persistent()
+    {
+        let customized = (*policy != RetryPolicy::PERSISTENT).then(|| RetryV1::from(policy));
+        sections.put(PERSISTENT_RETRY, Some(customized));
+    }
+}
+
+#[inline]
+fn retry_policy(sections: &Sections<'_>) -> Result<Option<RetryPolicy>, RecordError> {
+    Ok(match sections.get::<Option<RetryV1>>(WHAT, PERSISTENT_RETRY)? {
+        Some(Some(customized)) => Some(customized.into()),
+        Some(None) => Some(RetryPolicy::PERSISTENT),
+        None => sections.get::<RetryV1>(WHAT, RETRY)?.map(Into::into),
+    })
 }
 
 #[inline]

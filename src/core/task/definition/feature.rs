@@ -19,11 +19,11 @@ impl Definition {
             outset,
             period,
             overdue_after_ms,
+            retry,
             name: _,
             labels: _,
             misfire: _,
             overlap: _,
-            retry: _,
             delivery: _,
             flow: _,
             history: _,
@@ -35,6 +35,7 @@ impl Definition {
             Feature::Owners.used_if(owner.is_some()),
             Feature::Periods.used_if(period.is_some()),
             Feature::Overdue.used_if(overdue_after_ms.is_some()),
+            Feature::Recovery.used_if(retry.is_some_and(|policy| policy.is_persistent())),
             Feature::InitialState.used_if(outset.is_some()),
         ])
     }
