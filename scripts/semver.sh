@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # The release is named by its hash, because tags do not reach every clone.
-release=359c0a0
+release=3fa4523
 
 cargo semver-checks --version 2>/dev/null || { echo 'NOT RUN: cargo-semver-checks is not installed' && exit; }
 git cat-file -e "$release^{commit}" 2>/dev/null ||
@@ -15,9 +15,7 @@ git cat-file -e "$release^{commit}" 2>/dev/null ||
 baseline=$(mktemp -d)
 trap 'rm -rf "$baseline"' EXIT
 git archive "$release" | tar -x -C "$baseline"
-# The tool builds each crate alone, and this example in the release's types compiles only beside other crates.
-sed -i 's/example = \["failed"\]/example = vec!["failed"]/' "$baseline/src/types/periods.rs"
 
-# Cargo's rules let 0.4 break the API of 0.3, so without `--release-type minor` the tool would skip every check.
+# Cargo's rules let 0.5 break the API of 0.4, so without `--release-type minor` the tool would skip every check.
 # The types are checked separately, because the tool does not follow the SDK's re-exports into another crate.
 cargo semver-checks --package xcron-client --package xcron-types --baseline-root "$baseline" --release-type minor

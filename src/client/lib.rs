@@ -47,3 +47,7 @@ struct ReadmeOf7924237;
 #[cfg(doctest)]
 #[doc = include_str!("../../tests/releases/359c0a0/examples/README.md")]
 struct ReadmeOf359c0a0;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../tests/releases/3fa4523/examples/README.md")]
+struct ReadmeOf3fa4523;

@@ -54,6 +54,7 @@ mod tests {
             (true, "0.1.0", 1),
             (false, "0.2.0", 2),
             (false, "0.3.0", 3),
+            (false, "0.4.0", 4),
         ] {
             let config = Config {
                 allow_downgrade,
