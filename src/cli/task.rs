@@ -66,7 +66,7 @@ Examples:
   xcron runs --failed --since 24h
   xcron task retry clearing --wait
   xcron task resolve clearing --note 'cleared by hand'
-  xcron task retry --since 24h --label team=billing
+  xcron task retry --label team=billing
 
 With several ids, each one is tried, and the exit code is that of the worst failure.";
 
@@ -182,7 +182,7 @@ enum Command {
     /// Retry failed runs; superseded by 'xcron task retry'
     #[command(hide = true)]
     Redrive(Redrive),
-    /// Retry failed runs now, with their original webhook-id and day
+    /// Retry failed and waiting runs now, with their original webhook-id and day
     Retry(failed::RetryArgs),
     /// Close open failures without sending anything
     #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
@@ -345,7 +345,11 @@ async fn run_now(
 
 /// Sends a write for each task, and reports each success as `verb ID`.
 async fn act<T>(show: Show, ids: &[String], verb: &str, request: impl Fn(&str) -> Request<T>) -> anyhow::Result<()> {
-    let write = async |id: &str| show.done(id, &request(id).raw().await?.body, &format!("{verb} {id}"));
+    let write = async |id: &str| {
+        let response = request(id).raw().await?;
+        written::report_notes(&response.body);
+        show.done(id, &response.body, &format!("{verb} {id}"))
+    };
     for_each(ids, write).await
 }
 

@@ -6,6 +6,8 @@ use crate::client::Client;
 use crate::request::Request;
 use xcron_types::runs::{RunFilter, RunPage, Stats, StatsQuery};
 
+mod retry;
+
 impl Client {
     /// Lists the finished runs of all tasks, newest first, or the runs in progress.
     pub fn list_runs(&self, filter: &RunFilter) -> Request<RunPage> {

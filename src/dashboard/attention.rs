@@ -11,6 +11,7 @@ use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthRep
 use xcron_types::json::Date;
 use xcron_types::language::Phrase;
 use xcron_types::runs::Run;
+use xcron_types::tokens::Scope;
 
 /// Maximum number of rows per namespace and kind of finding. The last row summarises any further tasks.
 const ROWS_MAX: usize = 5;
@@ -130,6 +131,9 @@ fn wording(
                 _ if finding.cause.as_deref() == Some("retired") => (v.t("To list its periods:"), command()),
                 _ if further > 0 && finding.kind == FindingKind::OpenFailures => {
                     (v.t("Review and retry"), page("/failed"))
+                }
+                _ if further > 0 && finding.cause.as_deref() == Some("retrying") && v.may(Scope::Write) => {
+                    (v.t("Retry all…"), page("/retry"))
                 }
                 Some(run) if has_run => (v.t("See why"), page(&format!("{task_page}/runs/{run}"))),
                 Some(_) => (v.t("See why"), page(&task_page)),

@@ -41,16 +41,25 @@ struct ManualRun {
     request: Option<RenderedRequest>,
     /// The formatted due time and the page URL of the task's latest open failure, if it has one.
     open: Option<(String, String)>,
+    /// The formatted due time and the page URL of the oldest run that is waiting for its next attempt.
+    waiting: Option<(String, String)>,
 }
 
 impl ManualRun {
     async fn of(v: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let open = failed::of_task(v, &task.id).await?.pop();
+        let waiting = failed::waiting_runs(v, &task.id).await?.pop();
         let times = v.times.of(&task.definition.schedule);
         Ok(Self {
             is_beside_job: !task.running.is_empty(),
             method: task.definition.callback.method.unwrap_or_default(),
             request: v.scoped(v.api.get_request(&task.id, None)).await.ok(),
+            waiting: waiting.map(|run| {
+                (
+                    times.absolute(run.due_at),
+                    v.run_page(&task.id, Some(&run.fire_id), run.due_at),
+                )
+            }),
             open: open.map(|open| {
                 (
                     times.absolute(open.due_at),
@@ -224,7 +233,9 @@ fn about_setting<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Option<Quest
 
 impl Question<'_> {
     fn offers_retry(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| run.open.is_some())
+        self.run
+            .as_ref()
+            .is_some_and(|run| run.open.is_some() || run.waiting.is_some())
     }
 
     fn is(&self, what: &str) -> bool {

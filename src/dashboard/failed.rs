@@ -16,11 +16,11 @@ use crate::list::{self, List};
 use crate::time_range::TimeRange;
 use crate::visit::{PageResult, Visit};
 use xcron_types::failures::TrackedOutcome;
-use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RefusedFire};
-use xcron_types::limits::REDRIVES_MAX;
+use xcron_types::fires::{FailedFilter, FireInProgress, FireRef, RedriveRequest, RefusedFire};
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter};
-use xcron_types::task::Verdict;
+use xcron_types::task::{Trigger, Verdict};
+use xcron_types::tasks::RetryingRun;
 use xcron_types::tokens::Scope;
 
 /// Maximum number of failed runs that a page fetches. It displays up to `GROUPS_SHOWN` groups of `ROWS_SHOWN` rows.
@@ -53,15 +53,6 @@ struct Failed<'a> {
     /// The failed runs. `None` if fetching them failed; the page still shows the filters, so that they can be
     /// corrected.
     failures: Option<Failures>,
-}
-
-/// The confirmation page for retrying all failed runs. Its form lists each run, so that one which fails after the page
-/// was shown is not retried unseen.
-#[derive(Template)]
-#[template(path = "redrive.html")]
-struct Confirm<'a> {
-    v: &'a Visit,
-    dry_run: List<FailedFire>,
 }
 
 impl Failures {
@@ -157,15 +148,6 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 /// Retries the runs selected in the form fields `fire` and `group`. A group includes only the runs that had already
 /// failed when the page was rendered, at the time in `shown`.
 pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
-    if v.fields.is("do", "all") {
-        let mut dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
-        // Leave out runs in doubt, whose work may be done, so they must be selected individually. Also leave out
-        // periods that wait for another task, because they start without a retry.
-        dry_run
-            .entries
-            .retain(|fire| !fire.outcome.in_doubt && fire.outcome.reason != "waiting_for_parent");
-        return Ok(v.show_in("/runs", v.t("Retry all failed runs"), &Confirm { v: &v, dry_run }));
-    }
     let mut selected: Vec<_> = v.fields.all("fire").filter_map(|fire| fire.split_once(' ')).collect();
     let failures = match v.fields.given("group") {
         Some(_) => Failures::matching(&v, READ_MAX).await?,
@@ -205,6 +187,31 @@ pub(crate) async fn of_task(v: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, 
         .param("task", id)
         .await?;
     Ok(page.fires.into_iter().map(|fire| fire.outcome).collect())
+}
+
+/// Whether this is a run between two attempts. A call to `on_result` is not a run, and cannot be retried by hand.
+pub(crate) fn is_waiting(run: &FireInProgress) -> bool {
+    run.retry_at.is_some() && run.trigger != Trigger::Result
+}
+
+/// Whether a task's `retrying` field has a scheduled run. Its unnumbered entries may be calls to `on_result`.
+pub(crate) fn has_scheduled_run(retrying: &[RetryingRun]) -> bool {
+    retrying.iter().any(|waiting| waiting.run > 0)
+}
+
+/// The runs of one task that are waiting for their next attempt, newest first.
+pub(crate) async fn waiting_runs(v: &Visit, id: &str) -> Result<Vec<FireInProgress>, PageError> {
+    let mut runs = v.scoped(v.api.list_fires(id)).page_size(1).await?.in_progress;
+    runs.retain(is_waiting);
+    Ok(runs)
+}
+
+/// Whether `run` is waiting for a rerun because its job went silent, so that its work may be done. `retrying` is the
+/// task's field of that name, which has the reasons.
+pub(crate) fn waits_in_doubt(run: &FireInProgress, retrying: &[RetryingRun]) -> bool {
+    retrying
+        .iter()
+        .any(|own| own.due_at == run.due_at && own.reason == "heartbeat_lost")
 }
 
 /// Whether this entry is only a count of failures that are too old to retry, rather than a single run.

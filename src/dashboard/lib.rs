@@ -42,6 +42,7 @@ mod login;
 mod month;
 mod overview;
 mod periods;
+mod retry;
 mod run;
 mod runs;
 mod search;
@@ -92,6 +93,7 @@ fn pages(host_of: HostOf) -> Router {
         .route("/operations/{id}", with_form(bulk::progress, bulk::cancel))
         .route("/new", with_form(create::page, create::submit))
         .route("/failed", with_form(failed::page, failed::retry))
+        .route("/retry", with_form(retry::page, retry::submit))
         .route("/flows", with_form(flows::page, flows::change))
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))

@@ -232,6 +232,13 @@ impl RunPage<'_> {
         self.trigger != Trigger::Result && self.found.open.as_ref().is_some_and(|open| open.retry_at.is_some())
     }
 
+    fn waits_in_doubt(&self) -> bool {
+        self.found
+            .open
+            .as_ref()
+            .is_some_and(|run| failed::waits_in_doubt(run, &self.task.retrying))
+    }
+
     fn can_retry(&self) -> bool {
         self.is_between_attempts() || (self.is_open() && !self.outcome().is_some_and(failed::is_count))
     }

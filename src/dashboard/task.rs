@@ -12,6 +12,7 @@ use crate::definition::DefinitionText;
 use crate::error::PageError;
 use crate::failed;
 use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
+use crate::frame::redirect;
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
@@ -56,6 +57,10 @@ impl TaskDetails<'_> {
         let latest = self.fires.entries.iter().find(|fire| is_run(&fire.outcome))?;
         let is_shown = latest.outcome.verdict == Verdict::Failed && self.v.fields.given("page_token").is_none();
         is_shown.then_some(latest).zip(latest.log.last())
+    }
+
+    fn has_waiting_run(&self) -> bool {
+        self.in_progress.iter().any(failed::is_waiting)
     }
 
     fn has_unfilled_placeholder(&self) -> bool {
@@ -208,6 +213,7 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
             run.period = Some(v.fields.get("period").to_owned());
             v.keyed(v.api.run_period(&v.id, &run)).raw().await?
         }
+        "retry-waiting" => return retry_waiting(&v).await,
         "resolve-period" => {
             v.keyed(
                 v.api
@@ -225,4 +231,29 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
         _ => return Err(v.unknown_action()),
     };
     Ok(v.done(action, &v.task(&v.id, "")))
+}
+
+/// Makes the next attempt of the task's waiting runs now. If one is in doubt, shows its page with the warning instead.
+async fn retry_waiting(v: &Visit) -> PageResult {
+    let waiting = failed::waiting_runs(v, &v.id).await?;
+    if waiting.is_empty() {
+        return Err(PageError::new(
+            StatusCode::CONFLICT,
+            v.t("Nothing is waiting for a retry."),
+        ));
+    }
+
+    let task = v.scoped(v.api.read_task(&v.id)).await?;
+    if let Some(run) = waiting.iter().find(|run| failed::waits_in_doubt(run, &task.retrying)) {
+        return Ok(redirect(&v.run_page(&v.id, Some(&run.fire_id), run.due_at)));
+    }
+
+    let oldest_first: Vec<_> = waiting
+        .iter()
+        .rev()
+        .map(|run| (v.id.as_str(), run.fire_id.as_str()))
+        .collect();
+    let response = v.keyed(v.api.redrive(&failed::request(&oldest_first))).await?;
+    failed::accepted(&response.refused)?;
+    Ok(v.done("retry", &v.task(&v.id, "")))
 }

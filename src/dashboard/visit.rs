@@ -240,6 +240,14 @@ impl Visit {
         self.to(format!("/tasks?{filter}={}", encoded(&value.to_string())))
     }
 
+    /// The link to the bulk retry, with those of the current page's filters that it supports.
+    pub(crate) fn retry_page(&self) -> String {
+        match self.fields.query(&["label", "target", "since", "until"]) {
+            query if query.is_empty() => self.to("/retry"),
+            query => self.to(format!("/retry?{query}")),
+        }
+    }
+
     /// The `--api` flag, with this node's address, for the example CLI commands that pages show.
     pub(crate) fn api_flag(&self) -> String {
         flag("api", &self.origin).trim_start().to_owned()

@@ -12,6 +12,10 @@ use crate::limits::{NOTE_CHARS_MAX, REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::Outcome;
 
+mod retry;
+
+pub use retry::{OmissionCause, OmittedRun, RetriedRun, RetryRunsRequest, RetryRunsResponse};
+
 /// How a run ended, and whether its failure has since been retried or resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

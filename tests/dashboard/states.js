@@ -36,7 +36,7 @@ export const STATES = {
   search: ["/search?q=clear"],
   runs: ["/runs?last=1h"],
   failed: ["/failed"],
-  "retry-all": ["/failed", click("[value=all]", ".narrow")],
+  "retry-all": ["/retry"],
   "run-failed": ["/failed", click(".summary a", "#said")],
   "run-job": ["/", click("#running a.quiet", "#said")],
   task: [`/tasks/clearing?day=${new Date().getFullYear() + 1}-10-01`],

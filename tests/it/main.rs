@@ -54,6 +54,7 @@ mod readme;
 mod receivers;
 mod releases;
 mod responses;
+mod retry_many;
 mod runs;
 mod sdk;
 mod setup;

@@ -2,22 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clap::ArgGroup;
+use futures_util::TryStreamExt;
+
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::task::attempts::{block, excerpt};
 use crate::task::paging::{Items, require_all_groups};
-use crate::task::retry::{Retry, only_unfinished};
+use crate::task::retry::{Retry, many, only_unfinished};
 use crate::task::schedule::look_up_zone;
 use crate::values::{period_label, since};
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::common::Label;
-use xcron_types::failures::{ResolveRequest, TrackedOutcome};
+use xcron_types::failures::{ResolveRequest, RetryRunsRequest, TrackedOutcome};
 use xcron_types::fires::{FailedFilter, FailedPage, FailedVerdict, Fire, FireRef, RedriveRequest};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::LIST_TASKS_MAX;
+use xcron_types::problem::Code;
+use xcron_types::runs::{RunFilter, RunStatus};
 use xcron_types::task::Verdict;
 use xcron_types::text::escaped;
 
@@ -51,34 +56,56 @@ pub(super) struct Redrive {
     in_doubt: bool,
 }
 
-/// Arguments of `xcron task retry`: one run of a task, or all failed runs that match a filter.
+/// Arguments of `xcron task retry`: one run of a task, or all unfinished runs that match the selectors.
 #[derive(Debug, clap::Args)]
 #[command(after_help = RETRY_EXAMPLES)]
-#[command(mut_arg("run", |run| run.conflicts_with_all(["label", "target", "in_doubt"])))]
+#[command(group(ArgGroup::new("runs").required(true).multiple(true).arg("run").args(SELECTORS)))]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct RetryArgs {
+    /// Task id; if the task has several open failures, add a webhook-id from 'xcron runs --failed'
+    #[arg(num_args = 1..=2, value_names = ["ID", "WEBHOOK-ID"], conflicts_with_all = SELECTORS)]
+    run: Vec<String>,
+    /// All waiting runs and open failures of the namespace
+    #[arg(long)]
+    all: bool,
     #[command(flatten)]
-    runs: Redrive,
+    filter: FilterFlags,
+    /// Only open failures from before this time, and waiting runs that were due before it
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
+    until: Option<Timestamp>,
+    /// List the runs without retrying them
+    #[arg(long)]
+    dry_run: bool,
+    /// Also retry the selected runs that are in doubt, whose work may be done already
+    #[arg(long, conflicts_with = "run")]
+    in_doubt: bool,
     /// The period to retry, such as 2027-03-02
-    #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with = "since")]
+    #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with_all = SELECTORS)]
     period: Option<String>,
     /// Follow the run, print its response or output, and exit with 1 unless it succeeds
-    #[arg(long, conflicts_with_all = ["since", "dry_run"])]
+    #[arg(long, conflicts_with = "dry_run", conflicts_with_all = SELECTORS)]
     wait: bool,
 }
+
+const SELECTORS: [&str; 5] = ["all", "label", "target", "since", "until"];
 
 const RETRY_EXAMPLES: &str = "\
 Examples:
   xcron task retry clearing --wait
   xcron task retry clearing --period 2027-03-02
-  xcron task retry --since 24h --label team=billing --dry-run
+  xcron task retry --label team=billing --dry-run
+  xcron task retry --target https://shop.example --since 24h
 
-With a task id, this also brings forward a run that is waiting for its next attempt.
-Name the run or its period if its job may have done its work.";
+This sends open failures again, and brings forward runs that are waiting for their next attempt.
+Each run keeps its webhook-id. Name the run or its period if its job may have done its work.";
 
 impl RetryArgs {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let (id, fire_id) = match (&self.runs.run[..], self.period) {
-            ([], _) => return self.runs.run(api, show, None).await,
+        if self.run.is_empty() {
+            return self.retry_selected(api, show).await;
+        }
+
+        let (id, fire_id) = match (&self.run[..], self.period) {
             ([id], period) => (id.clone(), period),
             ([id, name], None) => (id.clone(), Some(period_label(name).unwrap_or_else(|_| name.clone()))),
             _ => return Err(usage("name one run, by its webhook-id or by --period")),
@@ -87,10 +114,54 @@ impl RetryArgs {
             id,
             fire_id,
             wait: self.wait,
-            dry_run: self.runs.dry_run,
+            dry_run: self.dry_run,
         }
         .run(api, show)
         .await
+    }
+
+    async fn retry_selected(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let mut request = RetryRunsRequest::default();
+        request.all = self.all;
+        request.label.clone_from(&self.filter.label);
+        request.target.clone_from(&self.filter.target);
+        request.since = self.filter.since;
+        request.until = self.until;
+        request.in_doubt = self.in_doubt;
+        request.dry_run = self.dry_run;
+
+        match api.sdk().retry_runs(&request).send().await {
+            Err(error) if error.code() == Some(&Code::NotFound) => self.retry_through_older_node(api, show).await,
+            first => many::follow(api, show, request, first?).await,
+        }
+    }
+
+    /// A node before release 0.5.0 selects only open failures. Retries those, and fails if that leaves waiting runs.
+    async fn retry_through_older_node(mut self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let too_old = |what: &str| {
+            CliError::new(Exit::Unavailable, format!("{what}: this node is older than 0.5.0"))
+                .next("repeat the command with the --api of an upgraded node, which reaches the whole cluster")
+        };
+        if self.until.is_some() {
+            return Err(too_old("--until is not supported").into());
+        }
+
+        // Look first, because a redriven failure may become a waiting run.
+        let may_have_waiting_runs = self.filter.may_match_waiting_runs(api).await;
+
+        self.filter.since.get_or_insert_default();
+        let failures = Redrive {
+            run: Vec::new(),
+            filter: self.filter,
+            dry_run: self.dry_run,
+            in_doubt: self.in_doubt,
+        };
+        failures.run(api, show, None).await?;
+
+        if may_have_waiting_runs {
+            return Err(too_old("runs that wait for their next attempt were left out").into());
+        }
+        Ok(())
     }
 }
 
@@ -105,6 +176,27 @@ struct FilterFlags {
     /// Only runs whose callback has this scheme, host and port
     #[arg(long, value_name = "URL")]
     target: Option<String>,
+}
+
+impl FilterFlags {
+    /// Returns false only if it is certain that no run with this label and target is waiting for its next attempt.
+    async fn may_match_waiting_runs(&self, api: &Api) -> bool {
+        let filter = RunFilter {
+            status: Some(RunStatus::Retrying),
+            label: Vec::from_iter(self.label.clone()),
+            target: self.target.clone(),
+            ..RunFilter::default()
+        };
+
+        let mut pages = api.lookup().list_runs(&filter).pages();
+        loop {
+            match pages.try_next().await {
+                Ok(None) => return false,
+                Ok(Some(page)) if page.value.runs.is_empty() && page.value.incomplete.is_empty() => {}
+                _ => return true,
+            }
+        }
+    }
 }
 
 type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
@@ -338,7 +430,10 @@ impl Redrive {
                 break;
             }
         }
-        show.table(&redriven, &REDRIVEN)?;
+        // An empty table would claim that no run has failed.
+        if !redriven.is_empty() || refused + missing_groups == 0 {
+            show.table(&redriven, &REDRIVEN)?;
+        }
         if note.is_some() && !self.dry_run && show.is_interactive() {
             complain(&format!("resolved: {}", redriven.len()));
         }

@@ -16,6 +16,8 @@ use xcron_types::problem::Code;
 use xcron_types::task::Trigger;
 use xcron_types::tasks::StartedRun;
 
+pub(super) mod many;
+
 pub(super) struct Retry {
     pub(super) id: String,
     /// The run to retry, as its `webhook-id` or the label of the period that it processes, such as `2027-03-02`. With

@@ -13,6 +13,7 @@ use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, O
 use xcron_types::tasks::{Filter, Health, PauseRequest, StatusFilter};
 use xcron_types::text::escaped;
 use xcron_types::text::{counted, thousands};
+use xcron_types::widened::{Notes, Widened};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -63,7 +64,10 @@ impl Selection {
     /// Applies the action to all tasks that match the filter.
     pub(super) async fn apply(&self, api: &Api, action: BulkAction, pause: Option<PauseRequest>) -> anyhow::Result<()> {
         let mut request = BulkRequest::new(self.filter(action), action);
-        let preview = api.sdk().bulk_preview(&request).await?;
+        let preview: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(&request).decode_as().await?;
+        for note in &preview.fields.notes {
+            complain(&format!("note: {note}"));
+        }
         if preview.count == 0 && !preview.more {
             return Ok(print("no tasks match\n")?);
         }
@@ -71,7 +75,7 @@ impl Selection {
             bail!("cancelled; nothing was changed");
         }
         let PauseRequest { until, note } = pause.unwrap_or_default();
-        (request.until, request.note, request.confirm) = (until, note, Some(preview.confirm));
+        (request.until, request.note, request.confirm) = (until, note, Some(preview.base.confirm));
         let operation = follow(api, api.sdk().bulk(&request).await?).await?;
         for error in &operation.errors {
             complain(&escaped(&format!("{}: {}", error.id, error.detail)));

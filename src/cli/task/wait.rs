@@ -13,6 +13,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::words::for_people;
 use crate::task::ids::checked;
+use crate::task::written::report_notes;
 use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, Fire, ReportedStatus};
@@ -51,7 +52,9 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
             .run_task(id)
             .json(serde_json::to_vec(&RunTaskRequest { identify: true })?),
     };
-    let started = request.decode_as::<RunTaskResponse>().await?.run.ok_or_else(|| {
+    let response = request.decode_as::<RunTaskResponse>().send().await?;
+    report_notes(&response.body);
+    let started = response.value.run.ok_or_else(|| {
         CliError::new(
             Exit::Unavailable,
             format!("a run of {id} was queued, but cannot be identified"),

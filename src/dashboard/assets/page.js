@@ -37,5 +37,6 @@ if ("waits" in document.body.dataset) waitForNode();
 if (has("preview")) import("./preview.js");
 if (has("failures") || has("year")) import("./grids.js");
 if (has("edit") || has("year")) import("./unsaved.js");
+if (has("retry-progress")) import("./retry.js");
 if (has("dev")) import("./dev.js");
 if (document.body.dataset.events) follow(has("activity") ? (await import("./charts.js")).show : () => {});

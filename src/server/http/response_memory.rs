@@ -9,7 +9,7 @@ use crate::http::operation::{Operation, is_monitoring};
 use crate::http::shares::Tenant;
 
 /// The operations that read many tasks or runs for one response.
-pub(crate) const COLLECTING_CALLS: [&str; 10] = [
+pub(crate) const COLLECTING_CALLS: [&str; 11] = [
     "listTasks",
     "countTasks",
     "listFailed",
@@ -20,6 +20,7 @@ pub(crate) const COLLECTING_CALLS: [&str; 10] = [
     "bulk",
     "redrive",
     "resolveFires",
+    "retryRuns",
 ];
 
 /// Runs the handler, and charges its response to the share of response memory that `tenant` (usually the caller's

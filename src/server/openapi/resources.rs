@@ -36,7 +36,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "runs",
         "Runs",
-        "listRuns listPeriods resolvePeriod listLedgers importLedger purgeLedger listFires getRequest listFailed redrive resolveFires resolveExpired healthReport getStats forecast events",
+        "listRuns listPeriods resolvePeriod listLedgers importLedger purgeLedger listFires getRequest listFailed retryRuns redrive resolveFires resolveExpired healthReport getStats forecast events",
     ),
     resource(
         "batches",

@@ -91,7 +91,8 @@ static RUN: Operation = Operation {
     id: "runTask",
     summary: "Run a task now",
     description: "The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` \
-                  to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one.",
+                  to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one. \
+                  For other tasks, `notes` warns if an earlier run is waiting for a retry, because both runs will be sent.",
     problems: &[
         WRITES,
         ACTIONS,
@@ -104,7 +105,7 @@ static RUN: Operation = Operation {
 async fn run(
     State(api): Shared,
     Action(mut target, request): Action<RunPeriod, false>,
-) -> Result<Extended<Tagged<Json<RunTaskResponse>>, Change>, ApiError> {
+) -> Result<Extended<Tagged<Json<Widened<RunTaskResponse, Notes>>>, Change>, ApiError> {
     if request.note.is_some() || request.again == Some(true) || request.ignore_needs == Some(true) {
         check_note(request.note.as_deref().unwrap_or_default(), "why this run is needed")?;
     }
@@ -112,11 +113,9 @@ async fn run(
     plain.identify = request.identify;
     let change = (request != plain).then(|| Change::of("run", &request));
     let words = target.words_if_repeatable("run");
-    let mut stored_key = None;
-    if request.identify {
-        target.key.get_or_insert_with(|| random_key(api.entropy.as_ref()));
-        stored_key = request_key(target.key, "run", Condition::None, &target.body);
-    }
+    let must_identify = request.identify;
+    target.key.get_or_insert_with(|| random_key(api.entropy.as_ref()));
+    let stored_key = request_key(target.key, "run", Condition::None, &target.body).expect("the key was just set");
     let (task, limit) = (target.id.clone(), target.limit);
     let intent = if request == plain {
         Intent::Run
@@ -124,14 +123,17 @@ async fn run(
         Intent::RunPeriod(request)
     };
     let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", intent, words).await?;
-    let run = match stored_key {
-        Some(key) => started_run::find(&api, limit, task, key).await?,
-        None => None,
+
+    let started = started_run::describe(&api, limit, task, stored_key, must_identify).await?;
+    let response = RunTaskResponse {
+        id,
+        revision,
+        run: started.run,
     };
-    Ok(Extended(
-        Tagged(revision, Json(RunTaskResponse { id, revision, run })),
-        change,
-    ))
+    let notes = Notes {
+        notes: Vec::from_iter(started.warning),
+    };
+    Ok(Extended(Tagged(revision, Json(Widened::new(response, notes))), change))
 }
 
 static TOUCH: Operation = Operation {

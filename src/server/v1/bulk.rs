@@ -34,6 +34,7 @@ use xcron_types::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX};
 use xcron_types::operations::{self, BulkAction, BulkPreview, BulkRequest, OperationError, OperationStatus};
 use xcron_types::problem::Code;
 use xcron_types::tasks::PauseRequest;
+use xcron_types::widened::{Notes, Widened};
 
 mod filter;
 
@@ -45,6 +46,8 @@ const SAMPLES: usize = 10;
 const TRIES_MAX: u32 = 60;
 const TRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MS: u64 = 10_000;
+const SECOND_RUN_WARNING: &str = "A task whose run is waiting for a retry gets a second run with a new webhook-id, so its work may \
+                                  be done twice. To send the waiting runs instead, use `xcron task retry` or POST /v1/fires:retry.";
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&BULK, bulk)
@@ -77,7 +80,7 @@ async fn bulk(
     _: NoConditions,
     namespace: Namespace,
     body: JsonBytes<BulkRequest>,
-) -> Result<Either<Json<BulkPreview>, StartedOperation>, ApiError> {
+) -> Result<Either<Json<Widened<BulkPreview, Notes>>, StartedOperation>, ApiError> {
     let mut request: BulkRequest<json::RawJson> = json::parse(&body.bytes)?;
     drop(body);
     let confirm = match (request.dry_run, request.confirm.take()) {
@@ -135,10 +138,18 @@ fn intent_of<F>(request: &BulkRequest<F>) -> Result<Intent, Invalid> {
 }
 
 /// Counts the matching tasks.
-async fn preview(api: &ApiState, order: &Order, mut matching: Matching) -> Result<Json<BulkPreview>, ApiError> {
+async fn preview(
+    api: &ApiState,
+    order: &Order,
+    mut matching: Matching,
+) -> Result<Json<Widened<BulkPreview, Notes>>, ApiError> {
     let began = api.clock.monotonic();
     let (mut count, mut samples, mut newest_ms) = (0, Vec::new(), 0);
+    let mut has_waiting_run = false;
     while let Some(tasks) = matching.next(api).await? {
+        has_waiting_run |= tasks
+            .iter()
+            .any(|view| view.state.ledger.is_none() && view.state.retrying().next().is_some());
         count += tasks.len() as u64;
         newest_ms = tasks.iter().map(|view| view.task.created_ms).fold(newest_ms, u64::max);
         let ids = tasks.iter().take(SAMPLES - samples.len());
@@ -150,13 +161,19 @@ async fn preview(api: &ApiState, order: &Order, mut matching: Matching) -> Resul
     // Every counted task is older than the dry run, even if a node with a faster clock has accepted it.
     let now_ms = api.clock.wall_ms();
     let counted_ms = newest_ms.clamp(now_ms, now_ms + CLOCKS_APART_MS);
-    Ok(Json(BulkPreview {
+    let preview = BulkPreview {
         action: order.action,
         count,
         more: !matching.is_over(),
         samples,
         confirm: order.token(api.cluster.id(), counted_ms),
-    }))
+    };
+
+    let mut notes = Vec::new();
+    if order.action == BulkAction::Run && (has_waiting_run || preview.more) {
+        notes.push(SECOND_RUN_WARNING.to_owned());
+    }
+    Ok(Json(Widened::new(preview, Notes { notes })))
 }
 
 impl Order {

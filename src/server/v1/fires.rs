@@ -18,7 +18,7 @@ use xcron_cluster::router::{self, Consistency, DueCursor, EndedFire};
 use xcron_core::form::{details, show};
 use xcron_core::secondary_index;
 use xcron_core::target::Target;
-use xcron_core::task::{AttemptRecord, Phase, Verdict};
+use xcron_core::task::{AttemptRecord, Phase, TaskView, Verdict};
 use xcron_types::common::{Label, PageQuery};
 use xcron_types::failures::{OpenQuery, TrackedOutcome};
 use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FireInProgress, FirePage};
@@ -209,9 +209,16 @@ impl Wanted {
         self.namespace.as_str() == fire.task.namespace() && self.matches(fire)
     }
 
+    pub(super) fn includes_task(&self, TaskView { task, state }: &TaskView) -> bool {
+        self.namespace.as_str() == task.id.namespace() && self.accepts(&state.extract.labels, state.target)
+    }
+
     fn matches(&self, fire: &router::FailedFire) -> bool {
-        self.labels.iter().all(|label| fire.labels.contains(label))
-            && self.target.is_none_or(|target| target == fire.target)
+        self.accepts(&fire.labels, fire.target)
+    }
+
+    fn accepts(&self, labels: &[u64], target: Target) -> bool {
+        self.labels.iter().all(|label| labels.contains(label)) && self.target.is_none_or(|wanted| wanted == target)
     }
 
     pub(super) fn tokens<'a>(&self, api: &'a ApiState) -> PageTokens<'a> {

@@ -1,21 +1,20 @@
 //! `POST /v1/fires:redrive` and `:resolve`: sends open failures again or closes them, by id or by filter.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
-use futures_util::{StreamExt, stream};
 
 use crate::auth::audit::Change;
-use crate::http::call::{timed_out, within, write};
+use crate::http::call::{timed_out, within};
 use crate::http::output::Extended;
 use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Query, Routes};
 use crate::v1::fires::Wanted;
-use crate::v1::paging::{due_text, incomplete, read_due};
-use crate::v1::writes::{check_note, request_key, task_id, words};
+use crate::v1::paging::incomplete;
+use crate::v1::redrive::failures::{Position, cutoff_ms};
+use crate::v1::redrive::writes::RunWrites;
+use crate::v1::writes::{check_note, task_id};
 use crate::{ApiState, Shared};
-use xcron_cluster::router::{DueCursor, FailedFire, Missing};
-use xcron_core::intent::{Condition, Intent};
+use xcron_cluster::router::{FailedFire, Missing};
 use xcron_core::reason::Reason;
 use xcron_core::task::Outcome;
 use xcron_types::failures::{ResolveRequest, ResolveResponse};
@@ -24,17 +23,21 @@ use xcron_types::id::{FireId, Namespace, TaskId};
 use xcron_types::limits::REDRIVES_MAX;
 use xcron_types::problem::Code;
 
+mod failures;
+mod sweep;
+mod unfinished;
+mod writes;
+
 /// The default of `limit`.
 const LIMIT_DEFAULT: usize = 100;
-/// The number of concurrent writes, so that targets and groups get the runs gradually.
-const AT_ONCE: usize = 32;
 /// The number of resolved runs that an entry of the audit log names. It counts the rest.
 const AUDITED_MAX: usize = 32;
-/// After this time, the runs found so far are redriven, and `next_page_token` leads to the rest.
-const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(&REDRIVE, redrive).route(&RESOLVE, resolve)
+    Routes::default()
+        .route(&REDRIVE, redrive)
+        .route(&RESOLVE, resolve)
+        .merge(unfinished::routes())
 }
 
 static REDRIVE: Operation = Operation {
@@ -125,46 +128,32 @@ async fn act(
     takes_doubts: bool,
 ) -> Result<RedriveResponse, ApiError> {
     let (is_dry_run, has_filter) = (request.dry_run == Some(true), request.fires.is_none());
-    let (name, done) = if note.is_some() {
-        ("resolve", "resolved")
-    } else {
-        ("redrive", "redriven")
-    };
     // A count of failures that are no longer kept can only be resolved.
-    let takes = |failure: &Outcome| (note.is_some() || !failure.is_count()) && (takes_doubts || !failure.is_in_doubt());
+    let takes = |failure: &Outcome| {
+        failure.reason != Reason::WaitingForParent
+            && (note.is_some() || !failure.is_count())
+            && (takes_doubts || !failure.is_in_doubt())
+    };
     let selection = within(limit, select(api, namespace, request, &takes)).await;
     let selection = selection.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))??;
-    let words = words(done);
-    // Concurrent writes to one ledger would make each other start again.
-    let locks: BTreeMap<_, _> = selection
-        .fires
-        .iter()
-        .map(|(task, _)| (task.key(), tokio::sync::Mutex::new(())))
-        .collect();
-    let writes = selection.fires.into_iter().map(async |(task, id)| {
-        let fire = FireRef {
-            task: task.id().to_owned(),
-            fire_id: id.to_string(),
-        };
-        if is_dry_run {
-            return (fire, None);
-        }
-        // Each run is a write of its own, with a key of its own.
-        let key = request_key(key, name, Condition::None, fire.fire_id.as_bytes());
-        let intent = note
-            .clone()
-            .map_or(Intent::Redrive(id), |note| Intent::Resolve(id, note));
-        let _only_write = locks[&task.key()].lock().await;
-        let written = write(api, limit, key, task, intent, &words).await;
-        (fire, written.err())
-    });
+
+    let results = if is_dry_run {
+        selection.fires.iter().map(|_| Ok(())).collect()
+    } else {
+        RunWrites { limit, key, note }.send(api, selection.fires.clone()).await
+    };
+
     let mut response = RedriveResponse {
         next_page_token: selection.next,
         incomplete: incomplete(&selection.missing),
         ..RedriveResponse::default()
     };
-    for (fire, error) in stream::iter(writes).buffered(AT_ONCE).collect::<Vec<_>>().await {
-        match error {
+    for ((task, id), result) in selection.fires.into_iter().zip(results) {
+        let fire = FireRef {
+            task: task.id().to_owned(),
+            fire_id: id.to_string(),
+        };
+        match result.err() {
             None => response.fires.push(fire),
             // A run with a wider window does its work.
             Some(error) if has_filter && error.code == Code::Covered => {}
@@ -240,62 +229,21 @@ async fn by_filter(
     // Runs that fail from now on are left out. Otherwise the pages would never end while the target is down.
     let (start, before_ms) = match token {
         Some(token) => tokens.read(&token, read_position)?,
-        None => (
-            (DueCursor::at(wanted.since_ms), String::new()),
-            api.clock.wall_ms() + u64::from(api.test_clock.is_some()),
-        ),
+        None => (Position::first(wanted), cutoff_ms(api)),
     };
-    let id = |fire: &FailedFire| {
-        let id = fire.outcome.run().id(fire.task.key());
-        (fire.task.clone(), id)
-    };
-    let (began, mut next, mut found) = (api.clock.monotonic(), Some(start.clone()), Selection::default());
-    // Other tasks may have failed more often than the wanted ones.
-    while let Some((from, _)) = next
-        && found.fires.len() < limit
-        && found.missing.is_empty()
-        && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
-    {
-        let left = limit - found.fires.len();
-        let page = api.tasks.failures_of(&wanted.namespace, from, before_ms, left).await;
-        let matching = page.fires.iter().filter(|fire| {
-            wanted.includes(fire)
-                && !fire.is_redriven
-                && fire.outcome.reason != Reason::WaitingForParent
-                && takes(&fire.outcome)
-                && position(fire) >= start
-        });
-        let mut matching: Vec<_> = matching.map(|fire| (position(fire), id(fire))).collect();
-        matching.sort_by(|one, other| one.0.cmp(&other.0));
-        let end = (left..matching.len()).find(|place| matching[*place].0 != matching[place - 1].0);
-        let rest = matching.split_off(end.unwrap_or(matching.len())).into_iter().next();
-        found.fires.extend(matching.into_iter().map(|(_, fire)| fire));
-        next = rest
-            .map(|(position, _)| position)
-            .or(page.next.map(|next| (next, String::new())));
-        found.missing = page.missing;
-    }
-    found.next = next
-        .map(|(next, period)| tokens.token(format!("{before_ms}.{}~{period}", due_text(next)).trim_end_matches('~')));
-    Ok(found)
-}
 
-/// A place in the order of failures, and the label of a period or else nothing. Thousands of missed periods can share one place.
-type Position = (DueCursor, String);
-
-fn position(FailedFire { task, outcome, .. }: &FailedFire) -> Position {
-    let period = outcome.fire.trigger.period().map(xcron_core::task::PeriodRun::label);
-    (
-        DueCursor {
-            at_ms: outcome.at_ms,
-            key: task.key(),
-        },
-        period.unwrap_or_default(),
-    )
+    let found = failures::search(api, wanted, &start, before_ms, limit, takes).await;
+    let id = |fire: &FailedFire| (fire.task.clone(), fire.outcome.run().id(fire.task.key()));
+    Ok(Selection {
+        fires: found.fires.iter().map(id).collect(),
+        next: found
+            .next
+            .map(|next| tokens.token(&format!("{before_ms}.{}", next.text()))),
+        missing: found.missing,
+    })
 }
 
 fn read_position(text: &str) -> Option<(Position, u64)> {
-    let (text, period) = text.split_once('~').unwrap_or((text, ""));
     let (before_ms, position) = text.split_once('.')?;
-    Some(((read_due(position)?, period.to_owned()), before_ms.parse().ok()?))
+    Some((Position::read(position)?, before_ms.parse().ok()?))
 }

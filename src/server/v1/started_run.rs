@@ -1,4 +1,4 @@
-//! Finds the run that a "run now" request has started.
+//! Finds the run that a "run now" request has started, and warns if it may repeat the work of a waiting run.
 //!
 //! The task records the run under the request's idempotency key, so a retried request finds the same run. While a node
 //! of release 0.2.0 is in the cluster, the task records only the time of the write, which is also the run's due time.
@@ -9,29 +9,73 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::show;
 use xcron_cluster::router::Consistency;
-use xcron_core::task::{FireKey, Trigger};
+use xcron_core::features::overdue::item::command;
+use xcron_core::task::{FireKey, TaskView, Trigger};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tasks::StartedRun;
 
-/// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
-/// longer identifies that run.
-pub(super) async fn find(
+/// Time limit for a read that only serves the warning, so that it cannot hold up the response to a successful write.
+const WARNING_TIME: Duration = Duration::from_secs(1);
+
+pub(super) struct RunReport {
+    pub(super) run: Option<StartedRun>,
+    pub(super) warning: Option<String>,
+}
+
+/// Reads the task after the write with the stored idempotency key `key`. Fails only if `must_identify` is set.
+pub(super) async fn describe(
     api: &ApiState,
     limit: Option<Duration>,
     id: TaskId,
     key: u128,
-) -> Result<Option<StartedRun>, ApiError> {
-    let task = id.key();
-    // Replace the read's error, which would wrongly tell the client that nothing was done.
-    let view = show(api, limit, id, Consistency::Linearizable, "id")
-        .await
-        .map_err(|_| {
-            let message =
-                "the run was queued, but could not be identified; repeat the request with the same Idempotency-Key";
-            ApiError::new(Code::Unknown, message)
-        })?;
+    must_identify: bool,
+) -> Result<RunReport, ApiError> {
+    let limit = if must_identify { limit } else { Some(WARNING_TIME) };
+
+    match show(api, limit, id, Consistency::Linearizable, "id").await {
+        Ok(view) => Ok(RunReport {
+            run: if must_identify { find(&view, key) } else { None },
+            warning: second_run_warning(&view, key),
+        }),
+        // Replace the read's error, which would wrongly tell the client that nothing was done.
+        Err(_) if must_identify => Err(ApiError::new(
+            Code::Unknown,
+            "the run was queued, but could not be identified; repeat the request with the same Idempotency-Key",
+        )),
+        Err(_) => Ok(RunReport {
+            run: None,
+            warning: Some("Could not check whether an earlier run is waiting for a retry as well.".to_owned()),
+        }),
+    }
+}
+
+fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<String> {
+    // A task with `period` never has two runs for the same work.
+    if state.ledger.is_some() {
+        return None;
+    }
+
+    let manual_runs = &state.tracking.manual_runs;
+    let waiting = state
+        .retrying()
+        .find(|live| !manual_runs.contains(&(key, live.fire.number)))?;
+
+    let due_at = Timestamp::from_millis(waiting.fire.due_ms);
+    let fire_id = state.run(waiting.fire).id(task.id.key());
+    let resolve = command(task.id.namespace(), "task resolve --note TEXT", task.id.id(), "");
+    Some(format!(
+        "This adds a second run with a new webhook-id, so the work may be done twice: the run due at {due_at} is still \
+         waiting for a retry. `xcron task retry` sends a waiting run without adding one. If the new run does the work, \
+         end the waiting one: {resolve} {fire_id}"
+    ))
+}
+
+/// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
+/// longer identifies that run.
+fn find(view: &TaskView, key: u128) -> Option<StartedRun> {
+    let task = view.task.id.key();
     let state = &view.state;
     let writes: Vec<_> = state
         .answered
@@ -44,13 +88,13 @@ pub(super) async fn find(
         .clone()
         .find(|(fire, _)| state.tracking.manual_runs.contains(&(key, fire.number)));
     let of_period = xcron_core::features::periods::list::started_by(state, key).map(|fire| (fire, 0));
-    Ok(of_period
+    of_period
         .or(known)
         .or_else(|| started_by(key, &writes, runs.collect()))
         .map(|(fire, revision)| StartedRun {
             fire_id: fire.id(task, revision).to_string(),
             due_at: Timestamp::from_millis(fire.due_ms),
-        }))
+        })
 }
 
 /// Matches the write with `key` to its manual run by timestamp. Returns the run and its revision, or `None` if there is

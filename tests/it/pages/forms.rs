@@ -75,9 +75,10 @@ async fn edit(browser: &mut Client, sink: &Sink) {
     assert_eq!(send("/gone", "").await.status, StatusCode::PRECONDITION_FAILED);
     let stored = call(browser, Method::GET, "/v1/tasks/order", Value::Null).await;
     assert_eq!(stored["status"], "finished");
-    let dry_run = submit(browser, "/failed", &[("do", "all")]).await.0.text();
+    let dry_run = shows(browser, "/retry", "/tasks/order").await;
     assert_eq!(sink.of("order").len(), 1);
-    submit(browser, "/failed", &[("fire", value_of(&dry_run, "fire"))]).await;
+    let (_, form) = dry_run.split_once("retry-preview").expect("the confirmation form");
+    submit(browser, "/retry", &[("until", value_of(form, "until"))]).await;
     assert_eq!(sink.wait_for("order", 2).await[1].path, "/ok");
 }
 

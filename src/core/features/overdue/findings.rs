@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::features::overdue::assess::Assessment;
-use crate::features::overdue::item::{Cause, Owed, command};
+use crate::features::overdue::item::{Cause, Owed, RETRY_MANY, command};
 use xcron_schedule::local_time;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::json::Timestamp;
@@ -171,15 +171,22 @@ impl WorkSummary {
                 continue;
             }
             findings.extend_from_slice(named);
+            // A retry does not help work that is overdue without a failed attempt.
+            let has_failed_attempts = named.iter().any(|finding| finding.reason.is_some());
+            let for_overdue = if has_failed_attempts {
+                RETRY_MANY
+            } else {
+                "task list --order due"
+            };
             let (what, verb) = match kind {
                 _ if *others == 0 => continue,
-                FindingKind::Overdue => ("Overdue runs and periods of further tasks", "task list --order due"),
-                FindingKind::Retrying => ("Runs of further tasks that are being retried", "runs --status retrying"),
+                FindingKind::Overdue => ("Overdue runs and periods of further tasks", for_overdue),
+                FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
                 FindingKind::ExpiredFailures => (
                     "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
                     "task resolve --expired --note TEXT",
                 ),
-                _ => ("Open failures of further tasks", "runs --failed"),
+                _ => ("Open failures of further tasks", RETRY_MANY),
             };
             let mut rest = HealthFinding::new(*kind, Some(namespace), format!("{what}: {others}"));
             (rest.count, rest.command) = (*others, Some(command(namespace, verb, "", "")));

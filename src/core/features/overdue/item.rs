@@ -4,6 +4,10 @@ use crate::reason::Reason;
 use crate::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, RunRef, TaskState};
 use xcron_types::id::{DEFAULT, TaskId};
 
+/// The command to suggest for many unfinished runs. It is a dry run, because people paste it, and some of the runs may
+/// have done their work.
+pub(crate) const RETRY_MANY: &str = "task retry --all --dry-run";
+
 /// A run or period that is due but unfinished. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Owed {

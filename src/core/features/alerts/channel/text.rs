@@ -10,6 +10,7 @@ use url::form_urlencoded::byte_serialize;
 
 use crate::features::alerts::channel::ChannelKind;
 use crate::features::alerts::message::{AlertEvent, AlertMessage, EventCount, EventKind};
+use crate::features::overdue::item::{RETRY_MANY, command};
 use crate::reason::Reason;
 use xcron_schedule::local_time;
 use xcron_types::instant::duration;
@@ -193,8 +194,23 @@ impl Writer<'_> {
         if is_digest && left > 0 {
             self.line(format_args!("Not shown: {left} more"));
         }
+        self.suggest_bulk_retry();
         let rule = self.quoted(&message.rule, NAME_BYTES);
         self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
+    }
+
+    /// Adds one command for all runs if several are overdue after failed attempts. An event's own command retries only
+    /// its run.
+    fn suggest_bulk_retry(&mut self) {
+        let counts = self.message.events.counts.iter();
+        let retryable = counts.filter(|count| count.kind.is_overdue() && count.reason.is_some());
+        if retryable.map(|count| count.count).sum::<u64>() < 2 {
+            return;
+        }
+
+        let command = command(&self.message.namespace, RETRY_MANY, "", "");
+        let command = self.quoted(&command, NAME_BYTES);
+        self.line(format_args!("To retry them together, start with: {command}"));
     }
 
     /// Writes one line, such as "3 failed at example.com", for each of the `most` largest event counts, and then the

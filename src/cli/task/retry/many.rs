@@ -1,0 +1,182 @@
+//! `xcron task retry` with selectors: retries every matching open failure and waiting run, and reports what is left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
+
+use crate::exit::{CliError, Exit};
+use crate::online::Api;
+use crate::output::Show;
+use crate::output::table::{Column, Row, Table, optional, rows};
+use crate::task::paging::require_all_groups;
+use crate::{complain, terminal};
+use xcron_client::Response;
+use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest, RetryRunsResponse};
+use xcron_types::text::{counted, escaped, thousands};
+
+/// Maximum number of tasks named in a note, and of refusals printed.
+const NAMED_MAX: usize = 10;
+/// Without a terminal, one line of progress is printed for this many pages.
+const PAGES_PER_LINE: usize = 20;
+
+const RUNS: Table<RetriedRun> = Table {
+    columns: &[
+        Column::id("task", |run| run.task.clone()),
+        Column::id("webhook-id", |run| run.fire_id.clone()),
+        Column::time("due", |run: &RetriedRun| run.due_at.to_string()).wide(),
+        Column::text("period", |run: &RetriedRun| optional(run.period.as_ref())).wide(),
+        Column::text("reason", |run: &RetriedRun| run.reason.clone()).wide(),
+    ],
+    id: |run| run.fire_id.clone(),
+    if_empty: "no failed runs, and none that wait for a retry",
+};
+
+/// The sum of the pages so far.
+#[derive(Default)]
+struct Tally {
+    pages: usize,
+    runs: Vec<Row<RetriedRun>>,
+    /// The omitted runs, by the advice for them.
+    omitted: BTreeMap<&'static str, OmittedRuns>,
+    refused: usize,
+    missing_groups: BTreeSet<u16>,
+}
+
+#[derive(Default)]
+struct OmittedRuns {
+    count: u64,
+    first_tasks: BTreeSet<String>,
+}
+
+/// Continues a retry from its `first` page to its last, and prints the result.
+pub(in crate::task) async fn follow(
+    api: &Api,
+    show: Show,
+    mut request: RetryRunsRequest,
+    first: Response<RetryRunsResponse>,
+) -> anyhow::Result<()> {
+    let verb = if request.dry_run {
+        "dry run: would retry"
+    } else {
+        "retrying"
+    };
+    let mut tally = Tally::default();
+    request.page_token = tally.add(first)?;
+
+    while request.page_token.is_some() {
+        tally.show_progress(verb);
+        let page = api.sdk().retry_runs(&request).send().await;
+        erase_progress();
+
+        match page {
+            Ok(page) => request.page_token = tally.add(page)?,
+            Err(error) => {
+                tally.print(show, verb)?;
+                let advice = "stopped before the last run; repeat the command for the rest";
+                return Err(anyhow::Error::new(error).context(advice));
+            }
+        }
+    }
+
+    if tally.is_empty() {
+        return show.table(&[], &RUNS);
+    }
+    tally.print(show, verb)?;
+
+    if tally.refused > 0 {
+        let message = format!("{} could not be retried", counted(tally.refused as u64, "run"));
+        return Err(CliError::new(Exit::Conflict, message).into());
+    }
+    require_all_groups(tally.missing_groups.len())
+}
+
+impl Tally {
+    /// Adds a page, reports its problems at once, and returns the token of the next page.
+    fn add(&mut self, response: Response<RetryRunsResponse>) -> anyhow::Result<Option<String>> {
+        let page = response.value;
+        self.pages += 1;
+        self.runs.extend(rows(&response.body, "fires")?);
+
+        for run in page.omitted {
+            let omitted = self.omitted.entry(advice(run.cause)).or_default();
+            omitted.count += 1;
+            if omitted.first_tasks.len() < NAMED_MAX {
+                omitted.first_tasks.insert(run.task);
+            }
+        }
+
+        for run in page.refused {
+            self.refused += 1;
+            if self.refused <= NAMED_MAX {
+                complain(&escaped(&format!("{}: {}", run.fire.task, run.detail)));
+            }
+        }
+
+        for missing in page.incomplete {
+            if self.missing_groups.is_empty() {
+                complain(&escaped(&format!("some runs cannot be read: {}", missing.reason)));
+            }
+            self.missing_groups.insert(missing.group);
+        }
+        Ok(page.next_page_token)
+    }
+
+    /// Whether every group has responded, and none has an unfinished run that matches.
+    fn is_empty(&self) -> bool {
+        self.runs.is_empty() && self.omitted.is_empty() && self.refused == 0 && self.missing_groups.is_empty()
+    }
+
+    fn show_progress(&self, verb: &str) {
+        let line = format!("{verb} {} so far", counted(self.runs.len() as u64, "run"));
+        if io::stderr().is_terminal() {
+            terminal::progress(&line);
+        } else if self.pages.is_multiple_of(PAGES_PER_LINE) {
+            complain(&line);
+        }
+    }
+
+    fn print(&self, show: Show, verb: &str) -> anyhow::Result<()> {
+        // An empty table would claim that nothing is unfinished.
+        if !self.runs.is_empty() {
+            show.table(&self.runs, &RUNS)?;
+
+            let total = self.runs.len() as u64;
+            let waiting = self.runs.iter().filter(|run| run.value.waiting).count() as u64;
+            complain(&format!(
+                "{verb} {}: {} waiting, {} failed",
+                counted(total, "run"),
+                thousands(waiting),
+                thousands(total - waiting)
+            ));
+        }
+
+        for (advice, omitted) in &self.omitted {
+            let mut tasks: Vec<&str> = omitted.first_tasks.iter().map(String::as_str).collect();
+            if tasks.len() == NAMED_MAX {
+                tasks.push("...");
+            }
+            let runs = counted(omitted.count, "run");
+            complain(&escaped(&format!(
+                "note: left out {runs} of {}: {advice}",
+                tasks.join(", ")
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn erase_progress() {
+    const LINE_CHARS_MAX: usize = 48;
+    terminal::progress(&" ".repeat(LINE_CHARS_MAX));
+    terminal::progress("");
+}
+
+fn advice(cause: OmissionCause) -> &'static str {
+    match cause {
+        OmissionCause::InDoubt => "in doubt, so the work may be done; check that, then name the run or pass --in-doubt",
+        OmissionCause::Paused => "held by a pause; use 'xcron task resume', then repeat this command",
+        OmissionCause::Parent => "waiting for a parent task; no retry is needed once that succeeds",
+        OmissionCause::TooOld => "older failures that are only counted; use 'xcron task backfill', then resolve them",
+        OmissionCause::BeforeSince => "still waiting, but last failed before --since",
+        _ => "see 'xcron task explain'",
+    }
+}

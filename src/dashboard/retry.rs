@@ -1,0 +1,169 @@
+//! `/retry`: retries all unfinished runs that match a filter. The page shows a dry run first.
+//!
+//! Each submission retries a few pages of runs, and returns a form with the totals so far that continues from there.
+//! `assets/retry.js` submits that form by itself.
+
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::error::PageError;
+use crate::format::grouped;
+use crate::visit::{PageResult, Visit};
+use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest, RetryRunsResponse};
+use xcron_types::json::Timestamp;
+
+/// Maximum number of API requests for one dry run or submission.
+const PAGES_MAX: usize = 5;
+const SAMPLES: usize = 5;
+
+#[derive(Template)]
+#[template(path = "retry.html")]
+struct Preview<'a> {
+    v: &'a Visit,
+    tally: Tally,
+    /// The end of the dry run's time range. The retry keeps it, so that a later failure is not retried unseen.
+    until: Timestamp,
+}
+
+#[derive(Template)]
+#[template(path = "retry_progress.html")]
+struct Progress<'a> {
+    v: &'a Visit,
+    tally: Tally,
+}
+
+/// The numbers of runs in the pages so far.
+#[derive(Default)]
+struct Tally {
+    waiting: u64,
+    failed: u64,
+    in_doubt: u64,
+    paused: u64,
+    before_since: u64,
+    not_retryable: u64,
+    unconfirmed: u64,
+    /// How often a group could not be read.
+    unread: u64,
+    samples: Vec<RetriedRun>,
+    next_page_token: Option<String>,
+}
+
+impl Tally {
+    /// Reads the totals that the previous submission has put into the form.
+    fn carried_over(v: &Visit) -> Self {
+        let count = |name| u64::from(v.fields.number(name).unwrap_or(0));
+        Self {
+            waiting: count("waiting"),
+            failed: count("failed"),
+            in_doubt: count("in_doubt"),
+            paused: count("paused"),
+            before_since: count("before_since"),
+            not_retryable: count("not_retryable"),
+            unconfirmed: count("unconfirmed"),
+            unread: count("unread"),
+            samples: Vec::new(),
+            next_page_token: v.fields.given("page_token").map(str::to_owned),
+        }
+    }
+
+    fn total(&self) -> u64 {
+        self.waiting + self.failed
+    }
+
+    /// Whether the search has reached its end, and every group has responded.
+    fn is_complete(&self) -> bool {
+        self.next_page_token.is_none() && self.unread == 0
+    }
+
+    /// Sends the request for the next few pages, and adds their runs.
+    async fn advance(&mut self, v: &Visit, mut request: RetryRunsRequest) -> Result<(), PageError> {
+        for _ in 0..PAGES_MAX {
+            request.page_token.clone_from(&self.next_page_token);
+            self.add(v.keyed(v.api.retry_runs(&request)).await?);
+
+            // Each group that does not respond takes seconds, so report the first one at once.
+            if self.next_page_token.is_none() || self.unread > 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, page: RetryRunsResponse) {
+        for run in page.fires {
+            if run.waiting {
+                self.waiting += 1;
+            } else {
+                self.failed += 1;
+            }
+            if self.samples.len() < SAMPLES {
+                self.samples.push(run);
+            }
+        }
+
+        for run in page.omitted {
+            match run.cause {
+                OmissionCause::InDoubt => self.in_doubt += 1,
+                OmissionCause::Paused => self.paused += 1,
+                OmissionCause::BeforeSince => self.before_since += 1,
+                _ => self.not_retryable += 1,
+            }
+        }
+
+        self.unconfirmed += page.refused.len() as u64;
+        self.unread += page.incomplete.len() as u64;
+        self.next_page_token = page.next_page_token;
+    }
+}
+
+fn selection(v: &Visit) -> Result<RetryRunsRequest, PageError> {
+    let label = v.fields.given("label").map(str::parse).transpose();
+
+    let mut request = RetryRunsRequest::default();
+    request.label = label.map_err(|error| PageError::bad_request(format!("`label` {error}")))?;
+    request.target = v.fields.given("target").map(str::to_owned);
+    request.since = v.instant("since")?;
+    request.until = v.instant("until")?;
+    Ok(request)
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    v.who.as_ref().map_err(Clone::clone)?;
+
+    let mut page = Preview {
+        v: &v,
+        tally: Tally::default(),
+        until: Timestamp::from_millis(v.host.now_ms() + 1),
+    };
+
+    // After an error the page still shows the filters, so that they can be corrected.
+    if let Err(error) = page.dry_run().await {
+        v.fail(error);
+    }
+    Ok(v.show_in("/runs", v.t("Retry unfinished runs"), &page))
+}
+
+impl Preview<'_> {
+    async fn dry_run(&mut self) -> Result<(), PageError> {
+        let mut request = selection(self.v)?;
+        if let Some(until) = request.until {
+            self.until = self.until.min(until);
+        }
+
+        request.until = Some(self.until);
+        request.dry_run = true;
+        self.tally.advance(self.v, request).await
+    }
+}
+
+pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
+    let request = selection(&v)?;
+    let mut tally = Tally::carried_over(&v);
+
+    // After an error the page keeps the totals and the position, so that the visitor can continue.
+    if let Err(error) = tally.advance(&v, request).await {
+        v.fail(error);
+    }
+    Ok(v.show_in("/runs", v.t("Retry unfinished runs"), &Progress { v: &v, tally }))
+}

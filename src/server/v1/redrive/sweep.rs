@@ -1,0 +1,200 @@
+//! Selects the runs of a *sweep*: all the requests of one bulk retry, from the first page to the last.
+//!
+//! A sweep reads the open failures, oldest first, and then each group's runs that wait for their next attempt. Its
+//! whole state is in the page token, so any node can continue it. It uses only reads that release 0.4.0 serves.
+//!
+//! If the receiver is still down, a failure that the first stage has redriven is a waiting run in the second. The sweep
+//! recognises it, and does not send it again.
+
+use crate::ApiState;
+use crate::http::error::read_error;
+use crate::v1::fires::Wanted;
+use crate::v1::redrive::failures::{self, Position, SEARCH_TIME};
+use crate::v1::redrive::writes::RunWrites;
+use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing};
+use xcron_core::reason::Reason;
+use xcron_core::secondary_index::Facet;
+use xcron_core::task::{FireKey, LiveFire, PeriodRun, Phase, TaskView};
+use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest};
+use xcron_types::id::{FireId, TaskId};
+use xcron_types::json::Timestamp;
+use xcron_types::limits::REDRIVES_MAX;
+
+/// The number of runs after which a page ends, so that its writes finish well within a client's timeout.
+const WRITTEN_PER_PAGE: usize = 250;
+
+/// Where a sweep continues.
+pub(super) enum Stage {
+    Failures(Position),
+    Waiting(Cursor),
+}
+
+pub(super) struct Sweep<'a> {
+    pub(super) api: &'a ApiState,
+    pub(super) request: &'a RetryRunsRequest,
+    pub(super) wanted: &'a Wanted,
+    pub(super) writes: &'a RunWrites,
+    /// When the sweep's first request arrived. A run that was attempted since then needs no retry.
+    pub(super) began_ms: u64,
+}
+
+#[derive(Default)]
+pub(super) struct SweepPage {
+    pub(super) runs: Vec<Candidate>,
+    pub(super) next: Option<Stage>,
+    pub(super) missing: Vec<Missing>,
+}
+
+/// An unfinished run that matches the sweep's filter.
+pub(super) struct Candidate {
+    pub(super) task: TaskId,
+    pub(super) id: FireId,
+    /// Why the run must be left as it is. `None` means that it is to be retried.
+    pub(super) omission: Option<OmissionCause>,
+    fire: FireKey,
+    reason: Reason,
+    is_waiting: bool,
+}
+
+impl Candidate {
+    pub(super) fn describe(&self) -> RetriedRun {
+        let mut run = RetriedRun::default();
+        self.task.id().clone_into(&mut run.task);
+        run.fire_id = self.id.to_string();
+        run.due_at = Timestamp::from_millis(self.fire.due_ms);
+        run.reason = self.reason.name().into_owned();
+        run.waiting = self.is_waiting;
+        run.period = self.fire.trigger.period().map(PeriodRun::label);
+        run
+    }
+}
+
+impl Sweep<'_> {
+    pub(super) async fn read(&self, stage: Stage) -> SweepPage {
+        let mut page = SweepPage::default();
+        page.next = match stage {
+            Stage::Failures(from) => self.read_failures(&from, &mut page).await,
+            Stage::Waiting(from) => self.read_waiting(from, &mut page).await,
+        };
+        page
+    }
+
+    fn page_size(&self) -> usize {
+        if self.request.dry_run {
+            REDRIVES_MAX
+        } else {
+            WRITTEN_PER_PAGE
+        }
+    }
+
+    fn until_ms(&self) -> u64 {
+        self.request.until.map_or(u64::MAX, Timestamp::as_millis)
+    }
+
+    /// Adds open failures to the page and, after the last one, waiting runs. Returns the start of the next page.
+    async fn read_failures(&self, from: &Position, page: &mut SweepPage) -> Option<Stage> {
+        let before_ms = self.began_ms.min(self.until_ms());
+        let found = failures::search(self.api, self.wanted, from, before_ms, self.page_size(), &|_| true).await;
+        page.runs.extend(found.fires.into_iter().map(|fire| self.failure(fire)));
+        page.missing = found.missing;
+
+        match found.next {
+            Some(next) => Some(Stage::Failures(next)),
+            None => self.read_waiting(Cursor::default(), page).await,
+        }
+    }
+
+    /// Adds waiting runs to the page. Returns the start of the next page.
+    async fn read_waiting(&self, mut from: Cursor, page: &mut SweepPage) -> Option<Stage> {
+        let ApiState { tasks, clock, .. } = self.api;
+        let deadline = clock.monotonic() + SEARCH_TIME;
+
+        while page.missing.is_empty() && clock.monotonic() < deadline {
+            // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
+            let group = from.group;
+            let reading = tasks.page_of(
+                &self.wanted.namespace,
+                Some(Facet::Retrying),
+                from.clone(),
+                Consistency::Linearizable,
+            );
+            let found = match reading.await {
+                Ok(found) => found,
+                Err(failed) => {
+                    let reason = read_error(failed, "id").message;
+                    page.missing.push(Missing { group, reason });
+                    return Some(Stage::Waiting(from.next_group()));
+                }
+            };
+
+            for view in found.tasks.iter().filter(|view| self.wanted.includes_task(view)) {
+                page.runs
+                    .extend(view.state.retrying().filter_map(|live| self.waiting_run(view, live)));
+                if page.runs.len() >= self.page_size() {
+                    return Some(Stage::Waiting(Cursor::behind(group, view.task.id.key())));
+                }
+            }
+            from = found.next?;
+
+            // A group on this node may respond without yielding.
+            tokio::task::yield_now().await;
+        }
+        Some(Stage::Waiting(from))
+    }
+
+    fn failure(&self, FailedFire { task, outcome, .. }: FailedFire) -> Candidate {
+        let omission = if outcome.reason == Reason::WaitingForParent {
+            Some(OmissionCause::Parent)
+        } else if outcome.is_count() {
+            Some(OmissionCause::TooOld)
+        } else if outcome.is_in_doubt() && !self.request.in_doubt {
+            Some(OmissionCause::InDoubt)
+        } else {
+            None
+        };
+
+        Candidate {
+            id: outcome.run().id(task.key()),
+            task,
+            omission,
+            fire: outcome.fire,
+            reason: outcome.reason,
+            is_waiting: false,
+        }
+    }
+
+    /// Returns `None` if the run was due too late for the filter, or has had its retry.
+    fn waiting_run(&self, TaskView { task, state }: &TaskView, live: &LiveFire) -> Option<Candidate> {
+        let Phase::Retrying { reason, .. } = live.phase else {
+            return None;
+        };
+        let id = state.run(live.fire).id(task.id.key());
+        let last_attempt = state.attempts.iter().rfind(|attempt| attempt.fire == live.fire);
+
+        // Neither test is enough alone: nodes' clocks differ, and a task keeps only its latest idempotency keys.
+        let was_attempted = last_attempt.is_some_and(|last| last.at_ms.saturating_sub(last.took_ms) >= self.began_ms);
+        let was_redriven = self.writes.key_of(id).is_some_and(|key| state.answer_to(key).is_some());
+        if was_attempted || was_redriven || live.fire.due_ms >= self.until_ms() {
+            return None;
+        }
+
+        let omission = if last_attempt.is_some_and(|last| last.at_ms < self.wanted.since_ms) {
+            Some(OmissionCause::BeforeSince)
+        } else if reason == Reason::HeartbeatLost && !self.request.in_doubt {
+            Some(OmissionCause::InDoubt)
+        } else if state.is_held(live) {
+            Some(OmissionCause::Paused)
+        } else {
+            None
+        };
+
+        Some(Candidate {
+            task: task.id.clone(),
+            id,
+            omission,
+            fire: live.fire,
+            reason,
+            is_waiting: true,
+        })
+    }
+}

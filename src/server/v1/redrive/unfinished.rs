@@ -1,0 +1,169 @@
+//! `POST /v1/fires:retry`: retries the open failures and the waiting runs that match a filter, one page per request.
+
+use axum::extract::State;
+
+use crate::http::call::{random_key, timed_out, within};
+use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Routes};
+use crate::v1::fires::Wanted;
+use crate::v1::page_tokens::PageTokens;
+use crate::v1::paging::incomplete;
+use crate::v1::redrive::failures::{Position, cutoff_ms};
+use crate::v1::redrive::sweep::{Candidate, Stage, Sweep};
+use crate::v1::redrive::writes::RunWrites;
+use crate::{ApiState, Shared};
+use xcron_types::failures::{OmittedRun, RetryRunsRequest, RetryRunsResponse};
+use xcron_types::fires::{FailedFilter, FireRef, RefusedFire};
+use xcron_types::id::Namespace;
+use xcron_types::problem::Code;
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&RETRY, retry)
+}
+
+static RETRY: Operation = Operation {
+    id: "retryRuns",
+    summary: "Retry all unfinished runs",
+    description: "Redrives the matching open failures, and makes the next attempt of the matching waiting runs due now. Each run \
+                  keeps its `webhook-id`. Repeat the request with `next_page_token` until that is null.",
+    problems: &[&[Code::Unknown]],
+    examples: &[r#"{"label":"team=billing","dry_run":true}"#],
+    ..Operation::post("/v1/fires:retry")
+};
+
+/// The content of a page token.
+struct Progress {
+    began_ms: u64,
+    /// The idempotency key that all pages share.
+    key: u128,
+    stage: Stage,
+}
+
+impl Progress {
+    fn text(&self) -> String {
+        let stage = match &self.stage {
+            Stage::Failures(position) => format!("f.{}", position.text()),
+            Stage::Waiting(cursor) => format!("w.{cursor}"),
+        };
+        format!("{}.{:x}.{stage}", self.began_ms, self.key)
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let (began_ms, rest) = text.split_once('.')?;
+        let (key, stage) = rest.split_once('.')?;
+        let stage = match stage.split_once('.')? {
+            ("f", position) => Stage::Failures(Position::read(position)?),
+            ("w", cursor) => Stage::Waiting(cursor.parse().ok()?),
+            _ => return None,
+        };
+
+        Some(Self {
+            began_ms: began_ms.parse().ok()?,
+            key: u128::from_str_radix(key, 16).ok()?,
+            stage,
+        })
+    }
+}
+
+async fn retry(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    IdempotencyKey(key): IdempotencyKey,
+    namespace: Namespace,
+    Json(request): Json<RetryRunsRequest>,
+) -> Result<Json<RetryRunsResponse>, ApiError> {
+    let wanted = check_filter(namespace, &request)?;
+    let tokens = page_tokens(&api, &wanted, &request);
+    let Progress { began_ms, key, stage } = match &request.page_token {
+        Some(token) => tokens.read(token, Progress::read)?,
+        None => Progress {
+            began_ms: cutoff_ms(&api),
+            key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
+            stage: Stage::Failures(Position::first(&wanted)),
+        },
+    };
+
+    let writes = RunWrites {
+        limit,
+        key: Some(key),
+        note: None,
+    };
+    let sweep = Sweep {
+        api: &api,
+        request: &request,
+        wanted: &wanted,
+        writes: &writes,
+        began_ms,
+    };
+    let Some(page) = within(limit, sweep.read(stage)).await else {
+        return Err(timed_out(limit, "could not read the unfinished runs", "retry"));
+    };
+
+    let mut response = RetryRunsResponse::default();
+    response.incomplete = incomplete(&page.missing);
+    response.next_page_token = page
+        .next
+        .map(|stage| tokens.sealed(&Progress { began_ms, key, stage }.text()));
+
+    let mut selected = Vec::new();
+    for run in page.runs {
+        match run.omission {
+            Some(cause) => response.omitted.push(OmittedRun::new(run.describe(), cause)),
+            None if request.dry_run => response.fires.push(run.describe()),
+            None => selected.push(run),
+        }
+    }
+
+    let ids = selected.iter().map(|run| (run.task.clone(), run.id)).collect();
+    let results = writes.send(&api, ids).await;
+    for (run, result) in selected.iter().zip(results) {
+        record(&mut response, run, result);
+    }
+    Ok(Json(response))
+}
+
+fn check_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
+    let filter = FailedFilter {
+        verdict: None,
+        since: request.since,
+        label: Vec::from_iter(request.label.clone()),
+        target: request.target.clone(),
+    };
+
+    if filter == FailedFilter::default() && request.until.is_none() && !request.all {
+        return Err(ApiError::malformed(
+            r#"select runs with `label`, `target`, `since` or `until`, or send {"all": true}"#,
+        ));
+    }
+    if request.until.is_some() && request.since >= request.until {
+        return Err(ApiError::malformed("`since` must be before `until`"));
+    }
+    Wanted::new(namespace, &filter)
+}
+
+/// Binds tokens to the whole request. A retry that began at a dry run's token would silently miss the earlier pages.
+fn page_tokens<'a>(api: &'a ApiState, wanted: &Wanted, request: &RetryRunsRequest) -> PageTokens<'a> {
+    let RetryRunsRequest { in_doubt, dry_run, .. } = request;
+    let until_ms = request.until.unwrap_or_default().as_millis();
+    let cluster = api.cluster.id();
+    PageTokens::new(
+        api,
+        format!("retry {cluster:x} {wanted:?} {until_ms} {in_doubt} {dry_run}"),
+    )
+}
+
+fn record(response: &mut RetryRunsResponse, run: &Candidate, result: Result<(), ApiError>) {
+    let run = run.describe();
+    match result {
+        Ok(()) => response.fires.push(run),
+        // A run with a wider window does this run's work, or the run has moved on since it was read.
+        Err(error) if matches!(error.code, Code::Covered | Code::NotFailed | Code::TaskNotFound) => {}
+        Err(error) => response.refused.push(RefusedFire {
+            fire: FireRef {
+                task: run.task,
+                fire_id: run.fire_id,
+            },
+            code: error.code,
+            detail: error.message,
+        }),
+    }
+}
