@@ -30,6 +30,7 @@ pub(crate) mod fire;
 mod ledger;
 mod lifecycle;
 pub(crate) mod outcomes;
+mod parked;
 pub(crate) mod replay;
 mod schedule;
 #[cfg(any(test, feature = "testing"))]
@@ -189,7 +190,10 @@ impl<'v, V: View> Batch<'v, V> {
             self.define_ledger(key)?;
         }
         match (before, defined) {
-            (Some(before), _) => self.track(op, &before)?,
+            (Some(before), _) => {
+                self.track(op, &before)?;
+                self.keep_parked(before.key, &before.parked, op)?;
+            }
             (None, Some(key)) => self.advance_ledger(key, op.bare(), usize::MAX)?,
             (None, None) => {}
         }

@@ -6,5 +6,6 @@ pub mod calendars;
 pub mod jobs;
 pub mod overdue;
 pub mod periods;
+pub mod recovery;
 pub mod runs;
 pub mod undelete;

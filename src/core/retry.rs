@@ -18,6 +18,9 @@ pub const DELAY_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Longest time that a fire can be retried, in milliseconds: 30 days.
 pub const AGE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
+/// After a timeout, a persistent run waits this many times as long again, because its handler may still be running.
+const TIMEOUTS_TO_REST: u64 = 3;
+
 /// The result of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetAnswer {
@@ -64,6 +67,27 @@ impl TargetAnswer {
                 wish,
             },
             other => other,
+        }
+    }
+
+    /// The least delay before the next attempt of a persistent run, after an attempt that took `elapsed_ms`.
+    pub fn persistent_rest_ms(&self, elapsed_ms: u64) -> u64 {
+        // A gateway reports its own timeout as 504, or as 524 in the case of Cloudflare.
+        let has_timed_out = matches!(self.reason(), Reason::None(NoAnswer::Timeout) | Reason::Http(504 | 524));
+        if has_timed_out {
+            self.retry_after_ms().max(elapsed_ms.saturating_mul(TIMEOUTS_TO_REST))
+        } else {
+            self.retry_after_ms()
+        }
+    }
+
+    /// The delay that the response asks for, up to the limit. 0 without `Retry-After`.
+    fn retry_after_ms(&self) -> u64 {
+        match self {
+            Self::Status { retry_after_ms, .. } | Self::Rejected { retry_after_ms, .. } => {
+                retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX)
+            }
+            Self::None { .. } => 0,
         }
     }
 
@@ -147,7 +171,7 @@ impl RetryPolicy {
 
     /// Whether only the run's age limits its attempts. No other policy may allow more than [`ATTEMPTS_MAX`] attempts.
     pub const fn is_persistent(&self) -> bool {
-        self.attempts_max == Self::PERSISTENT.attempts_max
+        self.attempts_max == Self::PERSISTENT.attempts_max && self.age_max_ms != 0
     }
 
     /// The policies that have a name in the API, and a limited number of attempts.
@@ -174,7 +198,19 @@ impl RetryPolicy {
 
     /// Decides after an attempt that ended at `now_ms` with `answer`.
     pub fn decide(&self, tried: Tried<'_>, answer: &TargetAnswer, now_ms: u64, random: u64) -> AttemptResult {
-        let asked_ms = match answer {
+        self.decide_timed(tried, answer, 0, now_ms, random)
+    }
+
+    /// Like [`Self::decide`], for an attempt that took `elapsed_ms`, which a persistent policy needs after a timeout.
+    pub fn decide_timed(
+        &self,
+        tried: Tried<'_>,
+        answer: &TargetAnswer,
+        elapsed_ms: u64,
+        now_ms: u64,
+        random: u64,
+    ) -> AttemptResult {
+        match answer {
             TargetAnswer::Status { code, wish, .. } if tried.success.includes(*code) => {
                 return match wish {
                     Wish::EndTask => AttemptResult::DeliveredLast,
@@ -194,12 +230,13 @@ impl RetryPolicy {
             | TargetAnswer::Rejected {
                 wish: Wish::EndFire, ..
             } => return AttemptResult::Failed,
-            TargetAnswer::Status { retry_after_ms, .. } | TargetAnswer::Rejected { retry_after_ms, .. } => {
-                retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX)
-            }
-            TargetAnswer::None { .. } => 0,
-        };
-        let delay_ms = self.delay_ms(tried.attempt, random).max(asked_ms);
+            TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } | TargetAnswer::None { .. } => {}
+        }
+        if self.is_persistent() {
+            return self.persist(tried, answer.persistent_rest_ms(elapsed_ms), now_ms, random);
+        }
+
+        let delay_ms = self.delay_ms(tried.attempt, random).max(answer.retry_after_ms());
         let at_ms = now_ms.saturating_add(delay_ms);
         let is_too_old = self.age_max_ms != 0 && at_ms > tried.due_ms.saturating_add(self.age_max_ms);
         // A fire that waits is held back by the longest delay at most.
@@ -208,6 +245,28 @@ impl RetryPolicy {
             return AttemptResult::Failed;
         }
         AttemptResult::Retry { at_ms }
+    }
+
+    /// Schedules the retry of a persistent run, at least `rest_ms` from now. The last attempt comes exactly at the run's
+    /// deadline, so that the run can recover until then.
+    fn persist(&self, tried: Tried<'_>, rest_ms: u64, now_ms: u64, random: u64) -> AttemptResult {
+        let mut deadline_ms = tried.due_ms.saturating_add(self.age_max_ms);
+        if let Some(next_run_ms) = tried.next_from_ms {
+            deadline_ms = deadline_ms.min(next_run_ms.saturating_add(self.delay_max_ms));
+        }
+        if tried.attempt >= self.attempts_max || now_ms.saturating_add(rest_ms) >= deadline_ms {
+            return AttemptResult::Failed;
+        }
+
+        // Early attempts raise the count, but must not lengthen the backoff, so the run's age bounds the delay too.
+        let age_ms = now_ms.saturating_sub(tried.due_ms);
+        let for_age_ms = self
+            .first_delay_ms
+            .saturating_add(age_ms.saturating_mul(self.factor_percent.into()) / 100);
+        let delay_ms = self.delay_ms(tried.attempt, random).min(for_age_ms).max(rest_ms);
+        AttemptResult::Retry {
+            at_ms: now_ms.saturating_add(delay_ms).min(deadline_ms),
+        }
     }
 
     /// Delay after this attempt: exponential and bounded, with a random part.

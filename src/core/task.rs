@@ -18,6 +18,7 @@ pub mod lifecycle;
 mod outcome;
 mod outset;
 pub(crate) mod overdue;
+pub mod parked;
 mod pause;
 mod policy;
 mod retrying;

@@ -21,6 +21,7 @@ use crate::metrics::Metrics;
 use crate::outbox::Outbox;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
 use crate::recorder::Recorder;
+use crate::recovery::Recovery;
 use crate::speeds::Speeds;
 use crate::throttle::CreatePace;
 use crate::window::{Ticket, Work};
@@ -72,6 +73,7 @@ mod fired;
 mod jobs;
 mod outcomes;
 mod pacing;
+mod persistent;
 mod prepare;
 mod read;
 mod record;
@@ -197,6 +199,7 @@ struct Inner {
     /// The fires in flight that have a second permit: group, generation and number.
     connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
+    recovery: Recovery,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
     failed: Throttle<Target>,
     not_tried: Throttle<LocalLimit>,
@@ -246,6 +249,7 @@ impl Dispatcher {
             events: Events::default(),
             pace: Arc::default(),
             searches: Searches::new(parts.groups.blocking().clone()),
+            recovery: Recovery::new(parts.groups.clone(), parts.entropy.clone()),
             parts,
             started_ms,
             queues,

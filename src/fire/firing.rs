@@ -54,6 +54,7 @@ impl Firing {
         let mut running = JoinSet::new();
         running.spawn(dispatcher.clone().prepare());
         running.spawn(dispatcher.clone().look_ahead());
+        running.spawn(dispatcher.clone().recover());
         running.spawn(async move {
             let mut loops = JoinSet::new();
             while let Some(group) = hosted.recv().await {

@@ -12,6 +12,7 @@ mod metrics;
 mod outbox;
 pub mod queues;
 mod recorder;
+mod recovery;
 pub mod scrub;
 mod speeds;
 pub mod test_clock;

@@ -86,6 +86,7 @@ impl TestClock {
             Goal::By(ms) => self.clock.wall_ms().saturating_add(ms),
             Goal::To(ms) => ms,
         };
+        let began_ms = self.clock.wall_ms();
         self.finish_moves(&events).await?;
         let (mut silent, mut next_search_ms) = (BTreeSet::new(), 0);
         loop {
@@ -95,7 +96,15 @@ impl TestClock {
             if has_changed {
                 continue;
             }
-            let mut next_ms = next_ms.into_iter().chain(alert_ms).fold(end_ms, u64::min);
+            let recovery_ms = self.dispatcher.recover_now(began_ms).await?;
+            if recovery_ms == Some(self.clock.wall_ms()) && !events.is_closed() {
+                continue;
+            }
+            let mut next_ms = next_ms
+                .into_iter()
+                .chain(alert_ms)
+                .chain(recovery_ms)
+                .fold(end_ms, u64::min);
             if is_last || next_ms >= next_search_ms {
                 let now_ms = self.clock.wall_ms();
                 let overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_ms.max(now_ms))

@@ -14,6 +14,7 @@ use crate::op::{AttemptResult, LifecycleOp, Op, Reply};
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::lifecycle::{ClearedState, Restarts};
+use crate::task::parked::ParkedRun;
 use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
 use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, TaskState};
 use xcron_types::failures::ResolvedBy;
@@ -27,7 +28,9 @@ const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
 /// A snapshot of a task before an operation, for comparison afterwards. Taking one allocates nothing for an ordinary
 /// task.
 pub(crate) struct Before {
-    key: TaskKey,
+    pub(super) key: TaskKey,
+    /// The parked runs, which are kept out of the state during the operation.
+    pub(super) parked: Vec<ParkedRun>,
     revision: u32,
     next_due_ms: Option<u64>,
     moved_from_ms: u64,
@@ -64,7 +67,9 @@ impl<V: View> Batch<'_, V> {
 
     pub(crate) fn tracking(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            TrackingOp::Start => {}
+            // `keep_parked` parks the run.
+            TrackingOp::Start | TrackingOp::Park(_) => {}
+            TrackingOp::Wake { ref run, at_ms } => return self.wake(run, at_ms),
             TrackingOp::Freeze(wanted) => {
                 let row = Freeze::key([], self.view.home());
                 let newest = self.row(&row)?.map_or(wanted, |known| wanted.max(known));
@@ -147,8 +152,9 @@ impl<V: View> Batch<'_, V> {
             return Ok(None);
         }
         self.upgrade_ledger(key)?;
-        Ok(self.touch(key)?.0.after.as_ref().map(|state| Before {
+        Ok(self.touch(key)?.0.after.as_mut().map(|state| Before {
             key,
+            parked: state.tracking.take_parked(),
             revision: state.revision,
             next_due_ms: state.next_due_ms,
             moved_from_ms: state.moved_from_ms,

@@ -222,20 +222,17 @@ fn ending(
 ) -> Ending {
     let callback = &task.definition.callback;
     let rerun = || {
+        let policy = task.definition.retry.unwrap_or(defaults.retry);
         let is_awaited = state.extract.is_queued && fire.trigger == Trigger::Schedule;
         let tried = Tried {
             attempt: attempts,
-            due_ms: if fire.trigger.is_replay() {
-                at_ms
-            } else {
-                state.start_ms(fire)
-            },
+            due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),
             next_from_ms: (state.next_start_ms()).filter(|_| is_awaited && state.next_due_ms > Some(fire.due_ms)),
             success: &callback.success,
         };
         // The key is a hash, which is random enough to spread the retries of jobs that failed together.
         let random = u64::from_be_bytes(*task.id.key().0.first_chunk()?) ^ at_ms;
-        let (policy, kind) = (task.definition.retry.unwrap_or(defaults.retry), NoAnswer::Other);
+        let kind = NoAnswer::Other;
         match policy.decide(tried, &TargetAnswer::None { kind }, at_ms, random) {
             AttemptResult::Retry { at_ms } => Some(at_ms),
             _ => None,

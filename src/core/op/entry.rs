@@ -34,6 +34,20 @@ impl EncodedOps {
         Some(Self { bytes, count: 1 })
     }
 
+    /// Adds an operation and its `companion`, which must be in the same entry. If they do not fit, adds neither and
+    /// returns `false`.
+    pub fn push_with(&mut self, op: &Op<'_>, companion: Option<&Op<'_>>) -> bool {
+        let bytes_before = self.bytes.len();
+        let count_before = self.count;
+
+        let fits = self.push(op).is_none() && companion.is_none_or(|companion| self.push(companion).is_none());
+        if !fits {
+            self.bytes.truncate(bytes_before);
+            self.count = count_before;
+        }
+        fits
+    }
+
     /// Whether one log entry can hold all of them.
     pub fn fits_entry(&self) -> bool {
         self.count <= ENTRY_OPS_MAX && self.bytes.len() <= ENTRY_BYTES_MAX

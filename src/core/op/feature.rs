@@ -76,6 +76,7 @@ impl Op<'_> {
             Self::ChangeSchedule(..) => Feature::Tracking,
             Self::Tracking(op) => match **op {
                 TrackingOp::Freeze(_) => Feature::Continuity,
+                TrackingOp::Park(_) | TrackingOp::Wake { .. } => Feature::Recovery,
                 TrackingOp::Start
                 | TrackingOp::Report(_)
                 | TrackingOp::Release { .. }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::op::job::{JobOp, JobTicket};
 use crate::op::{Stamp, Touch};
+use crate::task::parked::ParkedRun;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{FireKey, RunRef};
 use xcron_types::id::TaskKey;
@@ -52,6 +53,13 @@ pub enum TrackingOp {
         count: u64,
     },
     Freeze(crate::auxiliary::Freeze),
+    /// Parks a run. Follows the report of the run's failed attempt in the same log entry.
+    Park(ParkedRun),
+    /// Makes a parked run's next attempt due at `at_ms`, unless the run has changed since the leader read it.
+    Wake {
+        run: ParkedRun,
+        at_ms: u64,
+    },
 }
 
 /// Describes the worker that sent a job's report. Also sent between nodes.
@@ -128,6 +136,7 @@ impl TrackingOp {
     /// The task whose runs this operation may end, if any.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
+            Self::Park(run) | Self::Wake { run, .. } => Some(run.key),
             Self::Report(report) => Some(report.ticket.key),
             Self::Postpone { touch, .. } => Some(touch.key),
             Self::Release { key, .. } => Some(*key),

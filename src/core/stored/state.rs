@@ -8,6 +8,7 @@ use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
 use crate::target::Target;
 use crate::task::lifecycle::Lifecycle;
+use crate::task::tracking::Tracking;
 use crate::task::{
     AttemptRecord, Counts, Extract, HistoryLimit, HistoryPage, HistoryPages, Life, LiveFire, Outcome, TaskState,
 };
@@ -56,6 +57,7 @@ sections! {
     RETIRED_LEDGER = 34 in Ledgers,
     OVERDUE = 35 in Overdue,
     CLEARED = 36 in Undeletes,
+    PARKED = 37 in Recovery,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -120,6 +122,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(RETIRED_LEDGER, state.retired_ledger.as_deref().map(PackedLedger::of));
     sections.put(OVERDUE, state.overdue.as_ref());
     sections.put(CLEARED, state.lifecycle.cleared());
+    sections.put(PARKED, unless_default(&state.tracking.parked));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -153,11 +156,15 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     };
     let mut lifecycle: Lifecycle = sections.get(WHAT, LIFECYCLE)?.unwrap_or_default();
     lifecycle.set_cleared(sections.get(WHAT, CLEARED)?);
+    let mut tracking: Tracking = sections.get(WHAT, TRACKING)?.unwrap_or_default();
+    if let Some(parked) = sections.get(WHAT, PARKED)? {
+        tracking.edit(|tracked| tracked.parked = parked);
+    }
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
         ledger: upgraded.or(sections.get(WHAT, LEDGER)?),
         retired_ledger: sections.get(WHAT, RETIRED_LEDGER)?.map(unpack),
-        tracking: sections.get(WHAT, TRACKING)?.unwrap_or_default(),
+        tracking,
         templated: sections.get(WHAT, TEMPLATED)?.unwrap_or_default(),
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),
         manual_fires: sections.get(WHAT, MANUAL_FIRES)?.unwrap_or(0),

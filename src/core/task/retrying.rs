@@ -1,11 +1,28 @@
 //! The runs that wait between two attempts, which a person may retry at once or resolve.
 
 use crate::reason::Reason;
-use crate::task::fire::{LiveFire, Phase};
+use crate::task::fire::{FireKey, LiveFire, Phase};
 use crate::task::state::TaskState;
 use xcron_types::limits::TOUCH_BEFORE_MS;
 
 impl TaskState {
+    /// When a client last changed the task or started one of its runs.
+    pub(crate) fn last_write_ms(&self) -> Option<u64> {
+        self.answered.last().map(|write| write.at_ms)
+    }
+
+    /// The time from which a run's age counts towards `max_age`. The due time of a redrive or a backfill is old on
+    /// purpose, so such a run does not age. A persistent one has no other limit, so it ages from the client's request.
+    pub fn aging_since_ms(&self, fire: FireKey, is_persistent: bool, now_ms: u64) -> u64 {
+        if !fire.trigger.is_replay() {
+            self.start_ms(fire)
+        } else if is_persistent {
+            self.last_write_ms().unwrap_or(now_ms)
+        } else {
+            now_ms
+        }
+    }
+
     /// Whether a receiver may be working on this run, or may get it before an operation is committed.
     ///
     /// If the leader has blocked the task's further sends, `unrecorded_to_ms` is the latest due time of any attempt

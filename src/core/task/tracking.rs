@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::task::fire::{FireKey, RunRef};
 use crate::task::outcome::Outcome;
+use crate::task::parked::ParkedRun;
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::{EXECUTIONS_KEPT, HOLDERS_MAX, STOPPING_MS_MAX};
 
@@ -56,6 +57,9 @@ pub struct Tracked {
     pub notes: Vec<String>,
     /// The failed runs whose manual retry (redrive) has no outcome yet.
     pub redriven: Vec<Outcome>,
+    /// The runs that the leader may wake before their backoff ends. Stored in a section of their own.
+    #[serde(skip)]
+    pub parked: Vec<ParkedRun>,
 }
 
 static EMPTY: Tracked = Tracked {
@@ -68,6 +72,7 @@ static EMPTY: Tracked = Tracked {
     resolutions: Vec::new(),
     notes: Vec::new(),
     redriven: Vec::new(),
+    parked: Vec::new(),
 };
 
 /// Records that the next due time survived a schedule change. Needed because an attempt already in flight would
@@ -141,6 +146,14 @@ impl Deref for Tracking {
 }
 
 impl Tracking {
+    pub(crate) fn take_parked(&mut self) -> Vec<ParkedRun> {
+        let mut parked = Vec::new();
+        if !self.parked.is_empty() {
+            self.edit(|tracked| parked = std::mem::take(&mut tracked.parked));
+        }
+        parked
+    }
+
     pub(crate) fn edit(&mut self, edit: impl FnOnce(&mut Tracked)) {
         let mut tracked = self.0.take().map_or_else(|| EMPTY.clone(), |tracked| *tracked);
         edit(&mut tracked);

@@ -204,9 +204,13 @@ impl Dispatcher {
                         1,
                     );
                     self.count_run(fire.target, (task, attempt), ended);
-                    let settle = self.settle(group, fire, task, attempt, ended);
+                    let settled = self.settle(group, fire, task, attempt, ended);
                     let job = task.job.filter(|_| is_acceptance(&answer));
-                    return Ok(Settled { settle, captured, job });
+                    return Ok(Settled {
+                        captured,
+                        job,
+                        ..settled
+                    });
                 }
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);

@@ -51,6 +51,7 @@ impl Dispatcher {
                 .lock()
                 .note_response(target, task.id.namespace(), response);
         }
+        let elapsed = took.saturating_sub(learned.waited);
         // No time passes on the test clock, or retries would come at other times in each test.
         let took = self.0.parts.clock.frozen().map_or(took, |_| Duration::ZERO);
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -61,6 +62,8 @@ impl Dispatcher {
             is_sent,
             was_stale: learned.was_stale,
             at_ms,
+            // Rounded to a tenth of a second, so that a timeout has one length in each test.
+            elapsed_ms: millis(elapsed).saturating_add(50) / 100 * 100,
             // Leaving out the wait for the adaptive limit moves the attempt's start, so the wait counts as lateness.
             took_ms: millis(took.saturating_sub(learned.waited)),
         }

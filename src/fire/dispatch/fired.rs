@@ -10,6 +10,7 @@ use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
+use xcron_core::task::parked::ParkedRun;
 use xcron_core::task::{
     Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Overlap, Success, Task, TaskState, Trigger,
 };
@@ -145,6 +146,8 @@ pub(super) struct Ended {
     /// When it ended, in milliseconds since the Unix epoch.
     pub(super) at_ms: u64,
     pub(super) took_ms: u64,
+    /// The real duration of the request, which `took_ms` omits on the test clock.
+    pub(super) elapsed_ms: u64,
 }
 
 /// What the log is told of an attempt.
@@ -153,6 +156,8 @@ pub(super) struct Settled {
     pub(super) captured: Option<Box<Captured>>,
     /// Set if the receiver has accepted a long job.
     pub(super) job: Option<JobTerms>,
+    /// Set if the leader may wake the run before its next attempt is due.
+    pub(super) parked: Option<Box<ParkedRun>>,
 }
 
 impl From<Settle> for Settled {
@@ -160,6 +165,7 @@ impl From<Settle> for Settled {
         Self {
             settle,
             captured: None,
+            parked: None,
             job: None,
         }
     }

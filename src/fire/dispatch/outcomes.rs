@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::fired::Settled;
-use crate::dispatch::responses::attempted;
+use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Pressure, Queued, REQUEUE_MS};
 use crate::outbox::TICK;
 use crate::window::Next;
@@ -132,22 +132,27 @@ impl Dispatcher {
         while let Some(Pending { begun: first, .. }) = outcomes.first() {
             let (group, fire) = (first.group.clone(), first.fire);
             let (mut ops, may_record) = (EncodedOps::default(), self.0.parts.nodes.may_record(&group));
+            let mut included = 0;
             for pending in outcomes
                 .iter()
                 .take_while(|pending| pending.begun.fire.generation == fire.generation)
             {
-                if ops.push(&attempted(&pending.settled, may_record)).is_some() {
+                if !push_attempt(&mut ops, &pending.settled, may_record) {
                     break;
                 }
+                included += 1;
             }
             let replies = self.record_all(&group, fire, &ops).await;
             let now_ms = self.0.parts.trusted_clock.best_ms();
-            for (place, pending) in outcomes.drain(..ops.count()).enumerate() {
+            let mut place = 0;
+            for pending in outcomes.drain(..included) {
                 let next_step = replies.as_ref().map_or(NextStep::Requeue, |replies| {
                     self.note_reply(pending.begun.fire, replies[place]);
                     self.tell_settled(&group, &pending.settled);
                     pending.next_step
                 });
+                // Parking a run is a second operation, with a reply of its own.
+                place += 1 + usize::from(pending.settled.parked.is_some());
                 self.release(pending.begun, next_step, now_ms);
             }
         }

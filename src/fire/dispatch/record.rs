@@ -6,7 +6,7 @@ use std::time::Duration;
 use url::Url;
 
 use crate::dispatch::fired::{Ended, Fired, Settled};
-use crate::dispatch::responses::attempted;
+use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::{Group, ProposeError};
 use xcron_core::apply::View;
@@ -39,12 +39,14 @@ impl Dispatcher {
         task: &Fired,
         attempt: DueAttempt,
         ended: Ended,
-    ) -> Settle {
+    ) -> Settled {
         let (Ended { answer, is_sent, .. }, at_ms) = (ended, ended.at_ms);
         let parts = &self.0.parts;
         let tried = Tried {
             attempt: attempt.attempt,
-            due_ms: attempt.since_ms(&task.state, at_ms),
+            due_ms: task
+                .state
+                .aging_since_ms(attempt.fire, task.retry.is_persistent(), at_ms),
             next_from_ms: task.next_from_ms(attempt),
             success: &task.success,
         };
@@ -63,7 +65,7 @@ impl Dispatcher {
         if ended.was_stale {
             retry.first_delay_ms = 0;
         }
-        let decided = retry.decide(tried, &judged, at_ms, random);
+        let decided = retry.decide_timed(tried, &judged, ended.elapsed_ms, at_ms, random);
         let result = match decided {
             // Whatever `success` lists.
             _ if task.job.is_some() && is_acceptance(&answer) && decided.ends_task() => AttemptResult::DeliveredLast,
@@ -101,7 +103,12 @@ impl Dispatcher {
         }
         log_span(task, &settle);
         self.log_failure(task, &settle);
-        settle
+
+        let parked = self.park(task, ended, &mut settle);
+        Settled {
+            parked,
+            ..settle.into()
+        }
     }
 
     /// The report of a due time that is skipped without an attempt.
@@ -184,12 +191,15 @@ impl Dispatcher {
     /// fire that is still open is repeated with the same id.
     pub(super) async fn report(&self, group: &Group, fire: Queued, settled: Option<&Settled>) -> bool {
         let Some(settled) = settled else { return true };
-        let op = attempted(settled, self.0.parts.nodes.may_record(group));
-        let is_recorded = self.record(group, fire, &op).await.is_some();
-        if is_recorded {
-            self.tell_settled(group, settled);
-        }
-        is_recorded
+        let mut ops = EncodedOps::default();
+        push_attempt(&mut ops, settled, self.0.parts.nodes.may_record(group));
+        let Some(replies) = self.record_all(group, fire, &ops).await else {
+            return false;
+        };
+
+        self.note_reply(fire, replies[0]);
+        self.tell_settled(group, settled);
+        true
     }
 
     pub(super) fn tell_settled(&self, group: &Group, settled: &Settled) {

@@ -3,7 +3,8 @@
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Fired, Settled};
 use xcron_core::op::job::JobOp;
-use xcron_core::op::{Op, Settle};
+use xcron_core::op::tracking::TrackingOp;
+use xcron_core::op::{EncodedOps, Op, Settle};
 use xcron_core::reason::Reason;
 use xcron_outbound::deliver::{Extras, Reading};
 use xcron_types::task::Capture;
@@ -23,9 +24,21 @@ impl Dispatcher {
     }
 }
 
+/// Adds the operations that record an attempt to a log entry. Returns `false` if the entry is full.
+pub(super) fn push_attempt(ops: &mut EncodedOps, settled: &Settled, may_record: bool) -> bool {
+    let park = settled
+        .parked
+        .as_deref()
+        .map(|run| Op::Tracking(Box::new(TrackingOp::Park(*run))));
+    ops.push_with(&attempted(settled, may_record), park.as_ref())
+}
+
 /// Builds the log operation for an attempt, in a format that every node can read. `may_record` means that no node runs
 /// release 0.1.0, which cannot read captured responses.
-pub(super) fn attempted(Settled { settle, captured, job }: &Settled, may_record: bool) -> Op<'static> {
+fn attempted(settled: &Settled, may_record: bool) -> Op<'static> {
+    let Settled {
+        settle, captured, job, ..
+    } = settled;
     // Tasks with `completion` can only be created once every node understands job operations.
     if let Some(terms) = *job {
         let (settle, captured) = (settle.clone(), captured.clone());

@@ -263,11 +263,9 @@ impl Dispatcher {
             *own = rejection;
         }
         self.count_run(begun.fire.target, (&task, attempt), ended);
-        let settle = self.settle(&begun.group, begun.fire, &task, attempt, ended);
         let settled = Settled {
-            settle,
             captured,
-            job: None,
+            ..self.settle(&begun.group, begun.fire, &task, attempt, ended)
         };
         let report = AttemptReport {
             may_wait: matches!(next_step, NextStep::Nothing) && task.may_wait(&settled),

@@ -1,0 +1,93 @@
+//! Wakes parked runs, and keeps their index in step with their tasks. `features/recovery.rs` has the overview.
+
+use crate::apply::{Batch, View};
+use crate::features::recovery::{ParkedRow, index_keys};
+use crate::op::tracking::TrackingOp;
+use crate::op::{Op, Reply};
+use crate::task::parked::ParkedRun;
+use crate::task::{Phase, TaskState};
+use xcron_types::id::TaskKey;
+
+/// Delay from an edit or a pause until the task's parked runs are due. Without it, they would appear to have been in
+/// flight during that write.
+const AFTER_WRITE_MS: u64 = 1_000;
+
+impl<V: View> Batch<'_, V> {
+    pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
+        // A restored group may have ended the run before it began to maintain the index.
+        let [key, _] = index_keys(run);
+        if self.row::<ParkedRow>(&key)?.is_some_and(|row| row.run == *run) {
+            self.remove_from_index(run)?;
+        }
+
+        let (touched, _) = self.touch(run.key)?;
+        let Some(state) = &mut touched.after else {
+            return Ok(Reply::Changed);
+        };
+        if !bring_forward(state, run, at_ms) {
+            return Ok(Reply::Changed);
+        }
+
+        // The leader may have put the task aside until the run's former time.
+        touched.is_cancelled |= state.claimed().is_none();
+        Ok(Reply::Done)
+    }
+
+    /// Puts back the task's `parked` runs, which were taken out of its state before `op`, unless `op` has ended their
+    /// wait. No other code therefore needs to know of parked runs.
+    pub(super) fn keep_parked(&mut self, key: TaskKey, parked: &[ParkedRun], op: &Op<'_>) -> Result<(), V::Error> {
+        for run in parked {
+            if !self.state_mut(key).is_some_and(|state| try_to_park(state, run)) {
+                self.remove_from_index(run)?;
+            }
+        }
+
+        if let Op::Tracking(op) = op
+            && let TrackingOp::Park(run) = **op
+            && !parked.contains(&run)
+            && self.state_mut(key).is_some_and(|state| try_to_park(state, &run))
+        {
+            for row in index_keys(&run) {
+                self.put_row(row, &ParkedRow { run })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_from_index(&mut self, run: &ParkedRun) -> Result<(), V::Error> {
+        for row in index_keys(run) {
+            self.remove_row(row)?;
+        }
+        Ok(())
+    }
+}
+
+/// Adds `run` to the task's parked runs, and returns `true`, if the run still waits only for its receiver.
+fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
+    let Some(live) = state.live.iter().find(|live| run.describes(live)) else {
+        return false;
+    };
+
+    // An edit may have fixed the request, and a held run would miss its receiver's recovery.
+    if state.revision != run.revision || state.must_stay(live) {
+        let written_ms = state.last_write_ms().unwrap_or(0);
+        bring_forward(state, run, written_ms.saturating_add(AFTER_WRITE_MS));
+        return false;
+    }
+
+    state.tracking.edit(|tracked| tracked.parked.push(*run));
+    true
+}
+
+/// Moves the run's next attempt to `wanted_ms`, or as close as is allowed. Returns whether the attempt has moved.
+fn bring_forward(state: &mut TaskState, run: &ParkedRun, wanted_ms: u64) -> bool {
+    let allowed_ms = wanted_ms.max(run.not_before_ms);
+    if let Some(live) = state.live.iter_mut().find(|live| run.describes(live))
+        && let Phase::Retrying { at_ms, .. } = &mut live.phase
+        && allowed_ms < *at_ms
+    {
+        *at_ms = allowed_ms;
+        return true;
+    }
+    false
+}

@@ -1,0 +1,130 @@
+//! Parks runs with the persistent retry policy, and defines the index by which their leader finds them again.
+//!
+//! | From | Event | To |
+//! |---|---|---|
+//! | in flight | the attempt fails, and the next one is over 30 s away | parked |
+//! | parked | the leader wakes the run, or a person retries it | due |
+//! | parked | the task is edited, or something holds the run, such as a pause | due, once nothing holds it |
+//! | parked | the backoff ends | due |
+//!
+//! For example, an order has failed ten times, and is parked for eight minutes. A minute later another order succeeds,
+//! so the leader wakes the first one. `fire/recovery.rs` decides when to wake which run.
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::op::{AttemptResult, Settle};
+use crate::retry::RetryPolicy;
+use crate::secondary_index;
+use crate::task::parked::{ParkedRun, Route, is_unavailable};
+use crate::task::{TaskState, Trigger};
+
+/// A run whose next attempt is at most this far away resumes soon enough without being woken.
+const UNPARKED_DELAY_MS_MAX: u64 = 30_000;
+/// Minimum time between an attempt of a run and its use as a probe.
+const PROBE_REST_MS: u64 = 25_000;
+/// Most probes in one run's life, which keeps the number of its attempts within 16 bits.
+const PROBES_PER_RUN_MAX: u64 = 60_000;
+/// Most routes for one flow and host. Each route is probed, so paths that differ for each task must not get one each.
+const ROUTES_PER_HOST: u64 = 16;
+
+/// The order of one half of the index. The store scans only forwards, so each parked run has a row in both orders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ParkedOrder {
+    OldestFirst,
+    NewestFirst,
+}
+
+impl ParkedOrder {
+    /// The bytes with which all sort keys of this order begin.
+    pub fn prefix(self) -> &'static [u8] {
+        match self {
+            Self::OldestFirst => b"parked<",
+            Self::NewestFirst => b"parked>",
+        }
+    }
+
+    /// Converts a run's position into a number that rises in this order.
+    pub fn rank(self, position: u128) -> u128 {
+        match self {
+            Self::OldestFirst => position,
+            Self::NewestFirst => !position,
+        }
+    }
+
+    pub fn sort_key(self, route: Route, position: u128) -> Vec<u8> {
+        let mut key = self.prefix().to_vec();
+        key.extend(route.namespace.to_be_bytes());
+        key.extend(route.number.to_be_bytes());
+        key.extend(self.rank(position).to_be_bytes());
+        key
+    }
+}
+
+/// An entry of the index of parked runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ParkedRow {
+    pub run: ParkedRun,
+}
+
+impl AuxRow for ParkedRow {
+    const KIND: AuxKind = AuxKind::Tracking;
+}
+
+/// The keys of a parked run's two entries in the index.
+pub fn index_keys(run: &ParkedRun) -> [AuxKey; 2] {
+    [ParkedOrder::OldestFirst, ParkedOrder::NewestFirst]
+        .map(|order| ParkedRow::key(order.sort_key(run.route, run.position()), run.key))
+}
+
+/// The route of a task's requests to `url`. Path segments that contain a digit are taken for ids, and ignored.
+pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
+    let without_query = url.split(['?', '#']).next().unwrap_or_default();
+    let mut path_hash = 0;
+    for segment in without_query.split('/').skip(3) {
+        if !segment.bytes().any(|byte| byte.is_ascii_digit()) {
+            path_hash = xxh3_64_with_seed(segment.as_bytes(), path_hash);
+        }
+    }
+
+    let flow_and_host = [state.lane(Trigger::Schedule).0, state.target.0];
+    let number = xxh3_64_with_seed(flow_and_host.as_flattened(), path_hash % ROUTES_PER_HOST);
+    Route::new(secondary_index::namespace(namespace), number)
+}
+
+/// Parks the run of a failed attempt, which must not be repeated before `not_before_ms`. Returns `None` if the run has
+/// ended, or if waking it would gain little.
+pub fn park(
+    settle: &Settle,
+    state: &TaskState,
+    policy: &RetryPolicy,
+    route: Route,
+    not_before_ms: u64,
+) -> Option<ParkedRun> {
+    let AttemptResult::Retry { at_ms: retry_ms } = settle.result else {
+        return None;
+    };
+    if retry_ms <= not_before_ms || retry_ms <= settle.at_ms + UNPARKED_DELAY_MS_MAX {
+        return None;
+    }
+
+    let rest_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
+    Some(ParkedRun {
+        key: settle.of.key,
+        fire: settle.of.fire,
+        route,
+        flow: state.lane(Trigger::Schedule),
+        attempts: settle.attempt,
+        revision: settle.of.revision,
+        retry_ms,
+        not_before_ms,
+        probe_from_ms: not_before_ms.max(settle.at_ms + rest_ms),
+        was_unavailable: is_unavailable(settle.reason),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,111 @@
+//! The dispatcher's part of the persistent retry policy: parks failed runs, and drives `recovery.rs`, which wakes them.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crate::dispatch::Dispatcher;
+use crate::dispatch::fired::{Ended, Fired};
+use crate::recovery::{ROUND_INTERVAL_MS, Reception};
+use xcron_core::features::recovery::{park, route_of};
+use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::task::parked::{ParkedRun, is_unavailable, position_of};
+use xcron_storage::store::StoreError;
+
+/// Delay before the extra attempt of a run that has failed while others were recovering.
+const SECOND_CHANCE_MS: u64 = 10_000;
+
+impl Dispatcher {
+    /// Learns from the attempt of a persistent run, and returns the run if it is to be parked. Instead of parking the
+    /// run, this may bring forward the retry in `settle`.
+    pub(super) fn park(&self, task: &Fired, ended: Ended, settle: &mut Settle) -> Option<Box<ParkedRun>> {
+        if !task.retry.is_persistent() {
+            return None;
+        }
+
+        let reception = match settle.result {
+            AttemptResult::Delivered | AttemptResult::DeliveredLast => Reception::Success,
+            _ if is_unavailable(settle.reason) => Reception::Unavailable,
+            _ => Reception::Error,
+        };
+        let route = route_of(task.id.namespace(), &task.state, &task.url);
+        let position = position_of(settle.of.key, settle.of.fire);
+        let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == settle.of.fire);
+        let has_second_chance = self.0.recovery.note_attempt(route, position, reception, was_parked);
+
+        let not_before_ms = ended.at_ms + ended.answer.persistent_rest_ms(ended.elapsed_ms);
+        if has_second_chance && let AttemptResult::Retry { at_ms } = &mut settle.result {
+            *at_ms = not_before_ms.max(ended.at_ms + SECOND_CHANCE_MS).min(*at_ms);
+        }
+        park(settle, &task.state, &task.retry, route, not_before_ms).map(Box::new)
+    }
+
+    /// Wakes parked runs until the node stops. On the test clock, [`Self::recover_now`] does that instead.
+    pub(crate) async fn recover(self) {
+        if !self.0.parts.trusted_clock.is_frozen() {
+            let Err(fault) = self.recover_in_real_time().await;
+            self.0.parts.failure.report(fault.to_string());
+        }
+    }
+
+    async fn recover_in_real_time(&self) -> Result<Infallible, StoreError> {
+        let interval = Duration::from_millis(ROUND_INTERVAL_MS);
+        let mut next_round = std::pin::pin!(tokio::time::sleep(interval));
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut next_round => {
+                    if let Some(now_ms) = self.firing_time_ms() {
+                        self.0.recovery.round(now_ms).await?;
+                    }
+                    next_round.set(tokio::time::sleep(interval));
+                }
+                () = self.0.recovery.wave_is_due() => {
+                    if let Some(now_ms) = self.firing_time_ms() {
+                        self.wake_waves(now_ms).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Takes one step of recovery during an advance of the test clock that began at `advance_began_ms`. Returns the
+    /// time of the next step, which is the present time if runs may have been woken.
+    pub(crate) async fn recover_now(&self, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
+        let Some(now_ms) = self.firing_time_ms() else {
+            return Ok(None);
+        };
+        if self.wake_waves(now_ms).await? {
+            return Ok(Some(now_ms));
+        }
+        let Some(last_round_ms) = self.0.recovery.last_round_ms().await? else {
+            return Ok(None);
+        };
+
+        // Tests repair their receiver between two advances. So rounds become rarer during an advance, and a day of
+        // failures takes dozens of steps instead of thousands.
+        let interval_ms = ROUND_INTERVAL_MS.max(last_round_ms.saturating_sub(advance_began_ms) / 4);
+        if now_ms < last_round_ms + interval_ms {
+            return Ok(Some(last_round_ms + interval_ms));
+        }
+        self.0.recovery.round(now_ms).await?;
+        Ok(Some(now_ms))
+    }
+
+    async fn wake_waves(&self, now_ms: u64) -> Result<bool, StoreError> {
+        let held = self.0.parts.deliver.held_attempts();
+        let queued = |flow| {
+            let (waiting, _) = self.0.queues.lock().counts(flow);
+            waiting + held.get(&flow).map_or(0, |held| held.count)
+        };
+        self.0.recovery.waves(now_ms, queued).await
+    }
+
+    /// The wall time, or `None` while this node may not start attempts.
+    fn firing_time_ms(&self) -> Option<u64> {
+        if self.may_begin() {
+            self.0.parts.trusted_clock.wall_ms()
+        } else {
+            None
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Reads the indexes of parked runs of several Raft groups as if they were one.
+
+use std::collections::BTreeMap;
+
+use crate::recovery::scan::Scan;
+use xcron_cluster::raft::Group;
+use xcron_core::features::recovery::{ParkedOrder, ParkedRow};
+use xcron_core::secondary_index::Facet;
+use xcron_core::target::Target;
+use xcron_core::task::parked::{ParkedRun, Route};
+use xcron_storage::store::StoreError;
+
+/// Most routes of one namespace that a node probes in one round. Further routes take turns.
+pub(super) const ROUTES_PER_NAMESPACE_MAX: usize = 256;
+
+/// A route that has parked runs.
+pub(super) struct ListedRoute {
+    pub(super) route: Route,
+    pub(super) flow: Target,
+    /// The groups in which the route has parked runs.
+    pub(super) groups: Vec<Group>,
+}
+
+/// Lists the routes for each round.
+#[derive(Debug, Default)]
+pub(super) struct RouteLister {
+    /// For each namespace with too many routes, the number of the route at which the next round continues.
+    resume_at: BTreeMap<u64, u64>,
+}
+
+impl RouteLister {
+    pub(super) async fn list(&mut self, groups: &[Group]) -> Result<Vec<ListedRoute>, StoreError> {
+        let mut namespaces = BTreeMap::new();
+        for group in groups {
+            self.add_routes_of(group, &mut namespaces).await?;
+        }
+
+        self.resume_at.clear();
+        let mut listed = Vec::new();
+        for (namespace, mut routes) in namespaces {
+            if routes.len() > ROUTES_PER_NAMESPACE_MAX
+                && let Some((number, _)) = routes.pop_last()
+            {
+                self.resume_at.insert(namespace, number);
+            }
+            listed.extend(routes.into_values());
+        }
+        Ok(listed)
+    }
+
+    /// Adds a group's routes, with one read for each. A namespace keeps its lowest routes, up to one more than the limit.
+    async fn add_routes_of(
+        &self,
+        group: &Group,
+        namespaces: &mut BTreeMap<u64, BTreeMap<u64, ListedRoute>>,
+    ) -> Result<(), StoreError> {
+        let mut next = Some(Route::default());
+        while let Some(from) = next
+            && let Some(ParkedRun { route, flow, .. }) = first_from(group, from).await?
+        {
+            let resume_at = self.resume_at.get(&route.namespace).copied().unwrap_or(0);
+            if route.number < resume_at {
+                next = Some(Route::new(route.namespace, resume_at));
+                continue;
+            }
+
+            let routes = namespaces.entry(route.namespace).or_default();
+            let listed = routes.entry(route.number).or_insert_with(|| ListedRoute {
+                route,
+                flow,
+                groups: Vec::new(),
+            });
+            listed.groups.push(group.clone());
+            if routes.len() > ROUTES_PER_NAMESPACE_MAX + 1 {
+                routes.pop_last();
+            }
+
+            next = if routes.contains_key(&route.number) && route.number < u64::MAX {
+                Some(Route::new(route.namespace, route.number + 1))
+            } else {
+                route.namespace.checked_add(1).map(|namespace| Route::new(namespace, 0))
+            };
+        }
+        Ok(())
+    }
+}
+
+/// The group's first parked run whose route is `from` or a later one.
+pub(super) async fn first_from(group: &Group, from: Route) -> Result<Option<ParkedRun>, StoreError> {
+    // After an outage, this check avoids a scan of all the removed rows.
+    if group.store().facet_count(Facet::Retrying)?.tasks == 0 {
+        return Ok(None);
+    }
+
+    let order = ParkedOrder::OldestFirst;
+    let end = order.sort_key(Route::new(u64::MAX, u64::MAX), u128::MAX);
+    Ok(read_group(group, order.sort_key(from, 0), &end, 1).await?.pop())
+}
+
+/// The first runs of a scan, up to `limit`. There may be fewer, but the result is empty only if the scan is.
+pub(super) async fn read(
+    groups: &[Group],
+    route: Route,
+    scan: &Scan,
+    limit: usize,
+) -> Result<Vec<ParkedRun>, StoreError> {
+    if scan.positions.is_empty() || groups.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut bounds =
+        [scan.positions.start, scan.positions.end - 1].map(|position| scan.order.sort_key(route, position));
+    bounds.sort_unstable();
+    let [first, mut end] = bounds;
+    // A stored key ends with the 16 bytes of its task's key.
+    end.extend([u8::MAX; 17]);
+
+    // Runs are spread evenly over the groups, so each group is asked for little more than its share.
+    let share = limit.min(2 * limit / groups.len() + 4);
+    let rank = |run: &ParkedRun| scan.order.rank(run.position());
+    let mut complete_to = u128::MAX;
+    let mut runs = Vec::new();
+    for group in groups {
+        let found = read_group(group, first.clone(), &end, share).await?;
+        if let Some(last) = found.get(share - 1) {
+            complete_to = complete_to.min(rank(last));
+        }
+        runs.extend(found);
+    }
+
+    runs.retain(|run| rank(run) <= complete_to);
+    runs.sort_by_cached_key(rank);
+    runs.truncate(limit);
+    Ok(runs)
+}
+
+async fn read_group(group: &Group, mut from: Vec<u8>, end: &[u8], limit: usize) -> Result<Vec<ParkedRun>, StoreError> {
+    let mut runs = Vec::new();
+    loop {
+        tokio::task::consume_budget().await;
+        let page = group
+            .store()
+            .rows_between::<ParkedRow>(&from, end, limit - runs.len())?;
+        runs.extend(page.found.into_iter().map(|(_, row)| row.run));
+
+        match page.stopped_at {
+            Some(position) if runs.len() < limit => from = position,
+            _ => return Ok(runs),
+        }
+        // The scan has stepped over many removed rows, which takes long enough to delay other work.
+        tokio::task::yield_now().await;
+    }
+}

@@ -1,0 +1,40 @@
+//! A range of a route's parked runs, and the order in which to read it.
+
+use std::ops::Range;
+
+use xcron_core::features::recovery::ParkedOrder;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Scan {
+    pub(super) order: ParkedOrder,
+    pub(super) positions: Range<u128>,
+}
+
+impl Scan {
+    pub(super) fn oldest_first(positions: Range<u128>) -> Self {
+        Self {
+            order: ParkedOrder::OldestFirst,
+            positions,
+        }
+    }
+
+    pub(super) fn newest_first(positions: Range<u128>) -> Self {
+        Self {
+            order: ParkedOrder::NewestFirst,
+            positions,
+        }
+    }
+
+    /// Removes `position`, and everything that the scan reads before it.
+    pub(super) fn advance_past(&mut self, position: u128) {
+        if self.order == ParkedOrder::OldestFirst {
+            self.positions.start = position + 1;
+        } else {
+            self.positions.end = position;
+        }
+    }
+
+    pub(super) fn finish(&mut self) {
+        self.positions.start = self.positions.end;
+    }
+}

@@ -1,0 +1,150 @@
+//! A sweep wakes parked runs one after the other, for as long as enough of them succeed. Pure.
+//!
+//! Each woken run costs one credit, and each success earns four, so the failures of a sweep are bounded by its
+//! successes. A sweep starts with the oldest run. If its credit runs out, those runs may be ones that always fail, so it
+//! continues with the neighbours of the run whose success started it: first the newer ones, then the older ones.
+
+use std::ops::Range;
+
+use crate::recovery::scan::Scan;
+
+const CREDIT_PER_SUCCESS: usize = 4;
+/// Bounds the requests to a receiver that fails again after many successes.
+const CREDIT_MAX: usize = 1_024;
+/// The initial credit for the neighbours on each side of a successful run.
+const NEIGHBOUR_CREDIT: usize = 8;
+/// After this many attempts in a row have found the receiver unavailable, the remaining credit is dropped.
+const UNAVAILABLE_STREAK_MAX: usize = 32;
+/// A sweep may always have this many runs queued or in flight, so that a steady load of new runs cannot starve it.
+const WOKEN_MIN: usize = 4;
+/// This many successes show that the receiver had recovered, so the failures that follow them are a new outage.
+const RECOVERED_SUCCESSES: usize = 16;
+
+/// How an attempt has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reception {
+    Success,
+    /// The receiver handled the request, and responded with an error.
+    Error,
+    Unavailable,
+}
+
+#[derive(Debug)]
+pub(super) struct Sweep {
+    /// The runs that the sweep wakes next.
+    pub(super) scan: Scan,
+    /// The scans that follow if the credit runs out, in reverse order.
+    fallbacks: Vec<Scan>,
+    /// Whether `scan` is still the one that started with the oldest run.
+    pub(super) is_first_scan: bool,
+    credit: usize,
+    successes: usize,
+    second_chances: usize,
+    unavailable_streak: usize,
+    /// The position of the oldest run that has failed since the last success.
+    failing_from: Option<u128>,
+    /// How many runs the results since the last wave allow in the next one.
+    momentum: usize,
+}
+
+impl Sweep {
+    /// Starts a sweep of `positions`, because the run at position `success` has shown that the receiver works.
+    pub(super) fn new(positions: Range<u128>, success: u128, credit: usize) -> Self {
+        let middle = success.clamp(positions.start, positions.end);
+        Self {
+            fallbacks: vec![
+                Scan::newest_first(positions.start..middle),
+                Scan::oldest_first(middle..positions.end),
+            ],
+            scan: Scan::oldest_first(positions),
+            is_first_scan: true,
+            credit,
+            successes: 0,
+            second_chances: 0,
+            unavailable_streak: 0,
+            failing_from: None,
+            momentum: 0,
+        }
+    }
+
+    /// The number of runs to wake now. `woken` of the sweep's runs have no result yet, and `queued` runs of any kind
+    /// wait for the flow's limits. Waves keep that queue short, because newly due runs join its end.
+    pub(super) fn next_wave_size(&mut self, woken: usize, queued: usize) -> usize {
+        if self.is_exhausted() {
+            return 0;
+        }
+
+        let room = (WOKEN_MIN + std::mem::take(&mut self.momentum)).saturating_sub(queued);
+        room.max(WOKEN_MIN.saturating_sub(woken)).min(self.credit)
+    }
+
+    pub(super) fn spend_credit(&mut self) {
+        self.credit = self.credit.saturating_sub(1);
+    }
+
+    /// Counts a woken run whose attempt comes later, so that waves of such runs grow too.
+    pub(super) fn note_deferred(&mut self) {
+        self.momentum += 2;
+    }
+
+    pub(super) fn note_result(&mut self, position: u128, reception: Reception) {
+        if reception == Reception::Unavailable {
+            self.unavailable_streak += 1;
+        } else {
+            self.unavailable_streak = 0;
+        }
+        if self.unavailable_streak >= UNAVAILABLE_STREAK_MAX {
+            self.credit = 0;
+        }
+
+        if reception == Reception::Success {
+            self.successes += 1;
+            self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
+            self.momentum += 2;
+            self.failing_from = None;
+        } else {
+            self.momentum += 1;
+            self.failing_from = Some(self.failing_from.map_or(position, |oldest| oldest.min(position)));
+        }
+    }
+
+    /// Whether a failed run may have one more early attempt. A receiver that has just started drops some requests.
+    pub(super) fn grant_second_chance(&mut self) -> bool {
+        let is_granted = self.second_chances < self.successes + WOKEN_MIN;
+        self.second_chances += usize::from(is_granted);
+        is_granted
+    }
+
+    /// Whether the current scan has no runs or no credit left.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.credit == 0 || self.scan.positions.is_empty()
+    }
+
+    /// If a new outage has stopped the first scan, returns the position of the first run that this outage has hit.
+    pub(super) fn interrupted_at(&self) -> Option<u128> {
+        if self.is_first_scan && self.credit == 0 && self.successes >= RECOVERED_SUCCESSES {
+            self.failing_from
+        } else {
+            None
+        }
+    }
+
+    /// Replaces an exhausted scan by the next one. Returns `false` if the sweep is over.
+    pub(super) fn fall_back(&mut self) -> bool {
+        if self.is_first_scan {
+            for fallback in &mut self.fallbacks {
+                fallback.positions.start = fallback.positions.start.max(self.scan.positions.start);
+            }
+            self.fallbacks.retain(|fallback| !fallback.positions.is_empty());
+        }
+
+        let Some(next) = self.fallbacks.pop() else {
+            return false;
+        };
+        self.scan = next;
+        self.is_first_scan = false;
+        self.credit = NEIGHBOUR_CREDIT;
+        self.unavailable_streak = 0;
+        true
+    }
+}
