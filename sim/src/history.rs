@@ -102,6 +102,8 @@ pub struct Rules {
     pub batch_max: Option<u16>,
     /// It has the label that the alert rules match.
     pub is_watched: bool,
+    /// `retry` is `persistent`.
+    pub is_persistent: bool,
 }
 
 /// A task as a client wants it.

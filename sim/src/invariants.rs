@@ -37,6 +37,7 @@ mod one_owner;
 mod only_created_tasks;
 mod periods;
 mod placeholders;
+mod recovery;
 mod replays;
 mod replicas_agree;
 mod restarts;
@@ -99,6 +100,7 @@ pub const ALL: &[(&str, Check)] = &[
     (placeholders::NAME, placeholders::check),
     (done_once::NAME, done_once::check),
     (periods::NAME, periods::check),
+    (recovery::NAME, recovery::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

@@ -53,6 +53,7 @@ scenarios! {
     disk_full_during_group_commit(three): "the disk of one node is full, then of two";
     forged_and_replayed_gossip(three): "garbage, forged, replayed and outdated datagrams on the gossip port";
     many_tasks_due_at_once(many_tasks_due_at_once::options): "thousands of tasks in one second";
+    persistent_runs_recover(three): "a long outage of a target ends, while leaders crash and some runs always fail";
     target_outage_with_retries(three): "targets that come back in time, and one that does not";
     stop_with_callbacks_in_flight(three): "nodes are stopped while their callbacks take seconds: no outcome is lost";
     rolling_restart(three): "every node is restarted in order under load: no fire is late or repeated";

@@ -47,6 +47,7 @@ mod outbound;
 mod overdue;
 mod pages;
 mod periods;
+mod persistent;
 mod power;
 mod process;
 mod production;

@@ -35,7 +35,7 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
     }
     for facts in run.tasks.values() {
         for ((due_ms, _), attempts) in facts.fires() {
-            let what = too_many(run, &attempts).or_else(|| two_names(&attempts));
+            let what = too_many(run, facts, &attempts).or_else(|| two_names(&attempts));
             found.extend(what.map(|what| broken(NAME, facts.id, format!("{}: {what}", due(due_ms)))));
         }
         let what = overlapping(run, facts).or_else(|| under_one_owner(run, facts));
@@ -45,9 +45,9 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
 }
 
 /// Each leader makes at most as many attempts as the policy allows.
-fn too_many(run: &Run<'_>, attempts: &[&Attempt]) -> Option<String> {
+fn too_many(run: &Run<'_>, facts: &Facts<'_>, attempts: &[&Attempt]) -> Option<String> {
     let owners: BTreeSet<u64> = attempts.iter().map(|attempt| attempt.generation).collect();
-    let most = usize::from(run.history.attempts_max) * owners.len();
+    let most = usize::from(facts.attempts_max(run.history)) * owners.len();
     (attempts.len() > most).then(|| {
         format!(
             "{} attempts in the generations {owners:?}, {most} are allowed; the last: {}",

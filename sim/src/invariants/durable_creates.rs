@@ -87,6 +87,7 @@ pub fn is_of(spec: &StoredTask, task: &Task) -> bool {
         checks_body: definition.callback.success_if().is_some(),
         batch_max: definition.callback.batch_max(),
         is_watched: !definition.labels.is_empty(),
+        is_persistent: definition.retry.is_some_and(|policy| policy.is_persistent()),
     };
     let is_once = definition.delivery == Delivery::AtMostOnce;
     when && rules == task.rules

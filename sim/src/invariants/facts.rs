@@ -37,6 +37,15 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
+    /// The most attempts that the task's retry policy allows for one run.
+    pub fn attempts_max(&self, history: &History) -> u16 {
+        if self.contents().iter().any(|task| task.rules.is_persistent) {
+            u16::MAX
+        } else {
+            history.attempts_max
+        }
+    }
+
     /// Creates that succeeded, or that have an unknown result.
     pub fn creates(&self) -> impl Iterator<Item = (&'a Op, &'a Task)> {
         self.possible().filter_map(|op| match &op.call {

@@ -81,7 +81,7 @@ fn life(state: &TaskState) -> Option<String> {
 /// A fire fails only after its last attempt, or if the target asks for it. An at-most-once fire fails after the first attempt
 /// that was sent, and a long job after the first that was accepted, unless its task says `rerun`.
 fn given_up(run: &Run<'_>, facts: &Facts<'_>, state: &TaskState) -> Option<String> {
-    let most = run.history.attempts_max;
+    let most = facts.attempts_max(run.history);
     // The next fire waits for this one, and not for long.
     let may_be_awaited = facts
         .contents()

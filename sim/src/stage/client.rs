@@ -373,7 +373,12 @@ fn whole(task: &Task, first: &str) -> String {
     let flow = task.url.split_once("/flows/");
     let flow = json!(flow.and_then(|(_, rest)| rest.split('/').next()));
     let labels = json!(is_watched.then(|| json!({ WATCHED.0: WATCHED.1 })));
-    let first = format!(r#"{first}"flow":{flow},"labels":{labels},"#);
+    let retry = if task.rules.is_persistent {
+        r#""retry":"persistent","#
+    } else {
+        ""
+    };
+    let first = format!(r#"{first}{retry}"flow":{flow},"labels":{labels},"#);
     // Written by hand, because the bytes of the callback body must not change.
     format!(
         r#"{{{first}"schedule":{schedule},"callback":{{"url":{},"body":{}{}}},"delivery":{},"overlap":{},"misfire":{misfire}}}"#,

@@ -1,0 +1,116 @@
+"""Recovery from a long outage of the receiver, with the persistent retry policy."""
+
+import os
+import re
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from unittest.mock import patch
+
+from benchmarks.trial import Figures, Trial, call, free_address, until
+
+ORDERS = 100_000
+BROKEN_ORDERS = ORDERS // 20
+OUTAGE_SECS = 5 * 3_600
+# Each jump of the clocks multiplies the outage's age by this. Delays double, so no jump skips a retry.
+JUMP_FACTOR = 1.25
+SHOP = """daemon off; master_process off; pid pid; events { worker_connections 8192; } http {
+    client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+    map $status $is_success { 204 1; default 0; } map $status $is_failure { 204 0; default 1; }
+    log_format own '$msec $http_xcron_task_id'; log_format tally '';
+    access_log arrivals own buffer=1m flush=1s if=$is_success; access_log failures tally buffer=1m flush=1s if=$is_failure;
+    server { listen ADDRESS backlog=4096; if (-f FOLDER/down) { return 502; } if ($args = broken) { return 500; } return 204; } }"""
+
+
+def start_shop(trial: Trial) -> str:
+    address = free_address()
+    (trial.folder / "nginx.conf").write_text(SHOP.replace("ADDRESS", address).replace("FOLDER", str(trial.folder)))
+    trial.spawn("nginx -p . -e stderr -c nginx.conf")
+    return f"http://{address}/release"
+
+
+def set_clocks(trial: Trial, ahead_secs: float) -> None:
+    (trial.folder / "clock.new").write_text(f"+{ahead_secs:.0f}\n")
+    (trial.folder / "clock.new").replace(trial.folder / "clock")
+
+
+def start_cluster(trial: Trial) -> None:
+    """Starts three nodes whose wall clocks follow `set_clocks`."""
+    library = next(Path("/usr/lib").glob("**/faketime/libfaketimeMT.so.1"), None)
+    if library is None:
+        raise SystemExit("libfaketime is not installed")
+
+    set_clocks(trial, 0)
+    variables = {
+        "LD_PRELOAD": str(library),
+        "FAKETIME_TIMESTAMP_FILE": str(trial.folder / "clock"),
+        "FAKETIME_CACHE_DURATION": "1",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+    }
+    with patch.dict(os.environ, variables):
+        trial.start(3)
+    trial.found(3)
+
+
+def create_orders(trial: Trial, numbers: range, due: float, url: str) -> None:
+    at = datetime.fromtimestamp(due, UTC).isoformat()
+    figures = trial.fill(numbers, f'"retry":"persistent","schedule":{{"at":"{at}"}},"callback":{{"url":"{url}"')
+    if figures["refused"] or time.time() > due:
+        raise SystemExit("the orders were not created in time")
+
+
+def has_caught_up(api: str) -> bool:
+    call(api, "/readyz")
+    behind = re.findall(r"\nxcron_fires_behind_seconds (\S+)", call(api, "/metrics").decode())
+    return float(behind[0]) < 1
+
+
+def wait_out_outage(trial: Trial, due: float) -> None:
+    """Moves the clocks through the outage, and lets the nodes make every retry. Kills one node after the first hour."""
+    time.sleep(due + 60 - time.time())
+    ahead_secs = 0.0
+    while (age := time.time() + ahead_secs - due) < OUTAGE_SECS:
+        if age > 3_600 and len(trial.nodes) == 3:
+            trial.nodes.pop().kill()
+
+        ahead_secs += min(age * JUMP_FACTOR, OUTAGE_SECS) - age
+        set_clocks(trial, ahead_secs)
+        time.sleep(5)
+        until(lambda: all(map(has_caught_up, trial.apis[: len(trial.nodes)])), 0.5)
+
+
+def recovery(trial: Trial) -> Figures:
+    """Recovers 100,000 orders, of which 5% always fail, from a five-hour outage. Needs nginx and libfaketime."""
+    url = start_shop(trial)
+    start_cluster(trial)
+    arrivals = trial.folder / "arrivals"
+    failures = trial.folder / "failures"
+
+    due = int(time.time()) + 30
+    create_orders(trial, range(ORDERS, 2 * ORDERS), due, url)
+    burst_secs = trial.last_arrival(ORDERS) - due
+    arrivals.write_text("")
+
+    (trial.folder / "down").touch()
+    due = int(time.time()) + 40
+    create_orders(trial, range(BROKEN_ORDERS), due, f"{url}?broken")
+    create_orders(trial, range(BROKEN_ORDERS, ORDERS), due, url)
+    wait_out_outage(trial, due)
+
+    # The log of failures has one byte for each request.
+    outage_requests = failures.stat().st_size
+    (trial.folder / "down").unlink()
+    repaired = time.time()
+    finished = trial.last_arrival(ORDERS - BROKEN_ORDERS)
+    time.sleep(30)
+
+    return {
+        "requests per order": outage_requests / ORDERS,
+        "first success s": float(arrivals.read_text().split(maxsplit=1)[0]) - repaired,
+        "finished s": finished - repaired,
+        "plain burst s": burst_secs,
+        "later requests per broken order": (failures.stat().st_size - outage_requests) / BROKEN_ORDERS,
+    }
+
+
+CASES = [recovery]
