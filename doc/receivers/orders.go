@@ -50,6 +50,7 @@ func placeOrder(ctx context.Context, id int64) error {
 		return err
 	}
 	timer := object{"id": timerID(id), "schedule": object{"after": paymentWindow}, "callback": callback(object{"order": id})}
+	timer["retry"] = "persistent"
 	if err := callXcron("POST", "/v1/tasks", timer); err != nil {
 		log.Printf("order %d may have no timer, so the sweep covers it: %v", id, err)
 	}
@@ -116,7 +117,7 @@ func keepSweepScheduled() {
 	call["template"] = true
 	task := object{"schedule": object{"every": "1m"}, "overlap": "skip", "callback": call}
 	// While the shop is down, one run keeps retrying. That raises one alert instead of one for each run.
-	task["retry"] = object{"max_attempts": 1000, "initial_delay": "1m", "factor": 1, "max_delay": "7d"}
+	task["retry"] = "persistent"
 	for {
 		if err := callXcron("PUT", "/v1/tasks/orders-sweep?revive=true", task); err != nil {
 			log.Printf("the sweep may not be scheduled: %v", err)
