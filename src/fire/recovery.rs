@@ -26,6 +26,7 @@ use xcron_types::limits::ENTRY_OPS_MAX;
 
 mod backlog;
 mod index;
+mod probes;
 mod scan;
 mod sweep;
 

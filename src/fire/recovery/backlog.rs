@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | probing: one run is woken in each round | one of the cohort's runs succeeds, or the receiver responds again | sweeping |
 //! | probing, if untried | any request of the route succeeds | sweeping |
+//! | probing, if suspects | a sweep of the untried runs ends with credit to spare | sweeping |
 //! | sweeping (`sweep.rs`) | no runs are left, or too many fail | probing |
 //!
 //! For example, 1,000 orders wait, and a probe succeeds. The sweep delivers 950, and moves the frontier past the other
@@ -15,12 +16,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::recovery::probes::Probes;
 use crate::recovery::scan::Scan;
 use crate::recovery::sweep::{Reception, Sweep};
 use xcron_core::task::parked::ParkedRun;
 
-/// Initial credit of a sweep of untried runs. It can be generous, because a run that fails becomes a suspect.
+/// Initial credit of a sweep of untried runs. It is generous, so that the sweep gets past runs that always fail.
 const UNTRIED_CREDIT: usize = 256;
+/// Each relapse halves that credit, down to that of the suspects.
+const RELAPSES_MAX: u32 = 4;
 const SUSPECT_CREDIT: usize = 16;
 /// No probe is added while this many have no result, as in a paused flow.
 const PENDING_PROBES_MAX: usize = 3;
@@ -48,40 +52,6 @@ struct CohortState {
     probes: Probes,
 }
 
-/// Chooses probes in three ways in turn, so that runs which always fail cannot hide a recovery wherever they lie: the
-/// newest run, the next run of a rotation through all of them, and a random run.
-#[derive(Debug, Default)]
-struct Probes {
-    count: u64,
-    rotation_from: u128,
-    /// The lowest and the highest position that has been probed.
-    extremes: Option<(u128, u128)>,
-}
-
-impl Probes {
-    const NEWEST: u64 = 0;
-    const ROTATION: u64 = 1;
-
-    fn next_scan(&self, positions: Range<u128>, random: u128) -> Scan {
-        let from = match (self.count % 3, self.extremes) {
-            (Self::NEWEST, _) | (_, None) => return Scan::newest_first(positions),
-            (Self::ROTATION, _) => self.rotation_from,
-            (_, Some((lowest, highest))) => lowest + random % (highest - lowest + 1),
-        };
-        Scan::oldest_first(from.max(positions.start)..positions.end)
-    }
-
-    fn note(&mut self, position: u128) {
-        if self.count % 3 == Self::ROTATION {
-            self.rotation_from = position + 1;
-        }
-        self.count += 1;
-
-        let (lowest, highest) = self.extremes.unwrap_or((position, position));
-        self.extremes = Some((lowest.min(position), highest.max(position)));
-    }
-}
-
 /// What this node knows of one route's parked runs.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
@@ -89,6 +59,8 @@ pub(super) struct Backlog {
     frontier: u128,
     /// Whether a sweep may have passed runs without waking them, so that the frontier is wrong.
     has_missed_runs: bool,
+    /// How many sweeps in a row have run out of credit, as happens while the receiver flaps.
+    relapses: u32,
     cohorts: [CohortState; 2],
 }
 
@@ -105,7 +77,7 @@ impl Backlog {
                 self.leave_exhausted_scan(cohort);
             }
             if let Some(position) = self.state(cohort).unprompted_success.take() {
-                self.start_sweep(cohort, position);
+                self.start_sweep(cohort, position, false);
             }
         }
     }
@@ -199,7 +171,7 @@ impl Backlog {
 
         let responds_again = run.was_unavailable && reception == Reception::Error;
         if reception == Reception::Success || responds_again {
-            self.start_sweep(cohort, run.position());
+            self.start_sweep(cohort, run.position(), true);
         }
         false
     }
@@ -225,35 +197,49 @@ impl Backlog {
         self.cohorts.iter().any(|state| state.sweep.is_some())
     }
 
-    fn start_sweep(&mut self, cohort: Cohort, success: u128) {
+    fn start_sweep(&mut self, cohort: Cohort, success: u128, is_recovery: bool) {
         let positions = self.positions(cohort);
         let credit = match cohort {
-            Cohort::Untried => UNTRIED_CREDIT,
+            Cohort::Untried => UNTRIED_CREDIT >> self.relapses,
             Cohort::Suspects => SUSPECT_CREDIT,
         };
 
         let state = self.state(cohort);
         if state.sweep.is_none() {
-            state.sweep = Some(Sweep::new(positions, success, credit));
-            state.probes.count = Probes::NEWEST;
+            let mut sweep = Sweep::new(positions, success, credit);
+            sweep.is_recovery = is_recovery;
+            state.sweep = Some(sweep);
         }
     }
 
     fn leave_exhausted_scan(&mut self, cohort: Cohort) {
-        let state = &mut self.cohorts[cohort as usize];
-        let Some(sweep) = state.sweep.as_mut().filter(|sweep| sweep.is_exhausted()) else {
+        let Some(mut sweep) = self.state(cohort).sweep.take_if(|sweep| sweep.is_exhausted()) else {
             return;
         };
 
-        // Runs that a new outage has hit are not to blame, so they stay untried.
-        if cohort == Cohort::Untried
-            && let Some(position) = sweep.interrupted_at()
-        {
+        if sweep.fall_back() {
+            self.state(cohort).sweep = Some(sweep);
+        } else if cohort == Cohort::Untried && sweep.is_recovery {
+            self.conclude(&sweep);
+        }
+    }
+
+    /// Draws the conclusions from a sweep of untried runs whose receiver had recovered.
+    fn conclude(&mut self, sweep: &Sweep) {
+        // The failures after the last success may be a new outage, so those runs stay untried.
+        if let Some(position) = sweep.failing_from {
             self.frontier = self.frontier.min(position);
         }
-        if !sweep.fall_back() {
-            state.sweep = None;
+
+        if sweep.spare_credit() == 0 {
+            self.relapses = RELAPSES_MAX.min(self.relapses + 1);
+            return;
         }
+        self.relapses = 0;
+
+        // A receiver that flaps can leave good runs among the earlier suspects.
+        let follow_up = Sweep::new(0..sweep.start, sweep.start, sweep.spare_credit());
+        self.state(Cohort::Suspects).sweep.get_or_insert(follow_up);
     }
 
     fn positions(&self, cohort: Cohort) -> Range<u128> {

@@ -17,8 +17,6 @@ const NEIGHBOUR_CREDIT: usize = 8;
 const UNAVAILABLE_STREAK_MAX: usize = 32;
 /// A sweep may always have this many runs queued or in flight, so that a steady load of new runs cannot starve it.
 const WOKEN_MIN: usize = 4;
-/// This many successes show that the receiver had recovered, so the failures that follow them are a new outage.
-const RECOVERED_SUCCESSES: usize = 16;
 
 /// How an attempt has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +36,15 @@ pub(super) struct Sweep {
     /// Whether `scan` is still the one that started with the oldest run.
     pub(super) is_first_scan: bool,
     credit: usize,
+    /// The position at which the first scan began.
+    pub(super) start: u128,
     successes: usize,
+    /// Whether a parked run has shown signs of a recovery. If not, only new runs succeed, and the parked ones are at fault.
+    pub(super) is_recovery: bool,
     second_chances: usize,
     unavailable_streak: usize,
     /// The position of the oldest run that has failed since the last success.
-    failing_from: Option<u128>,
+    pub(super) failing_from: Option<u128>,
     /// How many runs the results since the last wave allow in the next one.
     momentum: usize,
 }
@@ -56,10 +58,12 @@ impl Sweep {
                 Scan::newest_first(positions.start..middle),
                 Scan::oldest_first(middle..positions.end),
             ],
+            start: positions.start,
             scan: Scan::oldest_first(positions),
             is_first_scan: true,
             credit,
             successes: 0,
+            is_recovery: false,
             second_chances: 0,
             unavailable_streak: 0,
             failing_from: None,
@@ -99,6 +103,7 @@ impl Sweep {
 
         if reception == Reception::Success {
             self.successes += 1;
+            self.is_recovery = true;
             self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
             self.momentum += 2;
             self.failing_from = None;
@@ -120,13 +125,9 @@ impl Sweep {
         self.credit == 0 || self.scan.positions.is_empty()
     }
 
-    /// If a new outage has stopped the first scan, returns the position of the first run that this outage has hit.
-    pub(super) fn interrupted_at(&self) -> Option<u128> {
-        if self.is_first_scan && self.credit == 0 && self.successes >= RECOVERED_SUCCESSES {
-            self.failing_from
-        } else {
-            None
-        }
+    /// The credit that successes have earned, and that the sweep has not spent.
+    pub(super) fn spare_credit(&self) -> usize {
+        self.credit.min(self.successes * CREDIT_PER_SUCCESS)
     }
 
     /// Replaces an exhausted scan by the next one. Returns `false` if the sweep is over.
@@ -143,7 +144,7 @@ impl Sweep {
         };
         self.scan = next;
         self.is_first_scan = false;
-        self.credit = NEIGHBOUR_CREDIT;
+        self.credit = self.credit.max(NEIGHBOUR_CREDIT);
         self.unavailable_streak = 0;
         true
     }

@@ -193,26 +193,31 @@ fn a_full_queue_limits_a_sweep_to_a_few_runs() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_flap_costs_requests_in_proportion_to_its_successes(successes in 1..300_usize) {
+    fn a_flap_costs_requests_in_proportion_to_its_successes(successes in 1..300_usize, is_error: bool) {
+        let failure = if is_error { Reception::Error } else { Reception::Unavailable };
         let mut model = Model::with(0..5_000);
         for _ in 0..10 {
-            model.play(ROUNDS_PER_MINUTE, crashing_after(successes, Reception::Unavailable));
+            model.play(ROUNDS_PER_MINUTE, crashing_after(successes, failure));
         }
         prop_assert!(model.requests.len() <= 10 * (5 * successes + 100), "{}", model.requests.len());
     }
 
     #[test]
     fn after_any_flaps_all_good_runs_resume_within_a_minute(
-        flaps in prop::collection::vec((0..200_usize, any::<bool>()), 0..8),
+        flaps in prop::collection::vec((prop_oneof![0..10_usize, 0..900_usize], any::<bool>()), 0..8),
         broken_every in 10..50_u64,
     ) {
         let mut model = Model::with(0..2_000);
         for (successes, is_error) in flaps {
             let failure = if is_error { Reception::Error } else { Reception::Unavailable };
-            model.play(2, crashing_after(successes, failure));
+            let mut flapping = crashing_after(successes, failure);
+            model.play(2, |number| match flapping(number) {
+                Reception::Success if number % broken_every == 0 => Reception::Error,
+                reception => reception,
+            });
         }
 
         model.play(ROUNDS_PER_MINUTE, failing_if(|number| number % broken_every == 0));
