@@ -2,8 +2,29 @@
 //!
 //! `tests/releases` has them, with the answers that the release gave. A new release adds a folder there, and its lines here.
 
+/// Declares a module of tests for each release. A test calls the function of its own name with the named [`Fixture`].
+macro_rules! for_each_release {
+    ([] $($tests:tt)*) => {};
+    ([$module:ident $(, $later:ident)*] $($test:ident: $fixture:literal,)*) => {
+        mod $module {$(
+            #[tokio::test(flavor = "multi_thread")]
+            async fn $test() {
+                let test = concat!(module_path!(), "::", stringify!($test)).trim_start_matches("it::releases::");
+                let name = concat!(stringify!($module), "/", $fixture).trim_start_matches("of_");
+                if let Some(fixture) = super::Fixture::new(test, name) {
+                    super::$test(fixture).await;
+                }
+            }
+        )*}
+        for_each_release!([$($later),*] $($test: $fixture,)*);
+    };
+}
+
 mod fixture;
+mod histories;
+mod installed;
 mod ledgers;
+mod overdue;
 mod usage;
 
 use std::fs;
@@ -80,14 +101,18 @@ directories! {
     a_stopped_node_of_359c0a0_opens: "359c0a0/one-clean",
     a_killed_node_of_359c0a0_opens: "359c0a0/one-kill9",
     a_killed_cluster_of_359c0a0_opens: "359c0a0/three-kill9",
+    a_stopped_node_of_3fa4523_opens: "3fa4523/one-clean",
+    a_killed_node_of_3fa4523_opens: "3fa4523/one-kill9",
+    a_killed_cluster_of_3fa4523_opens: "3fa4523/three-kill9",
+}
+
+for_each_release! {
+    [of_359c0a0, of_3fa4523]
+    compressed_tables_are_read: "compressed",
 }
 
 /// The release created 1,500 orders, deleted every tenth, and merged its tables into compressed ones.
-#[tokio::test(flavor = "multi_thread")]
-async fn compressed_tables_of_359c0a0_are_read() {
-    let Some(fixture) = Fixture::new("compressed_tables_of_359c0a0_are_read", "359c0a0/compressed") else {
-        return;
-    };
+async fn compressed_tables_are_read(fixture: Fixture) {
     fixture.unpack("compressed");
     let node = &fixture.start().await[0];
     let exported = usage::by_name(&usage::command(&fixture, node, "export"));

@@ -37,6 +37,11 @@ examples!(
     "../releases/359c0a0/examples",
     "../../../it/sdk/examples.rs"
 );
+examples!(
+    examples_of_3fa4523,
+    "../releases/3fa4523/examples",
+    "../../../it/sdk/examples.rs"
+);
 
 use std::time::Duration;
 

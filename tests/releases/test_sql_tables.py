@@ -1,4 +1,4 @@
-"""Today's Python SDK continues from the SQL tables that release 359c0a0 left in a shop's database.
+"""Today's Python SDK continues from the SQL tables that each release left in a shop's database.
 
 scripts/sdk-python.sh runs these tests. The conformance suite holds the other SDKs to the same tables.
 """
@@ -10,6 +10,7 @@ import subprocess
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 import xcron
@@ -17,16 +18,25 @@ from flask import Flask
 from xcron.flask import callback
 from xcron.testing import DevNode
 
-RELEASE = Path(__file__).parent / "359c0a0"
-SAVED = json.loads((RELEASE / "app.json").read_text(encoding="utf-8"))
+RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/app.json"))
 STORED_ORIGIN = "http://127.0.24.9:9000"
 
 
+@pytest.fixture(params=RELEASES, ids=lambda path: path.name)
+def release(request: pytest.FixtureRequest) -> Path:
+    return Path(request.param)
+
+
 @pytest.fixture
-def database(tmp_path, monkeypatch):
+def saved(release: Path) -> Any:
+    return json.loads((release / "app.json").read_text(encoding="utf-8"))
+
+
+@pytest.fixture
+def database(release, tmp_path, monkeypatch):
     """Unpacks the shop's database and its node's data into the working directory."""
     monkeypatch.chdir(tmp_path)
-    subprocess.run(["tar", "xzf", RELEASE / "app.tar.gz", "--no-same-owner"], check=True)
+    subprocess.run(["tar", "xzf", release / "app.tar.gz", "--no-same-owner"], check=True)
     return lambda: sqlite3.connect(tmp_path / "shop.sqlite", timeout=30)
 
 
@@ -43,16 +53,16 @@ def import_stored_tasks(node, origin):
     subprocess.run([program, "import", "export", "--api", node.url], env={}, check=True)
 
 
-def test_a_run_that_was_done_is_not_repeated(database):
-    (headers, body), runs = SAVED["invoice"], []
+def test_a_run_that_was_done_is_not_repeated(database, saved):
+    (headers, body), runs = saved["invoice"], []
     century = timedelta(days=36500)
-    with xcron.Receiver(SAVED["signing_secret"], store=xcron.SqlStore(database), tolerance=century) as receiver:
+    with xcron.Receiver(saved["signing_secret"], store=xcron.SqlStore(database), tolerance=century) as receiver:
         assert receiver.handle(runs.append, headers, body.encode()).status == 200
     assert runs == []
 
 
-def test_each_stored_timer_runs_once_unless_it_is_cancelled(database):
-    with DevNode(datetime.fromtimestamp(SAVED["written_at"] + 600, UTC)) as node:
+def test_each_stored_timer_runs_once_unless_it_is_cancelled(database, saved):
+    with DevNode(datetime.fromtimestamp(saved["written_at"] + 600, UTC)) as node:
         receiver = xcron.Receiver(*node.client.get_secrets("shop"), store=xcron.SqlStore(database))
         app = Flask("shop")
         origin = node.serve(app)
@@ -74,5 +84,23 @@ def test_each_stored_timer_runs_once_unless_it_is_cancelled(database):
                 node.client.run_task(f"timer-{token}-{arms}")
             node.advance("1s")
 
-    assert rows(database, "done") == SAVED["done"]
+    wanted = saved["done"]
+    if "abandoned" in saved:
+        # That row belongs to a run that is no timer. The next test takes it over.
+        wanted.remove(["invoice", "null"])
+    assert rows(database, "done") == wanted
     assert rows(database, "xcron_timers") == []
+
+
+@pytest.mark.parametrize("release", [Path(__file__).parent / "3fa4523"], ids=["3fa4523"])
+def test_a_run_whose_process_died_with_its_lease_is_done_once(database: Any, saved: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    headers, body = saved["abandoned"]
+    later = saved["written_at"] + 600
+    monkeypatch.setattr("time.time", lambda: later)
+    monkeypatch.setattr("time.time_ns", lambda: later * 10**9)
+
+    runs: list[object] = []
+    with xcron.Receiver(saved["signing_secret"], store=xcron.SqlStore(database), tolerance=timedelta(days=36500)) as receiver:
+        for _ in range(2):
+            assert receiver.handle(runs.append, headers, body.encode()).status == 200
+    assert len(runs) == 1

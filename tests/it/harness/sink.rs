@@ -163,8 +163,8 @@ impl Receive for State {
             body,
         });
         let (status, location) = match path.split('/').nth(1).unwrap_or_default() {
-            // The tasks with periods in `tests/releases` call `/day`.
-            "ok" | "day" => (200, None),
+            // The tasks and channels in `tests/releases` call `/day` and `/overdue`.
+            "ok" | "day" | "overdue" => (200, None),
             "accept" => (202, None),
             "flaky" => (if attempt <= 1 { 500 } else { 200 }, None),
             "fail" => (500, None),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::clock::{WrongClock, becomes_ready};
 use crate::harness::client::Client;
-use crate::harness::command::ends;
+use crate::harness::command::xcron;
 use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{eventually, namespace, wall_secs};
 
@@ -87,12 +87,24 @@ impl Fixture {
     pub fn restore(&self, name: &str) {
         self.unpack(name);
         let (backup, data) = (self.place.path("backup"), self.place.path("n1"));
-        ends(&format!("backup verify {}", backup.display()), 0, "");
-        ends(
-            &format!("backup restore {} --data {}", backup.display(), data.display()),
-            0,
-            "",
-        );
+        self.run(&format!("backup verify {}", backup.display()));
+        self.run(&format!(
+            "backup restore {} --data {}",
+            backup.display(),
+            data.display()
+        ));
+    }
+
+    /// Runs a command that must succeed, on the fixture's clock. Returns its output.
+    pub fn run(&self, line: &str) -> String {
+        let variables = [
+            &self.clock.variables()[..],
+            &[("CLEARING_TOKEN", "made-up-apply-token")],
+        ]
+        .concat();
+        let (code, output, errors) = xcron(line, &variables);
+        assert_eq!(code, 0, "{line}: {output}{errors}");
+        output
     }
 
     fn texts(&self, field: &str) -> Vec<&str> {
@@ -124,7 +136,10 @@ impl Fixture {
             if others.is_empty() {
                 return self.clock.before(launch);
             }
-            if self.release == "359c0a0" {
+            if self.release == "3fa4523" {
+                launch = launch.set_text("zone", ["a", "b", "c"][number - 1]);
+            }
+            if ["359c0a0", "3fa4523"].contains(&self.release.as_str()) {
                 launch = launch.set_text("name", &format!("node-{number}"));
             }
             (self.clock.before(launch))
@@ -151,11 +166,11 @@ impl Fixture {
         assert!(answers.len() > 20);
         let mut wrong = Vec::new();
         for (path, saved) in answers {
-            // The tasks of a namespace are counted in the background.
-            if let Some(pending) = saved[1].get("pending") {
-                let is_counted =
-                    async || (answer(&mut node.client(), path).await[1]["pending"] == *pending).then_some(());
-                eventually(&format!("{path} counts {pending} tasks"), is_counted).await;
+            // The tasks of a namespace are counted in the background, and `overdue_after` begins anew at a restore.
+            for field in ["pending", "overdue"] {
+                let Some(count) = saved[1].get(field) else { continue };
+                let is_counted = async || (answer(&mut node.client(), path).await[1][field] == *count).then_some(());
+                eventually(&format!("{path} counts {count} as {field}"), is_counted).await;
             }
             differences(path, saved, &answer(&mut node.client(), path).await, &mut wrong);
         }

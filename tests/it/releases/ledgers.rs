@@ -24,7 +24,7 @@ async fn post(node: &Node, path: &str, body: Value) -> Value {
 }
 
 /// The state of each of the task's periods, by label.
-async fn states(node: &Node, id: &str) -> Value {
+pub async fn states(node: &Node, id: &str) -> Value {
     let page = call(node.client(), Method::GET, &format!("/v1/tasks/{id}/periods"), "").await;
     let periods = page[1]["periods"].as_array().into_iter().flatten();
     periods
@@ -125,11 +125,18 @@ async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
     let backup = format!("{} {key_option}", fixture.place.path(name).display());
     let data = fixture.place.path("n1");
     ends(&format!("backup verify {backup}"), 0, "");
-    ends(
-        &format!("backup restore {backup} --data {} --until latest", data.display()),
-        0,
-        "",
-    );
+    fixture.run(&format!(
+        "backup restore {backup} --data {} --until latest",
+        data.display()
+    ));
+    if let Some(since) = fixture.saved["bulk_deleted_since"].as_str() {
+        let keys = fixture.place.path("header-keys");
+        let export = format!(
+            "export --backup {backup} --header-key-file {} --deleted-since {since}",
+            keys.display()
+        );
+        fixture.saved["before_bulk_delete"] = ends(&export, 0, "bulk-plain").into();
+    }
     allow_for_restore(&mut fixture);
     fixture.saved["addresses"].as_array_mut().expect("a list").truncate(1);
     let node = &fixture.start().await[0];
@@ -141,29 +148,24 @@ async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
     goes_on(&fixture, node, Source::Backup).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_continuous_backup_replays_to_the_same_result() {
-    let test = "ledgers::a_continuous_backup_replays_to_the_same_result";
-    if let Some(fixture) = Fixture::new(test, "359c0a0/one-kill9") {
-        replays(fixture, "follow", "").await;
-    }
+for_each_release! {
+    [of_359c0a0, of_3fa4523]
+    a_continuous_backup_replays_to_the_same_result: "one-kill9",
+    an_encrypted_backup_of_a_cluster_replays_to_the_same_result: "three-kill9",
+    a_continuous_backup_is_restored_to_a_point_in_time: "one-kill9",
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_encrypted_backup_of_a_cluster_replays_to_the_same_result() {
-    let test = "ledgers::an_encrypted_backup_of_a_cluster_replays_to_the_same_result";
-    if let Some(fixture) = Fixture::new(test, "359c0a0/three-kill9") {
-        let key_option = format!("--key-file {}", fixture.place.path("backup-key").display());
-        replays(fixture, "follow-encrypted", &key_option).await;
-    }
+async fn a_continuous_backup_replays_to_the_same_result(fixture: Fixture) {
+    replays(fixture, "follow", "").await;
 }
 
-#[test]
-fn a_continuous_backup_is_restored_to_a_point_in_time() {
-    let test = "ledgers::a_continuous_backup_is_restored_to_a_point_in_time";
-    let Some(fixture) = Fixture::new(test, "359c0a0/one-kill9") else {
-        return;
-    };
+async fn an_encrypted_backup_of_a_cluster_replays_to_the_same_result(fixture: Fixture) {
+    let key_option = format!("--key-file {}", fixture.place.path("backup-key").display());
+    replays(fixture, "follow-encrypted", &key_option).await;
+}
+
+#[expect(clippy::unused_async, reason = "`for_each_release` awaits each test")]
+async fn a_continuous_backup_is_restored_to_a_point_in_time(fixture: Fixture) {
     fixture.unpack("follow");
     let [backup, data, keys] =
         ["follow", "n1", "header-keys"].map(|name| fixture.place.path(name).display().to_string());

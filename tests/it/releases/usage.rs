@@ -11,42 +11,24 @@ use xcron::signature::SigningSecret;
 
 use super::fixture::{Fixture, differences, text_of};
 use super::ledgers::{self, Source};
+use super::overdue;
 use crate::harness::client::Client;
-use crate::harness::command::xcron;
 use crate::harness::eventually;
 use crate::harness::node::Node;
 use crate::harness::sink::Sink;
 use crate::worker::fixture::{Worker, written};
 
 /// The receiver address in the URLs of the fixtures' tasks and channels.
-const RECEIVER: &str = "127.0.24.9:9000";
-
-/// Declares each of the given tests twice: for the stored data of release 7924237, and for that of 359c0a0.
-macro_rules! for_each_release {
-    ($($test:ident,)*) => {
-        for_each_release!(of_7924237, "7924237": $($test)*);
-        for_each_release!(of_359c0a0, "359c0a0": $($test)*);
-    };
-    ($module:ident, $release:literal: $($test:ident)*) => {
-        mod $module {$(
-            #[tokio::test(flavor = "multi_thread")]
-            async fn $test() {
-                let test = concat!("usage::of_", $release, "::", stringify!($test));
-                if let Some(fixture) = super::Fixture::new(test, concat!($release, "/one-clean")) {
-                    super::$test(fixture).await;
-                }
-            }
-        )*}
-    };
-}
+pub(super) const RECEIVER: &str = "127.0.24.9:9000";
 
 for_each_release! {
-    a_backup_is_restored,
-    an_export_is_imported,
-    a_file_of_tasks_means_the_same,
-    while_a_downgrade_is_kept_possible_all_of_it_is_still_served,
-    a_downgrade_that_its_data_rules_out_is_refused,
-    a_worker_reports_its_open_runs_and_repeats_none,
+    [of_7924237, of_359c0a0, of_3fa4523]
+    a_backup_is_restored: "one-clean",
+    an_export_is_imported: "one-clean",
+    a_file_of_tasks_means_the_same: "one-clean",
+    while_a_downgrade_is_kept_possible_all_of_it_is_still_served: "one-clean",
+    a_downgrade_that_its_data_rules_out_is_refused: "one-clean",
+    a_worker_reports_its_open_runs_and_repeats_none: "one-clean",
 }
 
 /// Starts a node without data, with its clock set to when the old release wrote the fixture. The node has its own
@@ -62,14 +44,7 @@ async fn start_empty(fixture: &Fixture) -> Node {
 /// Runs an `xcron` command against `node`, with the clock set to when the old release wrote the fixture. Returns its
 /// output, and panics if it fails.
 pub(super) fn command(fixture: &Fixture, node: &Node, line: &str) -> String {
-    let variables = [
-        &fixture.clock.variables()[..],
-        &[("CLEARING_TOKEN", "made-up-apply-token")],
-    ]
-    .concat();
-    let (code, output, errors) = xcron(&format!("{line} --api {}", node.address()), &variables);
-    assert_eq!(code, 0, "{line}: {output}{errors}");
-    output
+    fixture.run(&format!("{line} --api {}", node.address()))
 }
 
 /// Runs `line`, a `plan` or `apply` command, on the `apply.yaml` that was saved with the old release's data.
@@ -156,6 +131,7 @@ pub(super) async fn goes_on(fixture: &Fixture, node: &Node, source: Source) {
     let response = call(node.client(), Method::POST, report, r#"{"status":"succeeded"}"#).await;
     assert_kept("the report", &json!([200, {"cancel": false}]), &response);
     ends_as(node, "open-job", "job_succeeded").await;
+    overdue::go_on(fixture, node, &sink, source).await;
     ledgers::go_on(fixture, node, &sink, source).await;
 }
 
@@ -187,7 +163,16 @@ pub(super) fn by_name(export: &str) -> BTreeMap<String, Value> {
 fn exports(fixture: &Fixture, node: &Node, is_wanted: fn(&str) -> bool) {
     let mut saved = by_name(&fs::read_to_string(fixture.file("export.ndjson")).expect("a fixture"));
     saved.retain(|name, _| is_wanted(name));
-    let found = by_name(&command(fixture, node, "export --all"));
+    let mut found = by_name(&command(fixture, node, "export --all"));
+
+    // An import moves this task's past due time to the present.
+    for export in [&mut saved, &mut found] {
+        if let Some(task) = export.get_mut(r#"task null "o-paused""#) {
+            task[0]["schedule"].take();
+            task[1].take();
+        }
+    }
+
     assert_kept("export", &json!(saved), &json!(found));
     assert_eq!(saved.len(), found.len());
 }
@@ -210,6 +195,7 @@ async fn an_export_is_imported(fixture: Fixture) {
     exports(&fixture, node, |_| true);
     let sink = Sink::start_on(RECEIVER).await;
     sends_the_same(&fixture, node, &sink).await;
+    overdue::go_on(&fixture, node, &sink, Source::Export).await;
     ledgers::go_on(&fixture, node, &sink, Source::Export).await;
 }
 
@@ -224,10 +210,10 @@ async fn a_file_of_tasks_means_the_same(fixture: Fixture) {
 
 async fn while_a_downgrade_is_kept_possible_all_of_it_is_still_served(fixture: Fixture) {
     fixture.unpack("one-clean");
-    let flag = if fixture.release == "7924237" {
-        "--downgrade-to=0.2.0"
-    } else {
-        "--allow-downgrade"
+    let flag = match fixture.release.as_str() {
+        "7924237" => "--downgrade-to=0.2.0",
+        "359c0a0" => "--downgrade-to=0.3.0",
+        _ => "--allow-downgrade",
     };
     let node = fixture.launches().remove(0).argument(flag).start().await;
     fixture.is_answered_by(&node).await;
@@ -236,7 +222,11 @@ async fn while_a_downgrade_is_kept_possible_all_of_it_is_still_served(fixture: F
 
 async fn a_downgrade_that_its_data_rules_out_is_refused(fixture: Fixture) {
     fixture.unpack("one-clean");
-    let older = if fixture.release == "7924237" { "0.1.0" } else { "0.2.0" };
+    let older = match fixture.release.as_str() {
+        "7924237" => "0.1.0",
+        "359c0a0" => "0.2.0",
+        _ => "0.3.0",
+    };
     let refused = fixture
         .launches()
         .remove(0)

@@ -48,17 +48,26 @@ fn a_retried_price_does_not_replace_a_later_one() {
     assert_eq!(stored.price, 79);
 }
 
-#[tokio::test]
-async fn in_359c0a0_a_payment_deletes_only_its_own_timeout() {
-    use crate::sdk::examples_of_359c0a0::order_timeout::{Orders, on_order, on_payment};
+macro_rules! payment_tests {
+    ($($test:ident: $examples:ident,)*) => {$(
+        #[tokio::test]
+        async fn $test() {
+            use crate::sdk::$examples::order_timeout::{Orders, on_order, on_payment};
 
-    let (place, mut orders) = (Place::new(), Orders::new());
-    let (_node, client) = start(&place).await;
-    for order in [1, 1, 2] {
-        on_order(&client, &mut orders, order, URL).await.expect("created");
-    }
-    assert!(on_payment(&client, &mut orders, 1).await);
-    assert_eq!(timers(&client).await, ["order-2"]);
+            let (place, mut orders) = (Place::new(), Orders::new());
+            let (_node, client) = start(&place).await;
+            for order in [1, 1, 2] {
+                on_order(&client, &mut orders, order, URL).await.expect("created");
+            }
+            assert!(on_payment(&client, &mut orders, 1).await);
+            assert_eq!(timers(&client).await, ["order-2"]);
+        }
+    )*};
+}
+
+payment_tests! {
+    in_359c0a0_a_payment_deletes_only_its_own_timeout: examples_of_359c0a0,
+    in_3fa4523_a_payment_deletes_only_its_own_timeout: examples_of_3fa4523,
 }
 
 #[tokio::test]
