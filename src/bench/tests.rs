@@ -254,7 +254,7 @@ fn each_kind_of_fault_is_counted() {
         Treat::Refuse(1009),
         Treat::Forget,
     ]);
-    let settings = settings(&[&node], "-n 50 -c 4 --delay 1 --wait 2 --no-probes");
+    let settings = settings(&[&node], "-n 50 -c 4 --delay 4 --wait 5 --no-probes");
     let figures = figures_of(&settings).expect("a report");
     let creates = &figures.creates;
     assert_eq!((creates.acked, creates.unknown, creates.not_tried), (45, 1, 0));

@@ -96,9 +96,8 @@ async fn a_clock_jump_of_a_single_node_fires_nothing_early() {
     becomes_ready(&mut client).await;
     let (soon, later) = (wall_secs() + 3, wall_secs() + 20 * DAY_SECS.unsigned_abs());
     client
-        .create(one_shot("soon", soon, &sink.url("/ok"), "{}"))
-        .await
-        .done();
+        .create_soon(soon, |due| one_shot("soon", due, &sink.url("/ok"), "{}"))
+        .await;
     client
         .create(one_shot("later", later, &sink.url("/ok"), "{}"))
         .await

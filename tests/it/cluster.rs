@@ -44,9 +44,9 @@ async fn any_of_three_nodes_serves_any_call_and_tasks_fire_once() {
     let cluster = Cluster::start(NODES).await;
     let (sink, oracle) = (Sink::start().await, Oracle::default());
     every_node_shows_the_same_cluster(&cluster).await;
-    let start = wall_secs() + 10;
+
     for number in 0..TASKS {
-        let (id, due) = (format!("any-{number}"), start + number as u64 % 3);
+        let (id, due) = (format!("any-{number}"), wall_secs() + 20);
         let mut nodes = (0..NODES).map(|step| cluster.client((number + step * (1 + number / 3 % 2)) % NODES));
         let mut next = || nodes.next().expect("three calls are made");
         let body = format!(r#"{{"n":{number}}}"#);
@@ -78,6 +78,10 @@ async fn any_of_three_nodes_serves_any_call_and_tasks_fire_once() {
             let result = third.delete(&id).await;
             oracle.deleted(&id, &result);
             result.done();
+            assert!(
+                wall_secs() < due,
+                "the machine was too slow to delete in time: the test proves nothing"
+            );
             assert_eq!(second.query(&id).await.refused(), 1008);
             assert_eq!(
                 second.create(other).await.refused(),
@@ -86,10 +90,7 @@ async fn any_of_three_nodes_serves_any_call_and_tasks_fire_once() {
             );
         }
     }
-    assert!(
-        wall_secs() < start,
-        "the machine was too slow to delete in time: the test proves nothing"
-    );
+
     assert_eq!(cluster.client(0).delete("never-was").await.refused(), 1008);
     sink.wait_for_count(TASKS - TASKS / 4).await;
     tokio::time::sleep(SETTLING).await;

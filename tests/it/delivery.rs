@@ -112,9 +112,11 @@ async fn a_delete_or_update_while_connecting_stops_the_request() {
     let (url, other) = (full.url(), elsewhere.url());
     let due = wall_secs() + 1;
     for id in ["deleted", "replaced", "kept"] {
-        client.create(one_shot(id, due, &url, "{}")).await.done();
+        client.create_soon(due, |due| one_shot(id, due, &url, "{}")).await;
     }
-    client.create(at_most_once("deleted-once", due, &url)).await.done();
+    client
+        .create_soon(due, |due| at_most_once("deleted-once", due, &url))
+        .await;
     eventually("all four to be connecting", async || {
         (client.count("xcron_fires_in_flight").await == 4).then_some(())
     })
@@ -177,10 +179,14 @@ async fn at_most_once_fires_and_retries_use_new_connections() {
     let ids = |prefix: &str| (0..30).map(|n| format!("{prefix}-{n}")).collect::<Vec<_>>();
     let (once, usual) = (ids("once"), ids("usual"));
     for (n, id) in (0_u64..).zip(&once) {
-        client.create(at_most_once(id, due() + n % 3, &url)).await.done();
+        client
+            .create_soon(due() + n % 3, |due| at_most_once(id, due, &url))
+            .await;
     }
     for (n, id) in (0_u64..).zip(&usual) {
-        client.create(one_shot(id, due() + n % 3, &url, "{}")).await.done();
+        client
+            .create_soon(due() + n % 3, |due| one_shot(id, due, &url, "{}"))
+            .await;
     }
     for id in &once {
         assert_eq!(ended(&mut client, id).await["verdict"], "delivered", "{id}");
@@ -223,7 +229,7 @@ async fn at_most_once_connects_again_only_before_the_first_byte() {
     let url = format!("http://{}/", socket.local_addr().expect("bound"));
     let due = wall_secs() + 1;
     for id in ["answered", "cut"] {
-        client.create(at_most_once(id, due, &url)).await.done();
+        client.create_soon(due, |due| at_most_once(id, due, &url)).await;
     }
     for id in ["answered", "cut"] {
         let waiting = eventually("a second try", async || {
@@ -303,15 +309,16 @@ async fn every_failed_fire_has_a_reason_in_api_metrics_and_log() {
     let node = place
         .node()
         .set("retry.attempts_max", 1)
-        .set("fire.timeout_ms", 1_500)
-        .set("fire.connect_timeout_ms", 1_000)
+        .set("fire.timeout_ms", 6_000)
+        .set("fire.connect_timeout_ms", 5_000)
         .start()
         .await;
     let mut client = node.client();
     let target = odd_target().await;
-    let absent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    // Bound but not listening, so that no other test can take the port.
+    let absent = TcpSocket::new_v4().expect("a socket");
+    absent.bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a free port");
     let nobody = absent.local_addr().expect("bound");
-    drop(absent);
     let full = Full::new().await;
     let due = wall_secs() + 1;
     let cases = [
@@ -325,7 +332,7 @@ async fn every_failed_fire_has_a_reason_in_api_metrics_and_log() {
         ("connect_timeout", full.url(), false),
     ];
     for (id, url, _) in &cases {
-        client.create(one_shot(id, due, url, "{}")).await.done();
+        client.create_soon(due, |due| one_shot(id, due, url, "{}")).await;
     }
     for (id, _, is_sent) in &cases {
         let outcome = ended(&mut client, id).await;
@@ -339,7 +346,10 @@ async fn every_failed_fire_has_a_reason_in_api_metrics_and_log() {
         let series = format!("xcron_attempt_failures_total{{reason=\"{id}\"}}");
         assert_eq!(count(&page, &series), Some(1), "{series} in\n{page}");
     }
-    let log = node.stderr();
+    let log = eventually("a line for each of the four targets", async || {
+        Some(node.stderr()).filter(|log| log.matches("run failed").count() >= 4)
+    })
+    .await;
     let lines = |target: SocketAddr| {
         let of_target = |line: &&str| line.contains("run failed") && line.contains(&target.to_string());
         log.lines().filter(of_target).count()
@@ -371,15 +381,17 @@ async fn without_free_file_descriptors_no_attempt_is_counted() {
     let node = place.node().set("fire.preconnect_ms", 0).start().await;
     let mut client = node.client();
     let (url, seen) = target_that_resets_the_second().await;
-    let due = wall_secs() + 3;
-    client.create(at_most_once("once", due, &url)).await.done();
-    client.create(one_shot("usual", due, &url, "{}")).await.done();
+    // Open the client's connection while the node can still accept it.
+    assert_eq!(client.count("xcron_attempts_total").await, 0);
     let open = std::fs::read_dir(format!("/proc/{}/fd", node.id())).expect("it is ours");
     let open = open
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<usize>().ok());
     let open: BTreeSet<usize> = open.collect();
     limit_files(&node, (0..=open.len()).find(|number| !open.contains(number)));
+    let due = wall_secs() + 1;
+    client.create_soon(due, |due| at_most_once("once", due, &url)).await;
+    client.create_soon(due, |due| one_shot("usual", due, &url, "{}")).await;
     let lacking = r#"xcron_attempts_not_tried_total{lacks="files"}"#;
     eventually("both to be put off, more than once", async || {
         let page = client.request(Method::GET, "/metrics", Bytes::new()).await;
@@ -397,7 +409,7 @@ async fn without_free_file_descriptors_no_attempt_is_counted() {
             "{id}: {outcome}"
         );
     }
-    assert!(node.stderr().contains("callback deferred"), "{}", node.stderr());
+    node.logs("callback deferred").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use crate::harness::client::one_shot;
+use crate::harness::command::captured;
 use crate::harness::node::Place;
 use crate::harness::wall_secs;
 
@@ -25,7 +26,7 @@ impl Running {
             .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::inherit())
+            .stderr(captured())
             .spawn()
             .expect("the program starts");
         let output = BufReader::new(process.stdout.take().expect("it is a pipe"));
@@ -188,8 +189,8 @@ async fn a_receiver_prints_callbacks() {
     let url = format!("{}/seen", url.expect("it names its address"));
     let place = Place::new();
     let node = place.node().start().await;
-    let task = one_shot("printed", wall_secs() + 1, &url, r#"{"n":1}"#);
-    node.client().create(task).await.done();
+    let task = |due| one_shot("printed", due, &url, r#"{"n":1}"#);
+    node.client().create_soon(wall_secs() + 1, task).await;
     let line = listener.wait_for("printed");
     assert!(line.ends_with(r#"POST /seen  printed  attempt 1  {"n":1}"#), "{line}");
 }

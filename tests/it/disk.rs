@@ -265,9 +265,8 @@ async fn a_nearly_full_disk_refuses_only_new_tasks() {
             .done();
     }
     client
-        .create(one_shot("due", wall_secs() + 6, &sink.url("/due"), "{}"))
-        .await
-        .done();
+        .create_soon(wall_secs() + 6, |due| one_shot("due", due, &sink.url("/due"), "{}"))
+        .await;
     // The reserve of a disk of this size is 96 MiB.
     let ballast = disk.0.join("ballast");
     leave_free(&ballast, 60 << 20);

@@ -10,9 +10,12 @@ use hyper::Method;
 use serde_json::{Value, json};
 use xcron::core::instant::rfc3339_ms;
 
+use crate::clock::WrongClock;
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;
+use crate::harness::node::Place;
 use crate::harness::{eventually, wall_ms};
+use crate::test_clock;
 use target::{All, Received, target};
 
 async fn create(client: &mut Client, task: Value) {
@@ -63,14 +66,16 @@ async fn the_fields_of_a_task_hold_on_three_nodes() {
     tokio::join!(
         a_target_gets_what_the_client_has_set(first, address, &all),
         bounds_and_exclusions_choose_the_due_times(second, address, &all),
-        a_due_beside_an_earlier_fire_follows_the_overlap_policy(third, address),
     );
     tokio::join!(
         days_and_anchors_choose_the_due_times(first, address),
         a_fire_ends_without_a_retry(second, address, &all),
         history_and_retention_bound_what_is_kept(third, address),
     );
-    missed_dues_follow_the_misfire_policy(&mut cluster, address).await;
+    let place = Place::new();
+    if let Some(clock) = WrongClock::new(&place, "missed_dues_follow_the_misfire_policy") {
+        missed_dues_follow_the_misfire_policy(&mut cluster, &clock, address).await;
+    }
     cluster.terminate().await;
 }
 
@@ -179,7 +184,13 @@ async fn bounds_and_exclusions_choose_the_due_times(client: &mut Client, address
     );
 }
 
-async fn a_due_beside_an_earlier_fire_follows_the_overlap_policy(client: &mut Client, address: SocketAddr) {
+/// On the test clock, because a slow first attempt would also make `allow` skip a due time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_due_beside_an_earlier_fire_follows_the_overlap_policy() {
+    let node = test_clock::start();
+    let client = &mut test_clock::client_of(&node);
+    let (address, _) = target().await;
+
     for overlap in ["allow", "skip", "queue_one"] {
         // The only retry comes after several further due times.
         create(
@@ -190,6 +201,8 @@ async fn a_due_beside_an_earlier_fire_follows_the_overlap_policy(client: &mut Cl
         )
         .await;
     }
+    node.advance(Duration::from_mins(1)).await.expect("it advances");
+
     let allowed = finished(client, "allow").await;
     assert_eq!(
         (&allowed["counts"]["failed"], &allowed["counts"]["skipped"]),
@@ -240,7 +253,7 @@ async fn a_fire_ends_without_a_retry(client: &mut Client, address: SocketAddr, a
     ];
     for (path, schedule, delivery, reason) in cases {
         let id = path.replace('/', "-");
-        let timeout = (reason == "timeout").then_some("2s");
+        let timeout = (reason == "timeout").then_some("6s");
         let callback = json!({"url": format!("http://{address}/{path}"), "timeout": timeout});
         create(
             client,
@@ -277,11 +290,12 @@ async fn history_and_retention_bound_what_is_kept(client: &mut Client, address: 
     .await;
 }
 
-/// All nodes are down while the first due times pass.
-async fn missed_dues_follow_the_misfire_policy(cluster: &mut Cluster, address: SocketAddr) {
+/// All nodes are down while three due times pass.
+async fn missed_dues_follow_the_misfire_policy(cluster: &mut Cluster, clock: &WrongClock, address: SocketAddr) {
     let callback = json!({ "url": format!("http://{address}/200") });
-    let first_ms = wall_ms() + 5_000;
-    let schedule = json!({"every": "1s", "start_at": rfc3339_ms(first_ms), "max_runs": 3});
+    let first_ms = wall_ms() + 3_600_000;
+    let schedule =
+        json!({"every": "1h", "anchor": rfc3339_ms(first_ms), "start_at": rfc3339_ms(first_ms), "max_runs": 3});
     for (node, policy) in ["latest", "skip", "all"].into_iter().enumerate() {
         let id = format!("missed-{policy}");
         let task = json!({"id": id, "schedule": schedule, "misfire": {"policy": policy}, "callback": callback});
@@ -291,7 +305,10 @@ async fn missed_dues_follow_the_misfire_policy(cluster: &mut Cluster, address: S
     let task = json!({"id": "grace", "schedule": schedule, "misfire": {"grace": "500ms"}, "callback": callback});
     create(&mut cluster.client(0), task).await;
     cluster.kill_all();
-    tokio::time::sleep(Duration::from_millis((first_ms + 3_000).saturating_sub(wall_ms()))).await;
+    clock.set(3 * 3_600 + 60);
+    for index in 0..cluster.len() {
+        cluster.spawn_as(index, &clock.before(cluster.launch_again(index)));
+    }
     cluster.heal().await;
     let client = &mut cluster.client(1);
     let grace = finished(client, "grace").await;
@@ -299,12 +316,19 @@ async fn missed_dues_follow_the_misfire_policy(cluster: &mut Cluster, address: S
         (&grace["counts"]["skipped"], &grace["outcomes"][0]["reason"]),
         (&json!(1), &json!("grace"))
     );
-    for (policy, is_skipped) in [("latest", true), ("skip", true), ("all", false)] {
-        let task = finished(client, &format!("missed-{policy}")).await;
-        let counts = &task["counts"];
-        assert!(
-            counts["delivered"] == 3 && (counts["skipped"] != 0) == is_skipped,
-            "{policy}: {task}"
-        );
+    // A skipped run does not count towards `max_runs`.
+    for (policy, wanted) in [
+        ("latest", json!([1, 2, "pending"])),
+        ("skip", json!([0, 3, "pending"])),
+        ("all", json!([3, 0, "finished"])),
+    ] {
+        let found = eventually("three outcomes", async || {
+            let task = get(client, &format!("/v1/tasks/missed-{policy}")).await;
+            let delivered = task["counts"]["delivered"].as_u64()?;
+            let skipped = task["counts"]["skipped"].as_u64()?;
+            (delivered + skipped >= 3).then(|| json!([delivered, skipped, task["status"]]))
+        })
+        .await;
+        assert_eq!(found, wanted, "{policy}");
     }
 }

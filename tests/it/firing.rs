@@ -1,21 +1,34 @@
 //! One node in normal operation and with common faults: when callbacks arrive, how often, with which bytes, and the effect of
 //! each answer. The tests check no speed, but no callback may be early.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::json;
 
-use crate::harness::client::{count, one_shot};
+use crate::clock::WrongClock;
+use crate::harness::client::{CallResult, Client, count, one_shot};
 use crate::harness::node::Place;
 use crate::harness::oracle::Oracle;
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, wall_ms, wall_secs};
+use crate::test_clock::{self, START_SECS, client_of};
 
 /// Long enough to notice an attempt that must not be made.
 const SETTLING: Duration = Duration::from_millis(700);
+
+/// Creates a one-shot that is due at `due` or soon after, and tells the oracle. Returns its due time.
+async fn create_judged(client: &mut Client, oracle: &Oracle, sink: &Sink, id: &str, due: u64, body: &str) -> u64 {
+    let due = client
+        .create_soon(due, |due| one_shot(id, due, &sink.url("/ok"), body))
+        .await;
+
+    oracle.creating(id, due * 1_000, "/ok", body);
+    oracle.created(id, &CallResult::Done(json!({ "task_id": id })));
+    due
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_hundred_one_shots_arrive_once_each_and_never_early() {
@@ -27,10 +40,7 @@ async fn two_hundred_one_shots_arrive_once_each_and_never_early() {
         let (id, due, body) = (format!("calm-{number}"), start + number % 3, format!("[{number}]"));
         // The body must be a JSON object.
         let body = format!(r#"{{"n":{body}}}"#);
-        oracle.creating(&id, due * 1_000, "/ok/calm", &body);
-        let result = client.create(one_shot(&id, due, &sink.url("/ok/calm"), &body)).await;
-        assert_eq!(result.clone().done(), json!({ "task_id": id }));
-        oracle.created(&id, &result);
+        create_judged(&mut client, &oracle, &sink, &id, due, &body).await;
     }
     sink.wait_for_count(200).await;
     tokio::time::sleep(SETTLING).await;
@@ -46,9 +56,8 @@ async fn a_callback_carries_the_headers_and_the_query_counts_it() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let node = place.node().start().await;
     let mut client = node.client();
-    let due = wall_secs() + 1;
-    let created = client.create(one_shot("headers", due, &sink.url("/ok/h"), "{}")).await;
-    created.done();
+    let task = |due| one_shot("headers", due, &sink.url("/ok/h"), "{}");
+    let due = client.create_soon(wall_secs() + 1, task).await;
     let arrival = sink.wait_for("headers", 1).await.remove(0);
     let header = |name: &str| {
         let value = arrival.headers.get(name);
@@ -83,10 +92,10 @@ async fn a_failed_attempt_is_tried_again_as_the_same_fire() {
         .set("retry.attempts_max", 3);
     let node = node.start().await;
     let mut client = node.client();
-    let due = wall_secs() + 1;
+    let mut dues = BTreeMap::new();
     for path in ["/flaky", "/fail", "/redirect", "/close"] {
-        let task = one_shot(&path[1..], due, &sink.url(path), "{}");
-        client.create(task).await.done();
+        let task = |due| one_shot(&path[1..], due, &sink.url(path), "{}");
+        dues.insert(&path[1..], client.create_soon(wall_secs() + 1, task).await);
     }
     let flaky = sink.wait_for("flaky", 2).await;
     for (task, attempts) in [("fail", 3), ("redirect", 3), ("close", 3)] {
@@ -108,7 +117,10 @@ async fn a_failed_attempt_is_tried_again_as_the_same_fire() {
             attempts.iter().all(|arrival| arrival.fire == attempts[0].fire),
             "{task}"
         );
-        assert!(attempts.iter().all(|arrival| arrival.due_ms == due * 1_000), "{task}");
+        assert!(
+            attempts.iter().all(|arrival| arrival.due_ms == dues[task] * 1_000),
+            "{task}"
+        );
         assert!(attempts.len() <= 3, "{task}: three attempts are set");
     }
     let redirected = sink.arrivals().iter().any(|arrival| arrival.path == "/ok/redirected");
@@ -123,8 +135,9 @@ async fn status_410_ends_the_task_without_another_attempt() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let node = place.node().set("retry.first_delay_ms", 50).start().await;
     let mut client = node.client();
-    let task = one_shot("gone", wall_secs() + 1, &sink.url("/gone"), "{}");
-    client.create(task).await.done();
+    client
+        .create_soon(wall_secs() + 1, |due| one_shot("gone", due, &sink.url("/gone"), "{}"))
+        .await;
     sink.wait_for("gone", 1).await;
     eventually("the end of the task in the metrics", async || {
         (client.count("xcron_tasks_pending").await == 0).then_some(())
@@ -147,15 +160,16 @@ async fn a_hung_target_delays_no_other() {
         .start()
         .await;
     let mut client = node.client();
-    let due = wall_secs() + 2;
+    let mut due = wall_secs() + 2;
     for number in 0..40 {
-        let hanging = one_shot(&format!("slow-{number}"), due, &slow.url("/hang"), "{}");
-        client.create(hanging).await.done();
+        let hanging = |due| one_shot(&format!("slow-{number}"), due, &slow.url("/hang"), "{}");
+        due = client.create_soon(due, hanging).await;
     }
     for number in 0..40 {
-        let prompt = one_shot(&format!("quick-{number}"), due + 1, &quick.url("/ok"), "{}");
-        client.create(prompt).await.done();
+        let prompt = |due| one_shot(&format!("quick-{number}"), due, &quick.url("/ok"), "{}");
+        client.create_soon(due + 1, prompt).await;
     }
+    slow.wait_for_count(1).await;
     quick.wait_for_count(40).await;
     let hanging = slow.count();
     assert!((1..=8).contains(&hanging), "{hanging} calls hang, 8 are allowed");
@@ -167,18 +181,13 @@ async fn a_hung_target_delays_no_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_task_does_not_arrive() {
-    let (place, sink) = (Place::new(), Sink::start().await);
-    let node = place.node().start().await;
-    let mut client = node.client();
-    let due = wall_secs() + 2;
+    let (node, sink) = (test_clock::start(), Sink::start().await);
+    let mut client = client_of(&node);
+    let due = START_SECS + 2;
     for id in ["deleted", "kept"] {
         client.create(one_shot(id, due, &sink.url("/ok"), "{}")).await.done();
     }
     client.delete("deleted").await.done();
-    assert!(
-        wall_secs() < due,
-        "the machine was too slow to delete in time: the test proves nothing"
-    );
     client.delete("deleted").await.done();
     assert_eq!(client.delete("never-was").await.refused(), 1008);
     assert_eq!(client.query("deleted").await.refused(), 1008);
@@ -190,25 +199,23 @@ async fn a_deleted_task_does_not_arrive() {
         1012,
         "a late repetition does not create a deleted task again"
     );
-    sink.wait_for("kept", 1).await;
-    tokio::time::sleep(SETTLING).await;
+    node.advance(Duration::from_mins(2)).await.expect("it advances");
+    assert_eq!(sink.of("kept").len(), 1);
     assert_eq!(sink.of("deleted").len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_create_repeated_with_its_id_is_one_task() {
-    let (place, sink) = (Place::new(), Sink::start().await);
-    let node = place.node().start().await;
-    let mut client = node.client();
-    let due = wall_secs() + 2;
+    let (node, sink) = (test_clock::start(), Sink::start().await);
+    let mut client = client_of(&node);
+    let due = START_SECS + 2;
     let task = one_shot("once", due, &sink.url("/ok"), r#"{"a":1}"#);
     for _ in 0..3 {
-        assert_eq!(client.create(task.clone()).await.done()["task_id"], "once");
+        assert_eq!(client.create(task.clone()).await.done(), json!({"task_id": "once"}));
     }
     let other = one_shot("once", due, &sink.url("/ok"), r#"{"a":2}"#);
     assert_eq!(client.create(other).await.refused(), 1012);
-    sink.wait_for("once", 1).await;
-    tokio::time::sleep(SETTLING).await;
+    node.advance(Duration::from_mins(2)).await.expect("it advances");
     let attempts = sink.of("once");
     assert_eq!(attempts.len(), 1);
     assert_eq!(attempts[0].body, r#"{"a":1}"#);
@@ -231,14 +238,12 @@ async fn bodies_arrive_byte_for_byte() {
         &long,
     ];
     for (number, body) in bodies.iter().enumerate() {
-        let task = one_shot(&format!("body-{number}"), due, &sink.url("/ok"), body);
-        client.create(task).await.done();
+        let task = |due| one_shot(&format!("body-{number}"), due, &sink.url("/ok"), body);
+        client.create_soon(due, task).await;
     }
-    let absent = format!(
-        r#"{{"task_id":"absent","type":2,"format":{due},"callback":{{"url":"{}"}}}}"#,
-        sink.url("/ok")
-    );
-    client.create(absent).await.done();
+    let url = sink.url("/ok");
+    let absent = |due| format!(r#"{{"task_id":"absent","type":2,"format":{due},"callback":{{"url":"{url}"}}}}"#);
+    client.create_soon(due, absent).await;
     for (number, body) in bodies.iter().enumerate() {
         let arrival = sink.wait_for(&format!("body-{number}"), 1).await.remove(0);
         assert_eq!(arrival.body, Bytes::copy_from_slice(body.as_bytes()), "body {number}");
@@ -249,21 +254,21 @@ async fn bodies_arrive_byte_for_byte() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_due_while_the_node_was_down_arrive_once() {
     let (place, sink) = (Place::new(), Sink::start().await);
+    let Some(clock) = WrongClock::new(&place, "tasks_due_while_the_node_was_down_arrive_once") else {
+        return;
+    };
     let node = place.node().start().await;
-    let due = wall_secs() + 2;
+    let due = wall_secs() + 3_600;
     let mut client = node.client();
     for number in 0..20 {
         let task = one_shot(&format!("late-{number}"), due, &sink.url("/ok"), "{}");
         client.create(task).await.done();
     }
     node.kill();
-    assert!(
-        wall_secs() < due,
-        "the machine was too slow to kill in time: the test proves nothing"
-    );
-    eventually("the due", async || (wall_ms() > due * 1_000 + 200).then_some(())).await;
     assert_eq!(sink.count(), 0);
-    let node = place.node().start().await;
+
+    clock.set(3_601);
+    let node = clock.before(place.node()).start().await;
     sink.wait_for_count(20).await;
     tokio::time::sleep(SETTLING).await;
     let mut client = node.client();
@@ -272,30 +277,33 @@ async fn tasks_due_while_the_node_was_down_arrive_once() {
         let attempts = sink.of(&task);
         assert_eq!(attempts.len(), 1, "{task}");
         assert_eq!(attempts[0].due_ms, due * 1_000, "{task}: the due time is unchanged");
-        assert_eq!(client.run_count(&task).await, 1);
+        eventually("the delivery in the query", async || {
+            (client.run_count(&task).await == 1).then_some(())
+        })
+        .await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_normal_stop_loses_and_repeats_nothing() {
     let (place, sink, oracle) = (Place::new(), Sink::start().await, Oracle::default());
-    let mut node = place.node().start().await;
+    let launch = place.node().set("stop_timeout_ms", 100_000);
+    let mut node = launch.start().await;
     let mut number = 0;
     for _ in 0..3 {
         let mut client = node.client();
-        let due = wall_secs() + 2;
+        let mut due = wall_secs() + 2;
         for _ in 0..60 {
-            let (id, due) = (format!("stop-{number}"), due + number % 2);
+            let id = format!("stop-{number}");
+            let later = number % 2;
             number += 1;
-            oracle.creating(&id, due * 1_000, "/ok", "{}");
-            let result = client.create(one_shot(&id, due, &sink.url("/ok"), "{}")).await;
-            oracle.created(&id, &result);
+            due = create_judged(&mut client, &oracle, &sink, &id, due + later, "{}").await - later;
         }
         // While the callbacks of the first due time are in flight.
         eventually("the due", async || (wall_ms() >= due * 1_000).then_some(())).await;
         let ended = node.terminate().await;
         assert_eq!(ended.status.code(), Some(0), "{ended}");
-        node = place.node().start().await;
+        node = launch.start().await;
     }
     eventually("all callbacks", async || {
         oracle.missing(&sink.arrivals()).is_empty().then_some(())
@@ -314,12 +322,13 @@ async fn the_metrics_count_calls_and_fires() {
     let mut client = node.client();
     let due = wall_secs() + 1;
     for id in ["m-1", "m-2", "m-3"] {
-        client.create(one_shot(id, due, &sink.url("/ok"), "{}")).await.done();
+        client
+            .create_soon(due, |due| one_shot(id, due, &sink.url("/ok"), "{}"))
+            .await;
     }
     client
-        .create(one_shot("m-flaky", due, &sink.url("/flaky"), "{}"))
-        .await
-        .done();
+        .create_soon(due, |due| one_shot("m-flaky", due, &sink.url("/flaky"), "{}"))
+        .await;
     client
         .create(one_shot("m-far", due + 86_400, &sink.url("/ok"), "{}"))
         .await
@@ -333,6 +342,10 @@ async fn the_metrics_count_calls_and_fires() {
     eventually("four deliveries in the metrics", async || {
         let page = client.request(Method::GET, "/metrics", Bytes::new()).await;
         (count(&page.expect("the node answers").text(), outcomes) == Some(4)).then_some(())
+    })
+    .await;
+    eventually("the end of the last attempt", async || {
+        (client.count("xcron_fires_in_flight").await == 0).then_some(())
     })
     .await;
     // A page is no snapshot: the gauges on the one with the fourth delivery may be from before it.

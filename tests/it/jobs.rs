@@ -294,7 +294,12 @@ async fn a_namespace_beyond_its_quota_loses_its_oldest_output_and_no_other_does(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_slow_reports_of_one_namespace_leave_room_for_those_of_another() {
     let (place, sink) = (Place::new(), Sink::start().await);
-    let node = place.node().set("connections_max", 64).start().await;
+    let node = place
+        .node()
+        .set("connections_max", 64)
+        .set("request_timeout_ms", 600_000)
+        .start()
+        .await;
     let client = &mut node.client();
     for name in ["a", "b"] {
         call(

@@ -33,6 +33,7 @@ struct Load {
     oracle: Oracle,
     is_over: AtomicBool,
     created: AtomicU64,
+    acked: AtomicU64,
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,6 +46,7 @@ async fn repeated_kills_lose_nothing() {
         oracle: Oracle::default(),
         is_over: AtomicBool::new(false),
         created: AtomicU64::new(0),
+        acked: AtomicU64::new(0),
     });
     let mut node = place.node().start().await;
     let cron_acked_ms = create_periodic(&mut node.client(), &load.sink).await;
@@ -122,6 +124,7 @@ async fn a_killed_node_restarts_on_the_same_address() {
 /// Sends creates, deletes and queries from many connections, and kills the node in between.
 async fn round_of_load(node: Node, load: &Arc<Load>, random: &mut StdRng) {
     load.is_over.store(false, Ordering::SeqCst);
+    load.acked.store(0, Ordering::SeqCst);
     let clients: Vec<_> = (0..CONNECTIONS)
         .map(|_| {
             let random = StdRng::seed_from_u64(random.random());
@@ -129,6 +132,11 @@ async fn round_of_load(node: Node, load: &Arc<Load>, random: &mut StdRng) {
         })
         .collect();
     tokio::time::sleep(Duration::from_millis(random.random_range(100..2_000))).await;
+    eventually("enough creates for a result", async || {
+        let has_ended = clients.iter().all(tokio::task::JoinHandle::is_finished);
+        (has_ended || load.acked.load(Ordering::SeqCst) > 20).then_some(())
+    })
+    .await;
     let from_ms = wall_ms();
     node.kill();
     load.oracle.killed(from_ms, wall_ms());
@@ -150,6 +158,9 @@ async fn use_node(mut client: Client, load: Arc<Load>, mut random: StdRng) {
                 load.oracle.creating(&id, due * 1_000, "/ok", &body);
                 let result = client.create(one_shot(&id, due, &load.sink.url("/ok"), &body)).await;
                 load.oracle.created(&id, &result);
+                if matches!(result, CallResult::Done(_)) {
+                    load.acked.fetch_add(1, Ordering::SeqCst);
+                }
                 own.push(id);
                 result
             }

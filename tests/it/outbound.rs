@@ -58,8 +58,8 @@ async fn a_failure_of_tls_names_its_cause_in_the_attempt_the_explanation_and_the
     }
     let explained = get(&node, "/v1/tasks/a/explain").await.to_string();
     assert!(explained.contains("tls (certificate_untrusted)"), "{explained}");
-    let log = node.stderr();
-    assert!(log.contains("UnknownIssuer") && !log.contains("hush"), "{log}");
+    let log = node.logs("UnknownIssuer").await;
+    assert!(!log.contains("hush"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,11 +130,8 @@ async fn callbacks_go_through_tinyproxy() {
     let fire = fired(&stranger, "refused", &sink.url("/ok/")).await;
     let told = json!([fire["reason"], fire["cause"], fire["sent"]]);
     assert_eq!(told, json!(["connect", "proxy_credentials", false]));
-    let log = stranger.stderr();
+    let log = stranger.logs("proxy_credentials").await;
     // The last is the password in Base64.
-    assert!(
-        log.contains("proxy_credentials") && !log.contains("hush") && !log.contains("YW5uOmh1c2g"),
-        "{log}"
-    );
+    assert!(!log.contains("hush") && !log.contains("YW5uOmh1c2g"), "{log}");
     assert_eq!(sink.count(), 1);
 }

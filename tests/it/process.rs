@@ -6,9 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use hyper::Method;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::TcpStream;
 
 use crate::harness::client::{CallResult, Client, one_shot, periodic};
+use crate::harness::cluster::free_address;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, wall_secs};
@@ -152,15 +154,9 @@ async fn lives_without_a_log(node: Node, mut client: Client) {
     assert_eq!(ended.status.code(), Some(0), "{ended}");
 }
 
-/// A port that is free now.
-fn free_port() -> std::net::SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("an address")
-}
-
 #[tokio::test]
 async fn a_full_log_device_and_stdout_do_not_stop_the_node() {
-    let (place, address) = (Place::new(), free_port());
+    let (place, address) = (Place::new(), free_address());
     let launch = place
         .node()
         .listen(address)
@@ -171,7 +167,7 @@ async fn a_full_log_device_and_stdout_do_not_stop_the_node() {
 
 #[tokio::test]
 async fn a_closed_log_pipe_does_not_stop_the_node() {
-    let (place, address) = (Place::new(), free_port());
+    let (place, address) = (Place::new(), free_address());
     let launch = place
         .node()
         .listen(address)
@@ -184,7 +180,7 @@ async fn a_closed_log_pipe_does_not_stop_the_node() {
 
 #[tokio::test]
 async fn a_blocked_log_pipe_does_not_block_the_node() {
-    let (place, address) = (Place::new(), free_port());
+    let (place, address) = (Place::new(), free_address());
     let launch = place.node().listen(address).set_text("log.filter", "trace");
     let (reader, writer) = std::io::pipe().expect("a pipe");
     lives_without_a_log(launch.spawn_with_log(writer.into()), Client::new(address)).await;
@@ -213,8 +209,8 @@ async fn found(client: &mut Client) {
 
 #[tokio::test]
 async fn files_are_private_with_any_umask() {
-    let (place, address) = (Place::new(), free_port());
-    let peer = format!("--peer-listen={}", free_port());
+    let (place, address) = (Place::new(), free_address());
+    let peer = format!("--peer-listen={}", free_address());
     let launch = place.node().listen(address).before("umask 0").argument(&peer);
     let mut node = launch.spawn();
     let mut client = Client::new(address);
@@ -257,9 +253,12 @@ async fn every_signal_has_a_defined_effect() {
             node.signal(unused);
         }
         assert!(is_alive(&mut node.client()).await);
-        node.signal(signal);
-        // A second signal within a second has no effect.
-        node.signal(signal);
+        // A second signal within a second has no effect. Starting a shell for each could take longer than that.
+        let process = Pid::from_raw(node.id().cast_signed()).expect("a process id");
+        for _ in 0..2 {
+            kill_process(process, Signal::from_named_raw(number.cast_signed()).expect("a signal"))
+                .expect("it is our child");
+        }
         let ended = node.ended().await;
         assert_eq!(ended.status.code(), Some(0), "{signal}: {ended}");
         assert!(
@@ -286,9 +285,8 @@ async fn with_a_hung_callback(sink: &Sink, place: &Place, stop_timeout_ms: u64) 
     let node = launch.start().await;
     let url = sink.url("/hang");
     node.client()
-        .create(one_shot("hung", wall_secs() + 1, &url, "{}"))
-        .await
-        .done();
+        .create_soon(wall_secs() + 1, |due| one_shot("hung", due, &url, "{}"))
+        .await;
     sink.wait_for("hung", 1).await;
     node
 }
@@ -310,8 +308,8 @@ async fn a_stop_waits_for_callbacks_up_to_stop_timeout() {
 async fn a_single_node_fires_while_its_stop_waits_for_a_callback() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let mut node = with_a_hung_callback(&sink, &place, LONGEST_CALLBACK_MS).await;
-    let due = one_shot("due", wall_secs() + 3, &sink.url("/ok"), "{}");
-    node.client().create(due).await.done();
+    let task = |due| one_shot("due", due, &sink.url("/ok"), "{}");
+    node.client().create_soon(wall_secs() + 3, task).await;
     node.signal("TERM");
     sink.wait_for("due", 1).await;
     sink.release();
@@ -337,7 +335,7 @@ async fn a_second_signal_stops_the_node_immediately() {
 
 #[tokio::test]
 async fn peers_use_the_advertised_address() {
-    let (place, address, peer) = (Place::new(), free_port(), free_port());
+    let (place, address, peer) = (Place::new(), free_address(), free_address());
     let everywhere = format!("--peer-listen=0.0.0.0:{}", peer.port());
     let launch = place
         .node()

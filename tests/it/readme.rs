@@ -8,6 +8,8 @@ use std::process::Command;
 use crate::harness::cluster::Cluster;
 use crate::harness::eventually;
 use crate::harness::node::Place;
+use crate::harness::sink::Sink;
+use crate::test_clock;
 
 /// The node's address in the README.
 const README_API: &str = "http://127.0.0.1:8000";
@@ -17,13 +19,13 @@ const ANYTHING: &str = "...";
 #[tokio::test(flavor = "multi_thread")]
 async fn the_readme_shows_the_real_output() {
     let readme = include_str!("../../README.md");
-    let steps = transcript(readme);
+    let sink = Sink::start().await;
+    let steps = transcript(&readme.replace("http://127.0.0.1:9000", &sink.url("/ok")));
     assert!(steps.len() >= 4, "the README has a transcript: {steps:?}");
-    let place = Place::new();
-    let node = place.node().start().await;
-    let api = format!("http://{}", node.address());
+    // On the real clock, the README's task could come due between two commands.
+    let node = test_clock::start();
     for (command, wanted) in steps {
-        let command = command.replace(README_API, &api);
+        let command = command.replace(README_API, node.url());
         let output = Command::new("sh").arg("-c").arg(&command).output().expect("sh runs");
         let printed = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
         assert!(

@@ -31,9 +31,8 @@ async fn create_all(node: &Node, after_secs: u64, tasks: Vec<(String, String)>) 
         async move {
             for (id, url) in tasks.iter().skip(number).step_by(CLIENTS) {
                 client
-                    .create(one_shot(id, wall_secs() + after_secs, url, "{}"))
-                    .await
-                    .done();
+                    .create_soon(wall_secs() + after_secs, |due| one_shot(id, due, url, "{}"))
+                    .await;
             }
         }
     });
@@ -330,8 +329,7 @@ async fn unresolved_join_names_do_not_block_the_start() {
     .await;
     let soon = wall_ms() / 1_000 + 1;
     client
-        .create(one_shot("soon", soon, &sink.url("/ok"), "{}"))
-        .await
-        .done();
+        .create_soon(soon, |due| one_shot("soon", due, &sink.url("/ok"), "{}"))
+        .await;
     sink.wait_for("soon", 1).await;
 }

@@ -17,7 +17,8 @@ use xcron_types::clock::{AdvanceRequest, ClockAttempt};
 use xcron_types::flows::{FlowLimits, PauseFlow};
 use xcron_types::task::NewTask;
 
-use crate::harness::command::ends;
+use crate::harness::client::Client;
+use crate::harness::command::{captured, ends};
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 use crate::harness::wall_ms;
@@ -25,9 +26,18 @@ use crate::harness::wall_ms;
 const HOUR: Duration = Duration::from_hours(1);
 const NOBODY: &str = "http://127.0.0.1:9/";
 
+/// The time at which the clock of [`start`] begins: midnight UTC on 1 January 2027.
+pub const START_SECS: u64 = 1_798_761_600;
+
 pub fn start() -> TestNode {
-    let now = "2027-01-01T00:00:00Z".parse().expect("an instant");
-    TestNode::start_with(Command::new(env!("CARGO_BIN_EXE_xcron")), now).expect("it starts")
+    let now = xcron_types::json::Timestamp::from_millis(START_SECS * 1_000);
+    let mut xcron = Command::new(env!("CARGO_BIN_EXE_xcron"));
+    xcron.stderr(captured());
+    TestNode::start_with(xcron, now).expect("it starts")
+}
+
+pub fn client_of(node: &TestNode) -> Client {
+    Client::new(node.url().trim_start_matches("http://").parse().expect("an address"))
 }
 
 async fn create(node: &TestNode, task: Value) {

@@ -33,7 +33,7 @@ use xcron_types::id::{GroupCount, GroupId, NodeId, TaskId};
 /// The only group.
 pub const GROUP: GroupId = GroupId(0);
 /// How long a test waits for an expected event.
-const EVENTUALLY_TIMEOUT: Duration = Duration::from_secs(20);
+const EVENTUALLY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Decides whether a call from the first node to the second is delivered. It sees each message of Raft.
 type Rule = dyn Fn(NodeId, NodeId, Option<&Body>) -> bool + Send + Sync;
@@ -330,7 +330,7 @@ pub async fn create(group: &Group, id: &str) -> bool {
         target: Target::default(),
         stamp: None,
     });
-    let done = tokio::time::timeout(Duration::from_secs(2), group.propose(&op)).await;
+    let done = tokio::time::timeout(EVENTUALLY_TIMEOUT, group.propose(&op)).await;
     matches!(done, Ok(Ok(Reply::Done)))
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
+use super::ahead_tests::timeless;
 use super::hostile_target::HostileTarget;
-use super::tests::{attempt, deliver, delivered, made, patient, resolving, run_in_shell, secret, sent, status, unsent};
+use super::tests::{attempt, deliver, delivered, patient, resolving, run_in_shell, secret, sent, status, unsent};
 use super::*;
 use xcron_core::reason::NoAnswer;
 use xcron_runtime::clock::SystemClock;
@@ -44,7 +45,7 @@ fn own(url: Arc<str>) -> Attempt {
 #[tokio::test]
 async fn the_last_check_comes_after_connecting_and_prevents_the_first_byte() {
     let target = HostileTarget::start().await;
-    let deliver = patient();
+    let deliver = timeless(&DeliverOptions::default());
     let asked = Arc::new(Asked::default());
     let url = || target.url("/status/200");
     for make in [attempt, own] {
@@ -175,7 +176,7 @@ async fn of_several_addresses_only_the_allowed_ones_are_called() {
 #[tokio::test]
 async fn an_attempt_can_ask_for_a_new_connection() {
     let target = HostileTarget::start().await;
-    let deliver = patient();
+    let deliver = timeless(&DeliverOptions::default());
     for make in [own, attempt, own, attempt] {
         assert_eq!(sent(&deliver, make(target.url("/status/200"))).await, status(200));
     }
@@ -235,7 +236,7 @@ async fn the_number_of_kept_connections_is_limited_over_all_targets() {
         idle_total: 2,
         ..DeliverOptions::default()
     };
-    let deliver = made(&options).expect("a client");
+    let deliver = timeless(&options);
     for _ in 0..2 {
         for target in &targets {
             assert_eq!(sent(&deliver, attempt(target.url("/status/200"))).await, status(200));
@@ -312,10 +313,7 @@ async fn accepted_early(attempt: fn(Arc<str>) -> Attempt) {
 
 #[tokio::test]
 async fn a_reused_connection_that_ends_without_a_byte_is_stale_and_ends_reuse() {
-    let (target, deliver) = (
-        HostileTarget::start().await,
-        super::ahead_tests::timeless(&DeliverOptions::default()),
-    );
+    let (target, deliver) = (HostileTarget::start().await, timeless(&DeliverOptions::default()));
     for (path, was_stale, connections) in [
         ("/reset", false, 1),
         ("/204", false, 2),

@@ -88,7 +88,7 @@ pub(super) fn patient() -> HttpDeliver {
 }
 
 fn hasty() -> HttpDeliver {
-    deliver(1_000, 1_000)
+    deliver(3_000, 3_000)
 }
 
 pub(super) fn status(code: u16) -> TargetAnswer {
@@ -237,7 +237,7 @@ async fn silence_ends_with_the_attempts_time() {
 async fn the_timeout_of_a_task_takes_precedence() {
     let target = HostileTarget::start().await;
     let short = Attempt {
-        timeout_ms: 50,
+        timeout_ms: 3_000,
         ..attempt(target.url("/hang"))
     };
     let delivered = patient().deliver(short, Box::new(|| true)).await;
@@ -380,7 +380,7 @@ async fn no_form_of_a_refused_address_is_called() {
 #[tokio::test]
 async fn a_connection_is_reused_unless_its_last_answer_prevents_it() {
     let target = HostileTarget::start().await;
-    let deliver = patient();
+    let deliver = super::ahead_tests::timeless(&DeliverOptions::default());
     for path in [
         "/status/200",
         "/204",

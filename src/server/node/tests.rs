@@ -318,9 +318,11 @@ async fn failures_are_retried_with_the_same_fire_id_and_410_stops() {
 async fn stored_tasks_are_fired_after_a_restart() {
     let fixture = Fixture::new();
     let (node, router) = fixture.start().await;
+    fixture.clock.stop();
     for n in 0..100 {
         create(&router, &format!("t{n}"), fixture.task(&format!("t{n}"), 2_500, "ok")).await;
     }
+    fixture.clock.resume();
     drop(router);
     stop(node).await;
     let (node, router) = fixture.start().await;

@@ -26,16 +26,13 @@ SECRET = "hush-the-secret"
 
 Reply = tuple[int, str]
 received: list[dict[str, Any]] = []
-accepted_at: dict[str, list[float]] = {}
+accepted: dict[str, int] = {}
 
 
-def is_too_fast(service: str, *limits: tuple[int, int]) -> bool:
-    """Each limit is a number of messages in a number of seconds."""
-    now, times = time.monotonic(), accepted_at.setdefault(service, [])
-    if any(sum(now - at < seconds for at in times) >= most for most, seconds in limits):
-        return True
-    times.append(now)
-    return False
+def is_too_fast(service: str, burst: int) -> bool:
+    """Each service accepts one burst of messages. Time does not renew it, so that a slow sender reaches the limit too."""
+    accepted[service] = accepted.get(service, 0) + 1
+    return accepted[service] > burst
 
 
 def signature(key: str, message: str) -> str:
@@ -51,7 +48,7 @@ def slack(key: str, _query: dict[str, str], body: dict[str, Any], _size: int) ->
         return 404, "no_service"
     if not 0 < len(body.get("text", "")) <= 4000:
         return 400, "invalid_payload"
-    if is_too_fast("slack", (1, 1)):
+    if is_too_fast("slack", 1):
         return 429, "rate_limited"
     return str(body["text"])
 
@@ -66,7 +63,7 @@ def dingtalk(_key: str, query: dict[str, str], body: dict[str, Any], size: int) 
         return errcode(310000, "sign not match")
     if size > 20000:
         return errcode(460101, "message too long, exceed 20000 bytes")
-    if is_too_fast("dingtalk", (20, 60)):
+    if is_too_fast("dingtalk", 20):
         return errcode(410100, "send too fast")
     return str(body[body["msgtype"]]["content"])
 
@@ -79,7 +76,7 @@ def feishu(key: str, _query: dict[str, str], body: dict[str, Any], size: int) ->
         return 400, '{"code":9499,"msg":"Bad Request"}'
     if abs(int(timestamp) - time.time()) > 3600 or body.get("sign") != signature(f"{timestamp}\n{SECRET}", ""):
         return 200, '{"code":19021,"msg":"sign match fail or timestamp is not within one hour from current time"}'
-    if is_too_fast("feishu", (100, 60), (5, 1)):
+    if is_too_fast("feishu", 5):
         return 200, '{"code":11232,"msg":"frequency limited"}'
     return str(body["content"][body["msg_type"]])
 
@@ -90,7 +87,7 @@ def wecom(_key: str, query: dict[str, str], body: dict[str, Any], _size: int) ->
         return errcode(93000, f"invalid webhook url {query.get('key')}")
     if len(text.encode()) > 2048:
         return errcode(40058, "text.content exceed max length 2048")
-    if is_too_fast("wecom", (20, 60)):
+    if is_too_fast("wecom", 20):
         return errcode(45009, "api freq out of limit")
     return text
 

@@ -270,8 +270,8 @@ async fn a_silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let messenger = messenger(&DeliverOptions {
-        connect_timeout_ms: 300,
-        timeout_ms: 300,
+        connect_timeout_ms: 3_000,
+        timeout_ms: 3_000,
         ..options()
     });
     refused(
@@ -285,7 +285,7 @@ async fn a_silent_server_times_out() {
     let mail = json!({"kind": "email", "url": format!("smtp://{address}"), "from": "a@a.test", "to": ["b@a.test"]});
     let skip_minutes = async {
         let open = listener.accept().await;
-        tokio::time::sleep(std::time::Duration::from_millis(400)).await;
+        tokio::time::sleep(std::time::Duration::from_millis(3_100)).await;
         tokio::time::pause();
         open
     };

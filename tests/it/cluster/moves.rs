@@ -27,8 +27,8 @@ async fn a_stopping_node_transfers_its_leadership_first() {
     // Callbacks in flight in most groups. They end only by their own timeout.
     let due = wall_secs() + 6;
     for number in 0..HANGING {
-        let task = one_shot(&format!("hanging-{number}"), due, &sink.url("/hang"), "{}");
-        cluster.client(number % NODES).create(task).await.done();
+        let task = |due| one_shot(&format!("hanging-{number}"), due, &sink.url("/hang"), "{}");
+        cluster.client(number % NODES).create_soon(due, task).await;
     }
     let load = Load::start(cluster.apis(), &mut random(45)).await;
     sink.wait_for_count(HANGING).await;

@@ -49,8 +49,8 @@ impl Prepared {
         let began_secs = wall_secs();
         let finished: Vec<String> = (0..20).map(|number| format!("finished-{number}")).collect();
         for id in &finished {
-            let task = one_shot(id, wall_secs() + 1, &sink.url("/ok"), r#"{"finished":true}"#);
-            client.create(task).await.done();
+            let task = |due| one_shot(id, due, &sink.url("/ok"), r#"{"finished":true}"#);
+            client.create_soon(wall_secs() + 1, task).await;
         }
         let mut ids = finished.clone();
         for number in 0..200 {

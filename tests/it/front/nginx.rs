@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::operator_token;
 use crate::harness::cluster::free_address;
-use crate::harness::command::xcron;
+use crate::harness::command::{captured, xcron};
 use crate::harness::namespace::not_run;
 use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{PATIENCE, eventually};
@@ -69,7 +69,13 @@ impl Site {
         let whole = format!("{head} http {{ access_log off; {temporary} {server} }}");
         fs::write(place.path("nginx.conf"), whole).expect("writable");
         let arguments = ["-e", "stderr", "-p", &directory, "-c", "nginx.conf"];
-        let mut nginx = Running(Command::new(nginx).args(arguments).spawn().expect("it starts"));
+        let mut nginx = Running(
+            Command::new(nginx)
+                .args(arguments)
+                .stderr(captured())
+                .spawn()
+                .expect("it starts"),
+        );
         eventually("nginx listens", async || {
             assert_eq!(nginx.0.try_wait().expect("it is our child"), None, "nginx has ended");
             std::net::TcpStream::connect(address).ok()

@@ -11,7 +11,10 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::PATIENCE;
+use super::{PATIENCE, wall_secs};
+
+/// The code for a due time in the past.
+const PAST: u64 = 1002;
 
 /// The code for "not stored" and for "unknown".
 const UNAVAILABLE: u64 = 1004;
@@ -202,6 +205,22 @@ impl Client {
     /// `createTask` with this body.
     pub async fn create(&mut self, task: impl Into<Bytes>) -> CallResult {
         self.call(Method::POST, "/xcron/createTask", task).await
+    }
+
+    /// Creates the one-shot that `task` builds for a due time, and returns that time. It is `due_secs`, unless the machine
+    /// is so slow that the node refuses it as past.
+    pub async fn create_soon(&mut self, mut due_secs: u64, task: impl Fn(u64) -> String) -> u64 {
+        for lead_secs in 1..=10 {
+            match self.create(task(due_secs)).await {
+                CallResult::Done(data) => {
+                    assert!(data["task_id"].is_string(), "{data}");
+                    return due_secs;
+                }
+                CallResult::Refused(PAST, _) if wall_secs() > due_secs => due_secs = wall_secs() + lead_secs,
+                other => panic!("the task was not created: {other:?}"),
+            }
+        }
+        panic!("every due time was refused as past");
     }
 
     /// `PUT /v1/tasks/{id}`, with the revision `replaces` in `If-Match` if there is one. A refusal has the code that the same

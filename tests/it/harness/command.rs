@@ -1,6 +1,20 @@
 //! Runs a command of the program, without the settings of whoever runs the tests.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+/// An output for a child process, whose lines are shown only if the calling test fails. An inherited one is always shown.
+pub fn captured() -> Stdio {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+
+    // The test runner also captures what a test's threads print. This one ends with the process.
+    std::thread::spawn(move || {
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            println!("{}", String::from_utf8_lossy(&line));
+        }
+    });
+    writer.into()
+}
 
 /// The exit code, the output and the errors. `line` is split at blanks.
 pub fn xcron(line: &str, variables: &[(&str, &str)]) -> (i32, String, String) {

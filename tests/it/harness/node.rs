@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::client::Client;
-use super::{PATIENCE, POLL};
+use super::{PATIENCE, POLL, eventually};
 
 /// Lines of a node's log that are printed when a test fails.
 const LINES_SHOWN: usize = 40;
@@ -265,6 +265,14 @@ impl Node {
     pub fn stderr(&self) -> String {
         let bytes = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Waits until the log has `text`, and returns the log. A line may be written after the response that it belongs to.
+    pub async fn logs(&self, text: &str) -> String {
+        eventually(&format!("{text:?} in the log"), async || {
+            Some(self.stderr()).filter(|log| log.contains(text))
+        })
+        .await
     }
 
     /// The peak memory of the process, in bytes.

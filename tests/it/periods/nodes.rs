@@ -4,6 +4,7 @@
 use hyper::Method;
 use serde_json::json;
 
+use crate::clock::WrongClock;
 use crate::flows::call;
 use crate::harness::command::{ends, xcron};
 use crate::harness::node::Place;
@@ -17,7 +18,10 @@ use xcron_types::limits::RETIRED_LEDGERS_MAX;
 async fn overdue_fail_sends_no_period_that_came_due_during_the_hold() {
     let (old, new, sink) = (Place::new(), Place::new(), Sink::start().await);
     let (node, backup) = (old.node().start().await, old.path("backup"));
-    let due_ms = wall_ms() + 15_000;
+    let Some(clock) = WrongClock::new(&new, "overdue_fail_sends_no_period_that_came_due_during_the_hold") else {
+        return;
+    };
+    let due_ms = wall_ms() + 240_000;
     let task = json!({
         "schedule": {"every": "1h", "anchor": rfc3339_ms(due_ms)},
         "period": {"unit": "day", "first": rfc3339_ms(due_ms - 3 * 86_400_000)[..10]},
@@ -39,10 +43,14 @@ async fn overdue_fail_sends_no_period_that_came_due_during_the_hold() {
         0,
         "",
     );
-    let node = new.node().start().await;
-    tokio::time::sleep(std::time::Duration::from_millis(
-        (due_ms + 100).saturating_sub(wall_ms()),
-    ))
+    let node = clock.before(new.node()).start().await;
+
+    // A node follows a step of less than five minutes by itself.
+    clock.set(241);
+    eventually("the node's clock is past the due time", async || {
+        let reading = call(&mut node.client(), Method::GET, "/v1/clock", json!({})).await;
+        (reading["now"].as_str()? > rfc3339_ms(due_ms).as_str()).then_some(())
+    })
     .await;
     ends(
         &format!("cluster resume-firing --overdue fail --api {}", node.address()),

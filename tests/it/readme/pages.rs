@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use xcron::cli::receiver::{Receive, serve};
 use xcron_client::TestNode;
 
+use crate::harness::command::captured;
 use crate::harness::eventually;
 use crate::harness::namespace::not_run;
 use crate::harness::node::Place;
@@ -181,6 +182,7 @@ async fn teams() {
 /// Starts a node whose test clock stands just before the dates that the manual's examples use.
 fn node_on_1_march() -> TestNode {
     let mut xcron = Command::new(PROGRAM);
+    xcron.stderr(captured());
     let inherited = std::env::vars_os().map(|(name, _)| name);
     for name in inherited.filter(|name| name.to_string_lossy().starts_with("XCRON_")) {
         xcron.env_remove(name);

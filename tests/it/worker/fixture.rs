@@ -188,8 +188,10 @@ impl Setup {
     /// `settings` are lines at the top of the file. The job's shell has a function `await FILE`.
     pub async fn start(settings: &str, script: &str) -> Self {
         let (place, node) = (Place::new(), Recorder::start(CONTINUE).await);
+        // Only a command that ignores SIGTERM is to be killed. Any other gets the time that it needs to end.
+        let kill_after = if script.contains(super::STUBBORN) { "1s" } else { "1m" };
         let text = format!(
-            "listen = '127.0.0.1:0'\norigins = ['{}']\n{settings}\njobs.a.kill_after = '1s'\njobs.a.shell = '''\n\
+            "listen = '127.0.0.1:0'\norigins = ['{}']\n{settings}\njobs.a.kill_after = '{kill_after}'\njobs.a.shell = '''\n\
              await() {{ until [ -e \"$1\" ] || [ ! -e jobs.toml ]; do sleep 0.05; done; }}\necho $$ >> starts\n{script}'''\n",
             node.url
         );

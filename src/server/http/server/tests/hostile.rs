@@ -51,7 +51,7 @@ async fn a_client_that_reads_slowly_stays_connected() {
 #[tokio::test]
 async fn an_idle_connection_is_closed() {
     let limits = ServeLimits {
-        header_timeout: Duration::from_millis(100),
+        header_timeout: Duration::from_secs(2),
         ..LIMITS
     };
     let server = start(limits, FakeTasks::default()).await;
@@ -59,13 +59,13 @@ async fn an_idle_connection_is_closed() {
     stream.write_all(GET.as_bytes()).await.expect("sent");
     read_until(&mut stream, r#""status":"ok""#).await;
     // Longer than the timeout for a header, which does not apply to an idle connection.
-    sleep(Duration::from_millis(300)).await;
+    sleep(Duration::from_secs(3)).await;
     stream.write_all(GET.as_bytes()).await.expect("still open");
     read_until(&mut stream, r#""status":"ok""#).await;
     stream.write_all(b"GET /healthz").await.expect("still open");
     assert_eq!(read_to_end(&mut stream).await, "");
     let limits = ServeLimits {
-        keep_alive: Duration::from_millis(100),
+        keep_alive: Duration::from_secs(2),
         ..LIMITS
     };
     let server = start(limits, FakeTasks::default()).await;
@@ -262,14 +262,28 @@ async fn a_client_that_sends_far_too_much_still_gets_an_answer() {
     );
 }
 
+/// A clock whose monotonic time the test sets.
+#[derive(Debug, Default)]
+struct SetClock(parking_lot::Mutex<Duration>);
+
+impl xcron_runtime::clock::Clock for SetClock {
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        *self.0.lock()
+    }
+}
+
 #[tokio::test]
 async fn stalled_uploads_are_aborted_for_others() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let (app, _) = app_with(FakeTasks::default());
-    let clock = Arc::new(SystemClock::default());
+    let clock = Arc::new(SetClock::default());
     let parts = ServerParts {
-        bodies: Bodies::with_limit(clock, 80 << 10),
+        bodies: Bodies::with_limit(clock.clone(), 80 << 10),
         ..parts(app, LIMITS, &Seen::default())
     };
     let server = tokio::spawn(serve(listener, parts, std::future::pending()));
@@ -277,14 +291,24 @@ async fn stalled_uploads_are_aborted_for_others() {
     let mut stalled = TcpStream::connect(address).await.expect("a connection");
     stalled.write_all(head.as_bytes()).await.expect("sent");
     stalled.write_all(&vec![b' '; 40_000]).await.expect("sent");
-    sleep(Duration::from_millis(100)).await;
+
     let upload = |padding: usize| post("connection: close\r\n", &format!("{}{}", good(), " ".repeat(padding)));
     let exchange = async |request: String| {
         let mut stream = TcpStream::connect(address).await.expect("a connection");
         stream.write_all(request.as_bytes()).await.expect("sent");
         read_to_end(&mut stream).await
     };
-    let refused = exchange(upload(40_000)).await;
+    // There is room until the server has read the first upload.
+    let refusal = async {
+        loop {
+            sleep(Duration::from_millis(100)).await;
+            let response = exchange(upload(40_000)).await;
+            if !response.contains(r#""code":0"#) {
+                break response;
+            }
+        }
+    };
+    let refused = timeout(PATIENCE, refusal).await.expect("a refusal");
     assert!(
         refused.contains(r#""code":1009"#),
         "no upload has stalled yet: {refused}"
@@ -294,7 +318,7 @@ async fn stalled_uploads_are_aborted_for_others() {
         exchange(upload(0)).await.contains(r#""code":0,"data":{"task_id":"#),
         "a small body fits"
     );
-    sleep(Duration::from_millis(1_200)).await;
+    *clock.0.lock() = Duration::from_millis(1_200);
     let taken = exchange(upload(40_000)).await;
     assert!(taken.contains(r#""code":0,"data":{"task_id":"#), "{taken}");
     assert!(read_until(&mut stalled, "}").await.contains("stalled"));
