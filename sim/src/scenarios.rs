@@ -115,6 +115,12 @@ scenarios! {
     restarts_without_fragments(restarts_without_fragments::options):
         "9 nodes, or 30 with every tenth seed, stay ready through two rolling restarts at an MTU of 1,280";
     gossip_blocked(five): "no datagram arrives, and every node still finds every leader";
+    slow_disk(sixteen_groups): "a node with a slow disk stands down until the repair, but not for one long sync";
+    two_slow_disks(two_slow_disks::options): "two slow nodes of three or five hand over their groups, and never to each other";
+    all_disks_slow(sixteen_groups): "equally slow disks are reported, and move no leader";
+    idle_disk_hangs(sixteen_groups): "a node whose disk hangs stands down before the first write";
+    two_nodes_blocked(sixteen_groups): "a node that cannot reach a receiver hands nothing to another blocked node";
+    starved_node(three): "a lack of CPU time is not blamed on the network or the disk";
     slow_link(three): "a link with a long delay is reported as slow, not as blocked";
     egress_blocked(sixteen_groups): "a node that cannot reach a receiver stands down, but no second one, and none for an outage";
     lossy_node(sixteen_groups): "a node that loses packets does not keep getting its leaderships back";

@@ -7,6 +7,7 @@ mod client;
 mod look;
 mod orders;
 mod runs;
+mod unfit;
 mod verify;
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ const CODES: &str = "\
 Exit codes:
   0 OK
   1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is about to expire,
-              or lateness exceeds --late-p99; with --strict, also overdue work and open failures
+              or lateness exceeds --late-p99; with --strict, also overdue work, open failures, and a slow disk or CPU
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
   3 UNKNOWN   the request was rejected, for example for lack of a token; with --strict, also if a part could not be read";
 
@@ -99,6 +99,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
         Some(FindingSeverity::Critical) => Level::Critical,
         Some(FindingSeverity::Warning) => Level::Warning,
         Some(FindingSeverity::Unfinished) if args.strict => Level::Warning,
+        _ if args.strict && report.findings.iter().any(is_slow_machine) => Level::Warning,
         Some(FindingSeverity::Unknown) if args.strict => Level::Unknown,
         _ => Level::Ok,
     };
@@ -151,10 +152,16 @@ async fn report_of_older_node(api: &Api) -> anyhow::Result<HealthReport> {
     Ok(HealthReport::new(None, findings))
 }
 
+/// Whether the finding is the note about a node's slow disk or lack of CPU time.
+fn is_slow_machine(finding: &HealthFinding) -> bool {
+    finding.kind == FindingKind::Node && matches!(finding.cause.as_deref(), Some("disk" | "cpu"))
+}
+
 /// The problems in full, then a few names for each kind of unfinished work, then the notes.
 fn summary(report: &HealthReport) -> String {
     let is_problem = |finding: &&HealthFinding| {
         finding.kind == FindingKind::Calendar
+            || is_slow_machine(finding)
             || !matches!(finding.severity, FindingSeverity::Unfinished | FindingSeverity::Note)
     };
     let mut parts: Vec<String> = report.findings.iter().filter(is_problem).map(sentence).collect();

@@ -5,7 +5,9 @@
 //! decides about groups. `node/assemble.rs` puts it together.
 
 pub mod activity;
+mod checkup;
 mod clocks;
+mod diagnosis;
 mod egress;
 pub mod foreign;
 mod health;
@@ -23,6 +25,7 @@ mod stand_down;
 pub mod status;
 mod suspects;
 pub mod verify;
+mod vitals;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -320,6 +323,7 @@ impl Cluster {
             plan: &plan,
             reports: &reports,
             removed: &directory.removed_nodes,
+            bottlenecks: &self.bottlenecks(&view),
         };
         let (count, copies) = (parts.groups.count(), self.wanted_replicas());
         let mut status = status::picture(parts.cluster, count, &sources, copies, now_ms);
@@ -409,6 +413,7 @@ impl Cluster {
             Ok(Request::Measure(namespace)) => status::encode(&Answer::Measured(self.own_measurements(&namespace))),
             Ok(Request::Findings) => status::encode(&self.own_findings()),
             Ok(Request::Settings) => status::encode(&self.own_settings()),
+            Ok(Request::Vitals) => status::encode(&self.vitals_for_peer()),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::DiskUse) => status::encode(&Answer::DiskUse(self.disk_use())),

@@ -40,6 +40,7 @@ pub use leaving::{hand_everything_over, remove_lost_replicas, settle_members};
 pub(crate) use plans::zones_come_first;
 pub use plans::{current_plan, wanted_replicas};
 pub use room::AskForRoom;
+pub use successors::HandOver;
 
 /// How often the groups are looked at.
 const PASS: Duration = Duration::from_millis(500);
@@ -125,6 +126,7 @@ pub struct Placement {
     moves: Moves,
     plans: Plans,
     room: RoomCheck,
+    hand_over: watch::Receiver<HandOver>,
     /// Passes in a row in which this node has been standing down.
     passes_stood_down: u32,
 }
@@ -139,6 +141,7 @@ impl Placement {
             moves: Moves::default(),
             plans: Plans::default(),
             room: RoomCheck::default(),
+            hand_over: watch::channel(HandOver::default()).1,
             passes_stood_down: 0,
         }
     }
@@ -147,6 +150,13 @@ impl Placement {
     #[must_use]
     pub fn checking_room(mut self, ask: AskForRoom) -> Self {
         self.room.ask = Some(ask);
+        self
+    }
+
+    /// Lets an unfit node hand its leaderships only to peers that are free of its fault.
+    #[must_use]
+    pub fn checking_successors(mut self, hand_over: watch::Receiver<HandOver>) -> Self {
+        self.hand_over = hand_over;
         self
     }
 
@@ -175,7 +185,7 @@ impl Placement {
     fn pass(&mut self) {
         self.moves.log(self.parts.clock.monotonic());
         let view = self.parts.view.borrow().clone();
-        self.passes_stood_down = if view.own().facts.health.stands_down() {
+        self.passes_stood_down = if view.own().facts.health.stands_down() || self.hand_over.borrow().has_slow_disk {
             self.passes_stood_down.saturating_add(1)
         } else {
             0
@@ -256,7 +266,8 @@ impl Placement {
                     .iter()
                     .any(|replica| replica.node == *node && is_ready(replica))
         };
-        if let Some(to) = healthier(view, planned.iter().take(voters).copied().filter(is_able)) {
+        let able = planned.iter().take(voters).copied().filter(is_able);
+        if let Some(to) = healthier(view, &self.hand_over.borrow(), able) {
             // A stalled node can record no outcome, so it gains nothing by waiting for callbacks.
             if view.own().facts.health == Health::Stalled {
                 return (Step::TransferLeadership(to), TransferMode::Forced);

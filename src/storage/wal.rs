@@ -344,6 +344,12 @@ impl Wal {
         self.shared().submit(group, LogOp::Drop, Some(done));
     }
 
+    /// Calls `done` after the next sync, and causes one if no other job does. The wait shows how long a write would take
+    /// now, even on an idle log. The log's contents do not change.
+    pub fn probe(&self, done: Done) {
+        self.shared().submit(0, LogOp::Probe, Some(done));
+    }
+
     /// The live entries of `from_index..to_index_excl`, in order: as many as fit in `bytes_max`, and at least one if
     /// there is any. Recent entries come from memory. Others are read from the disk and checked, which blocks.
     pub fn read(

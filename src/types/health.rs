@@ -153,7 +153,7 @@ pub struct HealthFinding {
     /// When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<Timestamp>,
-    /// Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`.
+    /// Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cause: Option<String>,
     /// How the last attempt ended, such as `http_503`. For a channel, its latest error.

@@ -10,6 +10,7 @@ mod moves;
 mod names;
 mod non_members;
 mod restored_data;
+mod slow_disk;
 mod stops;
 mod verify;
 mod voters;

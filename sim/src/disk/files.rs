@@ -10,6 +10,9 @@ use xcron_storage::wal::{Files, LogFile};
 use crate::dice::Dice;
 use crate::disk::{Mount, SECTOR_BYTES};
 
+/// The first bytes of a slot in the log's watermark file.
+const WATERMARK_MAGIC: &[u8] = b"xcronMRK";
+
 /// The content of a file.
 #[derive(Clone, Debug)]
 pub(super) struct FileData {
@@ -91,7 +94,8 @@ impl LogFile for SimFile {
             return Err(io::Error::other("injected: the write failed"));
         }
         self.data.lock().write(start, bytes);
-        inner.log_writes += 1;
+        // An idle node rewrites its watermark to probe the disk. A backup that lacks those writes has lost nothing.
+        inner.log_writes += u64::from(!bytes.starts_with(WATERMARK_MAGIC));
         Ok(())
     }
 

@@ -9,11 +9,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
 use crate::admin::status::{Answer, ForwardedAlert, Request};
-use crate::admin::suspects::Suspect;
+use crate::admin::suspects::{Block, Suspect};
 use crate::admin::{Cluster, REPORT_DEADLINE};
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
@@ -21,9 +22,9 @@ use xcron_core::release::Feature;
 use xcron_types::id::{NodeHex, NodeId};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of namespaces whose targets this node probes concurrently. Each namespace has one probe at a time.
+/// Maximum number of namespaces whose targets this node probes concurrently. Each namespace has one target at a time.
 const NAMESPACES_AT_ONCE: usize = 16;
-/// Maximum number of peers that are asked to probe one target.
+/// Maximum number of peers that are tried as the witness for one target.
 const WITNESSES_MAX: usize = 4;
 const WITNESS_DEADLINE: Duration = Duration::from_secs(3);
 /// When this node and a peer take turns probing a callback target, each probe may take this long plus twice the
@@ -53,9 +54,9 @@ impl Cluster {
             for suspect in suspects.due(self.0.clock.monotonic()) {
                 if busy.len() < NAMESPACES_AT_ONCE && busy.insert(suspect.namespace.clone()) {
                     running.push(async move {
-                        let witness = self.examine(&suspect).await;
-                        suspects.conclude(&suspect, witness, self.0.clock.monotonic());
-                        if witness.is_none() {
+                        let block = self.examine(&suspect).await;
+                        suspects.conclude(&suspect, block.as_ref(), self.0.clock.monotonic());
+                        if block.is_none() {
                             sleep(COOLDOWN).await;
                         }
                         suspect.namespace
@@ -72,19 +73,23 @@ impl Cluster {
         }
     }
 
-    /// Has this node and a peer take turns probing (opening a connection to) a callback target. Returns the peer if
+    /// Has this node and a peer take turns probing (opening a connection to) a callback target. Returns the evidence if
     /// only the peer can connect, which means that this node is blocked.
-    async fn examine(
-        &self,
-        Suspect {
-            namespace,
-            origin,
-            witness: known,
-            ..
-        }: &Suspect,
-    ) -> Option<NodeId> {
+    async fn examine(&self, suspect: &Suspect) -> Option<Block> {
+        let Suspect { namespace, origin, .. } = suspect;
+        let known = suspect.block.as_ref().map(|block| block.witness);
         let pause = self.probe_pause(namespace);
-        let (witness, took) = self.find_witness(namespace, origin, *known, pause).await?;
+
+        let Some((witness, took)) = self.find_witness(namespace, origin, known, pause).await else {
+            // An outage of the target does not end a known block. The node would take its groups back, and fail their
+            // runs once the target has recovered.
+            let witness = known?;
+            sleep(pause).await;
+            let is_reached = self.probe(namespace, origin, WITNESS_DEADLINE).await?;
+            let reached_by = BTreeSet::new();
+            return (!is_reached).then_some(Block { witness, reached_by });
+        };
+
         let deadline = ROUND_ALLOWANCE + 2 * took;
         let rounds = if known.is_some() { 0 } else { ROUNDS };
         for _ in 0..rounds {
@@ -101,7 +106,35 @@ impl Cluster {
         // is further from the target than the peer is.
         sleep(pause).await;
         let is_reached = self.probe(namespace, origin, deadline.max(WITNESS_DEADLINE)).await?;
-        (!is_reached).then_some(witness)
+        if is_reached {
+            return None;
+        }
+
+        let reached_by = self.peers_that_reach(suspect, witness, pause).await;
+        Some(Block { witness, reached_by })
+    }
+
+    /// Returns `witness`, and those other voters of the groups led by this node that can connect to the target too.
+    async fn peers_that_reach(&self, suspect: &Suspect, witness: NodeId, pause: Duration) -> BTreeSet<NodeId> {
+        let view = self.0.view.borrow().clone();
+        let led = self.0.groups.iter().filter(|group| group.leads().is_some());
+        let mut voters: BTreeSet<NodeId> = led.flat_map(|group| group.members().voters()).collect();
+        voters.retain(|node| *node != view.me && *node != witness);
+
+        let mut probes = Vec::new();
+        let mut delay = Duration::ZERO;
+        for peer in view.live().map(|member| &member.facts) {
+            if voters.contains(&peer.node) && Feature::Zones.is_read_by(peer.commands) {
+                delay += pause;
+                probes.push(async move {
+                    sleep(delay).await;
+                    self.probe_from(peer.node, &suspect.namespace, &suspect.origin).await?;
+                    Some(peer.node)
+                });
+            }
+        }
+
+        join_all(probes).await.into_iter().flatten().chain([witness]).collect()
     }
 
     /// Returns the pause between probes that keeps a namespace below its quota of attempts per second, even if all

@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use crate::admin::vitals::Bottleneck;
 use crate::gossip::{ClusterView, Health};
 use crate::raft::{ApplyProgress, BACKLOG_FULL};
 
@@ -93,8 +94,17 @@ pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
 
 /// Logs the health changes that matter to an operator. A nearly full disk is logged elsewhere, where free space is
 /// monitored.
-pub(super) fn log_change(before: Health, now: Health) {
+pub(super) fn log_change(before: Health, now: Health, bottleneck: Option<Bottleneck>) {
     match now {
+        Health::StoreBehind | Health::LosingLeases | Health::Stalled if bottleneck == Some(Bottleneck::Cpu) => {
+            tracing::warn!(
+                health = now.label(),
+                "short of CPU time: transferring leaderships to healthier voters if there are any"
+            );
+        }
+        Health::StoreBehind if bottleneck == Some(Bottleneck::Disk) => {
+            tracing::warn!("the disk is slow: transferring leaderships to healthier voters if there are any");
+        }
         Health::Stalled => tracing::error!(
             "the store is stalled: not ready, transferring leaderships to healthier voters; check the disk"
         ),

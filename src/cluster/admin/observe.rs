@@ -11,6 +11,8 @@ use xcron_core::release::Feature;
 
 use crate::admin::Cluster;
 use crate::admin::activity::{Observation, Observer};
+use crate::admin::checkup::Checkup;
+use crate::admin::diagnosis;
 use crate::admin::status::{Answer, Request, node_text};
 use crate::admin::suspects::SuspectTargets;
 use crate::peer::BoxFuture;
@@ -65,6 +67,7 @@ pub trait OwnActivity: Send + Sync + 'static {
 
 pub struct Observing {
     pub(super) own: Box<dyn OwnActivity>,
+    pub(super) checkup: Checkup,
     observer: Mutex<Observer>,
     recent: Recent<Observation>,
 }
@@ -73,6 +76,7 @@ impl Observing {
     pub fn new(own: impl OwnActivity) -> Self {
         Self {
             own: Box::new(own),
+            checkup: Checkup::default(),
             observer: Mutex::default(),
             recent: Recent::default(),
         }
@@ -110,6 +114,7 @@ impl Cluster {
 
     pub(super) fn own_findings(&self) -> Answer {
         let mut findings = self.0.observing.own.findings();
+        findings.extend(self.own_vitals().as_ref().and_then(diagnosis::finding));
         findings.extend(self.slow_link_finding());
         findings.extend(self.egress_findings());
         Answer::Findings(serde_json::to_string(&findings).expect("plain structs always encode"))

@@ -5,11 +5,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::admin::Cluster;
+use crate::admin::checkup::DiskProbe;
+use crate::admin::diagnosis::{DiskVerdict, Symptoms, bottleneck};
 use crate::admin::health::{HealthMonitor, SAMPLE_INTERVAL, Sample, election_delay, log_change};
-use crate::admin::stand_down::StandDown;
-use crate::admin::status::fewer_replicas;
+use crate::admin::stand_down::{Signs, StandDown};
+use crate::admin::status::{fewer_replicas, link_advice, node_text};
 use crate::admin::suspects::SuspectTargets;
+use crate::admin::vitals::{Vitals, VitalsHistory};
 use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
+use crate::placement::HandOver;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::{NodeId, nodes_text};
 
@@ -18,22 +22,35 @@ use xcron_types::id::{NodeId, nodes_text};
 /// the link look merely slow.
 const LATE_ANSWER_KEPT: Duration = Duration::from_secs(5);
 
+/// The state that the health loop keeps from one sample to the next.
+#[derive(Default)]
+struct Monitors {
+    store: HealthMonitor,
+    probe: DiskProbe,
+    history: VitalsHistory,
+    disk: DiskVerdict,
+    stand_down: StandDown,
+    /// When the next sample should be taken, on the monotonic clock.
+    due: Option<Duration>,
+}
+
 impl Cluster {
     /// Monitors this node's health and connectivity, and gossips the results. Runs until the future is dropped.
     pub async fn watch_health(self) {
         tokio::join!(
             self.sample_health(),
             self.probe_suspects(),
+            self.poll_peers(),
             self.0.routes.find_silent_leaders()
         );
     }
 
     async fn sample_health(&self) {
-        let (mut monitor, mut replicas) = (HealthMonitor::default(), None);
-        let mut stand_down = StandDown::default();
+        let mut monitors = Monitors::default();
+        let mut replicas = None;
         loop {
             let view = self.0.view.borrow().clone();
-            self.publish_health(&mut monitor, &mut stand_down, &view);
+            self.publish_health(&mut monitors, &view);
             self.publish_links(&view);
             let directory = self.0.directory.borrow().clone();
             if let Some(directory) = directory {
@@ -50,25 +67,81 @@ impl Cluster {
         }
     }
 
-    fn publish_health(&self, monitor: &mut HealthMonitor, stand_down: &mut StandDown, view: &ClusterView) {
+    /// Takes one sample of this node's vitals. A single node has no peer to compare with, and measures nothing.
+    fn measure_vitals(&self, monitors: &mut Monitors, lost_leases: usize) -> Vitals {
+        let parts = &self.0;
+        if parts.gossip.is_none() {
+            return Vitals::default();
+        }
+
+        let now = parts.clock.monotonic();
+        let due = monitors.due.replace(now + SAMPLE_INTERVAL).unwrap_or(now);
+        let led = parts.groups.led_count().max(lost_leases).max(1);
+        let lost_permille = (1_000 * lost_leases / led) as u64;
+        let probe = monitors.probe.poll(&parts.groups);
+        let mut vitals = monitors.history.observe(probe, now.saturating_sub(due), lost_permille);
+
+        // A stand-down outlasts its fault, and the health report must name the cause until the end.
+        vitals.bottleneck = bottleneck(&vitals);
+        if vitals.bottleneck.is_none() && self.health() >= Health::StoreBehind {
+            vitals.bottleneck = self.own_vitals().and_then(|before| before.bottleneck);
+        }
+
+        if monitors.history.has_measured_disk() {
+            *self.checkup().own.lock() = Some(vitals);
+        }
+        vitals
+    }
+
+    /// Combines the store's health with the reasons to stand down, and tells placement which peers may take over.
+    fn diagnose(&self, monitors: &mut Monitors, of_store: Health, view: &ClusterView) -> Symptoms {
+        let lost_leases = self.0.groups.take_lost_leases();
+        let vitals = self.measure_vitals(monitors, lost_leases);
+        let mut peers = self.peer_readings(view);
+        let unblocked_peers = self
+            .0
+            .observing
+            .own
+            .suspects()
+            .and_then(SuspectTargets::unblocked_peers);
+
+        let signs = Signs {
+            has_lost_lease: lost_leases > 0,
+            is_blocked: unblocked_peers.is_some(),
+            is_disk_slow: monitors.disk.observe(&vitals, &peers),
+        };
+        let of_stand_down = monitors.stand_down.observe(signs, view);
+        let symptoms = Symptoms {
+            health: of_store.max(of_stand_down),
+            vitals,
+            has_slow_disk: of_stand_down == Health::StoreBehind,
+            unblocked_peers,
+        };
+
+        peers.retain(|peer, reading| symptoms.may_hand_over_to(*peer, reading));
+        self.checkup().hand_over.send_replace(HandOver {
+            has_slow_disk: symptoms.has_slow_disk,
+            successors: Some(peers.into_keys().collect()),
+        });
+        symptoms
+    }
+
+    fn publish_health(&self, monitors: &mut Monitors, view: &ClusterView) {
         let parts = &self.0;
         let sample = Sample {
             backlog: parts.groups.kv().backlog(),
             is_in_reserve: !parts.space.takes_more(),
             progress: parts.groups.progress(),
         };
-        let of_network = stand_down.observe(
-            parts.groups.take_lost_leases() > 0,
-            !self.egress_findings().is_empty(),
-            view,
-        );
-        let health = monitor.observe(sample).max(of_network);
+        let of_store = monitors.store.observe(sample);
+        let Symptoms { health, vitals, .. } = self.diagnose(monitors, of_store, view);
+
         parts.metrics.disk_in_reserve.set(sample.is_in_reserve);
         parts.metrics.store_stalled.set(health == Health::Stalled);
         parts.groups.delay_elections(election_delay(health, view));
         let before = std::mem::replace(&mut *parts.health.lock(), health);
         if before != health {
-            log_change(before, health);
+            log_change(before, health, vitals.bottleneck);
             self.tell(|facts| facts.health = health);
         }
     }
@@ -104,9 +177,15 @@ impl Cluster {
 
     pub(super) fn slow_link_finding(&self) -> Option<HealthFinding> {
         let view = self.0.view.borrow().clone();
-        let nodes = nodes_text(&Some(self.slow_and_cut_links(&view).0).filter(|slow| !slow.is_empty())?);
-        let message =
-            format!("The link to node {nodes} is open but slow. Check its latency, packet loss and bandwidth");
+        let (slow, _) = self.slow_and_cut_links(&view);
+        if slow.is_empty() {
+            return None;
+        }
+
+        let ends: Vec<String> = slow.iter().copied().chain([view.me]).map(node_text).collect();
+        let network_advice = "Check the network's latency, packet loss and bandwidth";
+        let advice = link_advice(&ends, &self.bottlenecks(&view), network_advice);
+        let message = format!("The link to node {} is open but slow. {advice}", nodes_text(&slow));
         Some(HealthFinding::new(FindingKind::Node, None, message))
     }
 

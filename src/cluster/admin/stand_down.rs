@@ -1,9 +1,11 @@
-//! Decides when a node with a faulty network gives up its leaderships, and when it takes them back. Pure.
+//! Decides when a node with a faulty network or a slow disk gives up its leaderships, and when it takes them back. Pure.
 //!
 //! ```text
-//! Healthy --fault--> LosingLeases or EgressBlocked --backoff without a fault--> Returning --25 s--> Healthy
-//!                                  ^-------------- fault, doubles the backoff -------'
+//! Healthy --fault--> standing down --backoff without a fault--> Returning --25 s--> Healthy
+//!                          ^------- fault, doubles the backoff -------'
 //! ```
+//!
+//! A node stands down as `LosingLeases`, as `EgressBlocked`, or as `StoreBehind` for a slow disk.
 //!
 //! For example, a node with packet loss loses its leases twice and stands down for 30 s. It gets a few groups back, loses a lease
 //! again, and stands down for 60 s. Durations are counted in samples, of which there are two a second.
@@ -17,7 +19,7 @@ const BACKOFF_SAMPLES_MIN: u32 = 60;
 /// The longest wait, in health samples, before a node that gave up its leaderships takes them back. After being healthy
 /// for this long, the node starts again from the shortest wait.
 const BACKOFF_SAMPLES_MAX: u32 = 1_200;
-/// Number of health samples for which a node that has recovered from a network fault stays in the state `Returning`, in
+/// Number of health samples for which a node that has recovered from a fault stays in the state `Returning`, in
 /// which it gets its Raft leaderships back gradually. This is a little longer than replica placement needs to offer the
 /// node each group's leadership once.
 const RETURNING_SAMPLES: u32 = 50;
@@ -25,10 +27,18 @@ const RETURNING_SAMPLES: u32 = 50;
 /// many health samples ago. Losses closer together are one outage that several groups have noticed.
 const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
 
+/// The signs of a fault in one health sample.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Signs {
+    pub has_lost_lease: bool,
+    pub is_blocked: bool,
+    pub is_disk_slow: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct StandDown {
     health: Health,
-    /// Number of health samples taken since the last network fault or change of `health`.
+    /// Number of health samples taken since the last fault or change of `health`.
     calm: u32,
     backoff: u32,
     /// Health samples since this node last lost a Raft leader lease, or `None` if no loss is recent. The count pauses
@@ -39,8 +49,14 @@ pub(super) struct StandDown {
 }
 
 impl StandDown {
-    pub fn observe(&mut self, has_lost_lease: bool, is_blocked: bool, view: &ClusterView) -> Health {
+    pub fn observe(&mut self, signs: Signs, view: &ClusterView) -> Health {
+        let Signs {
+            has_lost_lease,
+            is_blocked,
+            is_disk_slow,
+        } = signs;
         let faults = [
+            (is_disk_slow, Health::StoreBehind),
             (is_blocked, Health::EgressBlocked),
             (self.keeps_losing_leases(has_lost_lease, view), Health::LosingLeases),
         ];
@@ -49,7 +65,7 @@ impl StandDown {
             .find(|(holds, cause)| *holds && is_within_limit(*cause, view));
         self.calm = self.calm.saturating_add(1);
         if let Some((_, cause)) = fault {
-            if !self.health.stands_down() {
+            if !self.is_down() {
                 let last = if self.calm < BACKOFF_SAMPLES_MAX {
                     self.backoff
                 } else {
@@ -58,12 +74,16 @@ impl StandDown {
                 self.backoff = (2 * last).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX);
             }
             (self.health, self.calm) = (cause, 0);
-        } else if self.health.stands_down() && (self.calm >= self.backoff || !is_within_limit(self.health, view)) {
+        } else if self.is_down() && (self.calm >= self.backoff || !is_within_limit(self.health, view)) {
             (self.health, self.calm) = (Health::Returning, 0);
         } else if self.health == Health::Returning && self.calm >= RETURNING_SAMPLES {
             (self.health, self.calm) = (Health::Healthy, 0);
         }
         self.health
+    }
+
+    fn is_down(&self) -> bool {
+        self.health > Health::Returning
     }
 
     fn keeps_losing_leases(&mut self, has_lost_lease: bool, view: &ClusterView) -> bool {
@@ -73,9 +93,7 @@ impl StandDown {
         if std::mem::replace(&mut self.members_changed_ms, changed_ms) != changed_ms {
             self.since_lost_lease = None;
         }
-        let age = self
-            .since_lost_lease
-            .map(|age| age + u32::from(!self.health.stands_down()));
+        let age = self.since_lost_lease.map(|age| age + u32::from(!self.is_down()));
         let age = age.filter(|age| *age < REPEAT_SAMPLES.end);
         let is_repeat = has_lost_lease && age >= Some(REPEAT_SAMPLES.start);
         self.since_lost_lease = if is_repeat {
@@ -93,6 +111,11 @@ impl StandDown {
 /// Nodes that have already given up their leaderships have priority. If too many began at the same time, those with the
 /// lowest ids continue.
 fn is_within_limit(cause: Health, view: &ClusterView) -> bool {
+    // Slow disks need no further limit: a disk counts as slow only if half of its peers are much faster.
+    if cause == Health::StoreBehind {
+        return true;
+    }
+
     let own = &view.own().facts;
     let precedes =
         |other: &&Member| other.facts.health == cause && (own.health != cause || other.facts.node < own.node);
@@ -117,10 +140,21 @@ mod tests {
     use super::*;
     use crate::gossip::testing::view;
 
+    const LOST_LEASE: Signs = Signs {
+        has_lost_lease: true,
+        is_blocked: false,
+        is_disk_slow: false,
+    };
+    const BLOCKED: Signs = Signs {
+        has_lost_lease: false,
+        is_blocked: true,
+        is_disk_slow: false,
+    };
+
     /// Feeds fault-free samples to `node`, and returns how many it takes to reach `health`.
     fn samples_until(node: &mut StandDown, health: Health) -> Option<u32> {
         let view = view(1, 1..=3);
-        (1..5_000).find(|_| node.observe(false, false, &view) == health)
+        (1..5_000).find(|_| node.observe(Signs::default(), &view) == health)
     }
 
     #[test]
@@ -128,9 +162,9 @@ mod tests {
         for (gap, expected) in [(1, Health::Healthy), (20, Health::LosingLeases), (130, Health::Healthy)] {
             let (mut node, view) = (StandDown::default(), view(1, 1..=3));
             for sample in 0..gap {
-                node.observe(sample == 0, false, &view);
+                node.observe(if sample == 0 { LOST_LEASE } else { Signs::default() }, &view);
             }
-            assert_eq!(node.observe(true, false, &view), expected, "{gap}");
+            assert_eq!(node.observe(LOST_LEASE, &view), expected, "{gap}");
         }
     }
 
@@ -138,7 +172,7 @@ mod tests {
     fn the_backoff_doubles_up_to_ten_minutes() {
         let mut node = StandDown::default();
         for backoff in [60, 120, 240, 480, 960, 1_200, 1_200] {
-            assert_eq!(node.observe(false, true, &view(1, 1..=3)), Health::EgressBlocked);
+            assert_eq!(node.observe(BLOCKED, &view(1, 1..=3)), Health::EgressBlocked);
             assert_eq!(samples_until(&mut node, Health::Returning), Some(backoff));
         }
         assert_eq!(samples_until(&mut node, Health::Healthy), Some(RETURNING_SAMPLES));

@@ -22,6 +22,7 @@ use xcron_core::stored::{self, RecordError};
 use xcron_core::verify::{Integrity, Verified};
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
+pub(super) use causes::{Bottlenecks, link_advice};
 pub use warnings::fewer_replicas;
 pub(super) use warnings::removal_warning;
 pub use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
@@ -60,6 +61,8 @@ pub(super) enum Request {
     SendAlert(Box<ForwardedAlert>),
     /// Report the settings that all nodes should share. A node of an older release gives no answer.
     Settings,
+    /// Report your disk latency, CPU delay and lost leases. Only for nodes that read `Feature::Recovery`.
+    Vitals,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +119,8 @@ pub(super) enum Answer {
     AlertSent(Option<String>),
     /// The node's settings as JSON, so that later releases can add fields.
     Settings(String),
+    /// The node's vitals as JSON, which is `null` until it has measured them.
+    Vitals(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -231,6 +236,7 @@ pub(super) struct Sources<'a> {
     pub reports: &'a BTreeMap<NodeId, Report>,
     /// The nodes that an operator has removed.
     pub removed: &'a [NodeId],
+    pub bottlenecks: &'a Bottlenecks,
 }
 
 impl Sources<'_> {
@@ -322,6 +328,6 @@ pub(super) fn picture(
         directory: Some(sources.group(GroupId::DIRECTORY)),
         groups,
     };
-    status.problems = problems::of(&status);
+    status.problems = problems::of(&status, sources.bottlenecks);
     status
 }

@@ -1,7 +1,7 @@
 //! Tracks suspects: the callback targets to which this node has failed to connect. The dispatcher adds them, and
 //! `egress.rs` finds out whether the node or the target is at fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -28,10 +28,19 @@ pub(super) struct Suspect {
     pub namespace: String,
     /// Scheme, host and port. The rest of a URL may be secret.
     pub origin: String,
-    /// A peer that can connect to the target. `None` until probes have shown that this node is blocked.
-    pub witness: Option<NodeId>,
+    /// `None` until probes have shown that this node is blocked.
+    pub block: Option<Block>,
     failed: Duration,
     probe_at: Duration,
+}
+
+/// The evidence that this node is at fault, and not the target.
+#[derive(Clone, Debug)]
+pub(super) struct Block {
+    /// The last peer that could connect while this node could not.
+    pub witness: NodeId,
+    /// The peers that connected in the latest round of probes. Empty while the target is down for everyone.
+    pub reached_by: BTreeSet<NodeId>,
 }
 
 /// The targets to which this node has failed to connect, by namespace.
@@ -58,7 +67,7 @@ impl SuspectTargets {
             suspects.push(Suspect {
                 namespace: namespace.to_owned(),
                 origin,
-                witness: None,
+                block: None,
                 failed: now,
                 probe_at: now,
             });
@@ -92,32 +101,50 @@ impl SuspectTargets {
         due
     }
 
-    /// Records the result of probing a callback target, unless the target has responded meanwhile. `witness` is the
-    /// peer that could connect while this node could not. `None` means that the probes did not show this node to be at
-    /// fault, and the target is forgotten.
-    pub(super) fn conclude(&self, probed: &Suspect, witness: Option<NodeId>, now: Duration) {
+    /// Records the result of probing a callback target, unless the target has responded meanwhile. `None` means that
+    /// the probes did not show this node to be at fault, and the target is forgotten.
+    pub(super) fn conclude(&self, probed: &Suspect, block: Option<&Block>, now: Duration) {
         if let Some(suspects) = self.by_namespace.lock().get_mut(&probed.namespace) {
             suspects.retain_mut(|suspect| {
                 if suspect.origin != probed.origin || suspect.probe_at != probed.probe_at {
                     return true;
                 }
-                (suspect.witness, suspect.probe_at) = (witness, now + RECHECK_INTERVAL);
-                witness.is_some() && now < suspect.failed + FAILURE_KEPT
+                suspect.block = block.cloned();
+                suspect.probe_at = now + RECHECK_INTERVAL;
+                block.is_some() && now < suspect.failed + FAILURE_KEPT
             });
         }
+    }
+
+    /// Returns the peers that reach every target for which this node is blocked, or `None` if there is no such target.
+    /// A target that is down for everyone rules out no peer, unless all blocked targets are down.
+    pub(super) fn unblocked_peers(&self) -> Option<BTreeSet<NodeId>> {
+        let all = self.by_namespace.lock();
+        let mut blocks = all
+            .values()
+            .flatten()
+            .filter_map(|suspect| suspect.block.as_ref())
+            .peekable();
+        blocks.peek()?;
+
+        let reached = blocks
+            .map(|block| block.reached_by.clone())
+            .filter(|peers| !peers.is_empty());
+        Some(reached.reduce(|common, peers| &common & &peers).unwrap_or_default())
     }
 
     /// Returns an entry for the health report for each callback target that a peer can reach and this node cannot.
     pub(super) fn findings(&self) -> Vec<HealthFinding> {
         let finding = |Suspect { namespace, origin, .. }: &Suspect| {
-            let message =
-                format!("Cannot connect to {origin}, although another node can. Check the firewall, routes and DNS");
+            let message = format!(
+                "Cannot connect to {origin}, although another node could. Check the network's firewall, routes and DNS"
+            );
             HealthFinding::new(FindingKind::Node, Some(namespace), message)
         };
         let all = self.by_namespace.lock();
         all.values()
             .flatten()
-            .filter(|suspect| suspect.witness.is_some())
+            .filter(|suspect| suspect.block.is_some())
             .map(finding)
             .collect()
     }
@@ -130,6 +157,13 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1);
     const URL: &str = "http://shop.test/release?key=secret";
 
+    fn block(reached_by: &[NodeId]) -> Block {
+        Block {
+            witness: 2,
+            reached_by: reached_by.iter().copied().collect(),
+        }
+    }
+
     fn one_suspect() -> (SuspectTargets, Suspect) {
         let targets = SuspectTargets::default();
         targets.note_failure("shop", URL, NOW);
@@ -140,7 +174,7 @@ mod tests {
     #[test]
     fn a_finding_belongs_to_its_namespace_and_shows_only_the_origin() {
         let (targets, suspect) = one_suspect();
-        targets.conclude(&suspect, Some(2), NOW);
+        targets.conclude(&suspect, Some(&block(&[2])), NOW);
         let finding = targets.findings().remove(0);
         assert_eq!(finding.namespace.as_deref(), Some("shop"));
         assert!(finding.message.starts_with("Cannot connect to http://shop.test, "));
@@ -151,8 +185,26 @@ mod tests {
         let (targets, suspect) = one_suspect();
         targets.note_response("shop", URL);
         targets.note_failure("shop", URL, 2 * NOW);
-        targets.conclude(&suspect, Some(2), 3 * NOW);
+        targets.conclude(&suspect, Some(&block(&[2])), 3 * NOW);
         assert!(targets.findings().is_empty());
+    }
+
+    #[test]
+    fn a_successor_must_reach_every_blocked_target_that_is_up() {
+        let targets = SuspectTargets::default();
+        for namespace in ["a", "b", "c"] {
+            targets.note_failure(namespace, URL, NOW);
+        }
+        assert_eq!(targets.unblocked_peers(), None);
+
+        for (suspect, block) in targets
+            .due(NOW)
+            .iter()
+            .zip([block(&[2, 3]), block(&[2, 4]), block(&[])])
+        {
+            targets.conclude(suspect, Some(&block), NOW);
+        }
+        assert_eq!(targets.unblocked_peers(), Some([2].into()));
     }
 
     #[test]

@@ -9,11 +9,12 @@ pub enum Health {
     Healthy,
     /// The node's store has had a large backlog recently.
     Busy,
-    /// The node gave up its leaderships after a network fault, and now gets them back a few at a time.
+    /// The node gave up its leaderships after a network or disk fault, and now gets them back a few at a time.
     Returning,
     /// The node recently had a store or disk fault, and gets no leaderships back yet.
     Recovering,
-    /// The node's store cannot keep up with writes, and rejects new tasks.
+    /// The node's store cannot keep up with writes, and rejects new tasks. Also the state of a node that stands down
+    /// because its disk is much slower than its peers'.
     StoreBehind,
     /// The node gives up its leaderships because it kept losing its leader leases.
     LosingLeases,
@@ -55,7 +56,7 @@ impl Health {
 
     /// Parses a state's name. An unknown name from a later release becomes `Recovering`, so that the node neither loses
     /// nor gains leaderships.
-    pub(super) fn of_label(label: &str) -> Self {
+    pub(crate) fn of_label(label: &str) -> Self {
         let known = Self::ALL.into_iter().find(|health| health.label() == label);
         known.unwrap_or(Self::Recovering)
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use crate::raft::groups::Groups;
 
 /// The progress of all replicas of a node at one moment.
@@ -27,6 +29,29 @@ impl Groups {
         self.iter()
             .filter(|group| group.with(|replica| std::mem::take(&mut replica.has_lost_lease)))
             .count()
+    }
+
+    /// Returns the number of Raft groups that this node leads, with or without a lease.
+    pub(crate) fn led_count(&self) -> usize {
+        self.iter()
+            .filter(|group| group.with(|replica| replica.led_term().is_some()))
+            .count()
+    }
+
+    /// Measures how long the log takes to make a write durable. The channel closes if the log has failed.
+    pub(crate) fn probe_disk(&self) -> oneshot::Receiver<Duration> {
+        let (sender, receiver) = oneshot::channel();
+        let clock = self.parts().clock.clone();
+        let began = clock.monotonic();
+
+        // The writer's thread reads the clock, so that a busy async runtime does not count against the disk.
+        self.parts().wal.probe(Box::new(move |result| {
+            if result.is_ok() {
+                // The receiver is gone if the node is stopping.
+                let _ = sender.send(clock.monotonic().saturating_sub(began));
+            }
+        }));
+        receiver
     }
 
     /// Makes each replica that is on this node now wait an extra `delay` before it starts an election. Voting for other

@@ -406,6 +406,7 @@ fn cluster_loops<P: net::ListenPeers>(
         callback: Duration::from_millis(config.fire.timeout_ms),
         stopping: cluster.stopping(),
     });
+    let placement = placement.checking_successors(cluster.hand_over());
     moving.spawn(placement.checking_room(cluster.ask_for_room()).run());
     moving.spawn(placement::remove_lost_replicas(groups.clone(), world.view.clone()));
     (loops, moving)

@@ -28,7 +28,7 @@ pub enum LogOp {
     /// New entries, from this index on.
     Entries(u64, Vec<Bytes>),
     Vote(Bytes),
-    /// A committed position. It is the only operation that needs no sync.
+    /// A committed position. It needs no sync.
     Committed(Bytes),
     /// Deletes the entries from this index on.
     Truncate(u64),
@@ -36,6 +36,8 @@ pub enum LogOp {
     Purge(u64, Bytes),
     /// Deletes everything about the group.
     Drop,
+    /// Waits for a sync. It belongs to no group, and has no frame.
+    Probe,
 }
 
 /// The state of the log after recovery.
@@ -176,6 +178,7 @@ impl LogStream {
                 self.ledger.purge(group, upto, mark);
                 true
             }
+            LogOp::Probe => return Ok(false),
             LogOp::Drop => {
                 self.put_frame(Kind::DropGroup, group, 0, |_| {})?;
                 self.ledger.drop_group(group);
@@ -324,6 +327,13 @@ impl LogStream {
         self.metrics.latest_sync_us.set(duration.as_micros());
         (self.jobs_unsynced, self.bytes_unsynced) = (0, 0);
         Ok(())
+    }
+
+    /// Rewrites and syncs the watermark. A sync without a write might never reach the device.
+    pub fn probe(&mut self) -> Result<(), WalError> {
+        let mark = self.watermark.mark();
+        self.watermark.advance(mark.lsn, mark.current)?;
+        self.watermark.sync(self.clock.monotonic())
     }
 
     /// Does work that does not delay an acknowledgement: syncs the watermark when it is due, prepares the next segment,

@@ -60,6 +60,21 @@ fn entries_are_readable_before_and_after_they_are_written_and_after_reopening() 
 }
 
 #[test]
+fn a_probe_leaves_the_log_as_it_was() {
+    let (files, wal, mut writer, results) = fresh();
+    wal.append(5, 7, vec![bytes("seven")], results.done(0));
+    settle(&mut writer);
+
+    wal.probe(results.done(1));
+    settle(&mut writer);
+    assert_eq!(results.acked(), 2);
+
+    let (again, _writer) = open(&files.killed(), small()).expect("an unharmed log opens");
+    assert_eq!(again.groups(), [5]);
+    assert_eq!(again.group(5), wal.group(5));
+}
+
+#[test]
 fn only_a_gap_or_a_too_large_value_is_refused() {
     let (_files, wal, mut writer, results) = fresh();
     wal.append(1, 1, vec![bytes("a")], results.done(0));

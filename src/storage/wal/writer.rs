@@ -37,7 +37,7 @@ impl Job {
         match &self.op {
             LogOp::Entries(_, entries) => entries.iter().map(Bytes::len).sum(),
             LogOp::Vote(value) | LogOp::Committed(value) | LogOp::Purge(_, value) => value.len(),
-            LogOp::Truncate(_) | LogOp::Drop => 0,
+            LogOp::Truncate(_) | LogOp::Drop | LogOp::Probe => 0,
         }
     }
 }
@@ -95,6 +95,7 @@ impl Shared {
             (None, LogOp::Committed(at)) => state.index.committed(group, at.clone()),
             (None, LogOp::Truncate(from)) => state.index.truncate(group, *from),
             (None, LogOp::Purge(upto, mark)) => state.index.purge(group, *upto, mark.clone()),
+            (None, LogOp::Probe) => Ok(()),
             (None, LogOp::Drop) => {
                 state.index.drop_group(group);
                 Ok(())
@@ -288,6 +289,7 @@ impl Writer {
     }
 
     fn write(&mut self, batch: Vec<Job>, dones: &mut Vec<Done>) -> Result<(), WalError> {
+        let has_probe = batch.iter().any(|job| matches!(job.op, LogOp::Probe));
         let mut ops = Vec::with_capacity(batch.len());
         for job in batch {
             dones.extend(job.done);
@@ -300,6 +302,8 @@ impl Writer {
         self.stream.write()?;
         if sync {
             self.stream.sync()?;
+        } else if has_probe {
+            self.stream.probe()?;
         }
         let mut state = self.shared.state.lock();
         self.placed.iter().for_each(|placed| state.index.place(placed));

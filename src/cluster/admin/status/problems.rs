@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::admin::status::causes;
+use crate::admin::status::causes::{self, Bottlenecks};
 use xcron_core::plan::odd;
 use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
@@ -17,12 +17,11 @@ pub(super) const MAYBE_FIRING: &str =
 const ID_DIGITS: usize = 8;
 
 /// All problems, most severe first.
-pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
+pub(super) fn of(status: &ClusterStatus, bottlenecks: &Bottlenecks) -> Vec<String> {
     let mut problems = Vec::new();
     problems.extend(without_leader(status));
-    problems.extend(causes::of_links(status));
-    problems.extend(causes::of_stores(status));
-    problems.extend(causes::of_networks(status));
+    problems.extend(causes::of_links(status, bottlenecks));
+    problems.extend(causes::of_unfit_nodes(status, bottlenecks));
     let dead = || status.nodes.iter().filter(|node| node.is_missing());
     problems.extend(dead().map(|node| match &node.successor {
         None => format!("Node {} has been dead for {}", node.id, time(node.since_secs)),
@@ -177,6 +176,10 @@ fn time(secs: u64) -> String {
 mod tests {
     use super::*;
     use crate::admin::status::{does_without, with_unheard};
+
+    fn of(status: &ClusterStatus) -> Vec<String> {
+        super::of(status, &Bottlenecks::new())
+    }
 
     fn status(copies: &[Option<usize>]) -> ClusterStatus {
         let node = |id: &str| NodeStatus {

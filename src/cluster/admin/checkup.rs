@@ -1,0 +1,225 @@
+//! Probes this node's disk, and fetches the [`Vitals`] of its peers. Peers are asked only while one side shows a
+//! symptom, so a healthy cluster sends nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{oneshot, watch};
+
+use crate::admin::Cluster;
+use crate::admin::diagnosis::{DISK_SLOW_MS, PeerReading};
+use crate::admin::status::{Answer, Bottlenecks, Request, node_text};
+use crate::admin::vitals::{ProbeState, Vitals};
+use crate::gossip::{ClusterView, Health, Member};
+use crate::placement::HandOver;
+use crate::raft::Groups;
+use xcron_core::release::Feature;
+use xcron_types::id::NodeId;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Long enough for a peer that is short of CPU time to say so.
+const POLL_DEADLINE: Duration = Duration::from_secs(3);
+/// A peer's condition is unknown once its last response is this old.
+const RESPONSE_KEPT: Duration = Duration::from_secs(8);
+
+/// The latest measurements, shared by the loops that take them and the requests that report them.
+#[derive(Default)]
+pub(super) struct Checkup {
+    /// `None` until the disk has been measured, and always on a single node.
+    pub own: Mutex<Option<Vitals>>,
+    pub hand_over: watch::Sender<HandOver>,
+    /// Each peer's last response, with its monotonic time.
+    responses: Mutex<BTreeMap<NodeId, (Duration, Response)>>,
+}
+
+#[derive(Clone, Copy)]
+enum Response {
+    Vitals(Vitals),
+    /// An older release reports only its last log sync, which may be hours ago on an idle node. `changed` is when the
+    /// value last differed from the response before, which proves a recent sync.
+    LastSync {
+        sync_us: u64,
+        changed: Option<Duration>,
+    },
+}
+
+/// Keeps at most one probe in the log's queue, and starts one at every second health sample at most.
+#[derive(Default)]
+pub(super) struct DiskProbe(Option<oneshot::Receiver<Duration>>);
+
+impl DiskProbe {
+    pub fn poll(&mut self, groups: &Groups) -> ProbeState {
+        let Some(running) = &mut self.0 else {
+            self.0 = Some(groups.probe_disk());
+            return ProbeState::Idle;
+        };
+
+        match running.try_recv() {
+            Ok(took) => {
+                self.0 = None;
+                ProbeState::Finished(took)
+            }
+            // A closed channel means that the log has failed, and will never finish a write.
+            Err(TryRecvError::Empty | TryRecvError::Closed) => ProbeState::Waiting,
+        }
+    }
+}
+
+impl Cluster {
+    /// Returns the peers that may take this node's leaderships while it is unfit to lead.
+    pub fn hand_over(&self) -> watch::Receiver<HandOver> {
+        self.checkup().hand_over.subscribe()
+    }
+
+    pub(super) fn checkup(&self) -> &Checkup {
+        &self.0.observing.checkup
+    }
+
+    pub(super) fn own_vitals(&self) -> Option<Vitals> {
+        *self.checkup().own.lock()
+    }
+
+    pub(super) fn vitals_for_peer(&self) -> Answer {
+        Answer::Vitals(serde_json::to_string(&self.own_vitals()).expect("plain structs always encode"))
+    }
+
+    /// Keeps the peers' readings current while they are needed. Runs until the future is dropped.
+    pub(super) async fn poll_peers(&self) {
+        loop {
+            let view = self.0.view.borrow().clone();
+            let must_compare = self.must_compare();
+            join_all(self.running_peers(&view).map(|peer| self.poll_peer(peer, must_compare))).await;
+
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether this node may soon have to decide on a stand-down, or to choose a successor.
+    fn must_compare(&self) -> bool {
+        let own = self.own_vitals().unwrap_or_default();
+        // This also applies to a node that leads nothing, which must notice a relapse before it takes its groups back.
+        if own.disk_worst_ms() >= DISK_SLOW_MS {
+            return true;
+        }
+
+        let has_symptom = self.health() >= Health::StoreBehind || own.lost_leases > 0;
+        has_symptom && self.0.groups.led_count() > 0
+    }
+
+    fn running_peers<'a>(&'a self, view: &'a ClusterView) -> impl Iterator<Item = &'a Member> {
+        view.members.values().filter(|member| {
+            member.facts.node != view.me && member.facts.cluster.is_some() && self.0.routes.links.is_running(member)
+        })
+    }
+
+    async fn poll_peer(&self, peer: &Member, must_compare: bool) {
+        let node = peer.facts.node;
+        let has_vitals = Feature::Recovery.is_read_by(peer.facts.commands);
+        let has_symptom =
+            peer.facts.health >= Health::StoreBehind || !peer.is_alive || !self.0.routes.links.is_up(peer);
+        let request = if has_vitals && (must_compare || has_symptom) {
+            Request::Vitals
+        } else if must_compare {
+            Request::Activity
+        } else {
+            return;
+        };
+
+        let answer = self.0.routes.ask(node, &request, POLL_DEADLINE).await;
+        let now = self.0.clock.monotonic();
+        let mut responses = self.checkup().responses.lock();
+        let response = match answer {
+            Some(Answer::Vitals(json)) => serde_json::from_str(&json).ok().map(Response::Vitals),
+            Some(Answer::Activity(activity)) => {
+                let before = responses.get(&node).map(|(_, response)| *response);
+                Some(Response::of_sync(activity.sync_us, before, now))
+            }
+            _ => None,
+        };
+
+        if let Some(response) = response {
+            responses.insert(node, (now, response));
+        }
+    }
+
+    /// Returns a reading for every running peer, and forgets outdated responses.
+    pub(super) fn peer_readings(&self, view: &ClusterView) -> BTreeMap<NodeId, PeerReading> {
+        let now = self.0.clock.monotonic();
+        let mut responses = self.checkup().responses.lock();
+        responses.retain(|_, (at, _)| now < *at + RESPONSE_KEPT);
+
+        let mut readings = BTreeMap::new();
+        for peer in self.running_peers(view) {
+            let reading = match responses.get(&peer.facts.node) {
+                Some((_, response)) => response.reading(now),
+                None if Feature::Recovery.is_read_by(peer.facts.commands) => PeerReading::Unknown,
+                None => PeerReading::Older { sync_ms: None },
+            };
+            readings.insert(peer.facts.node, reading);
+        }
+        readings
+    }
+
+    /// Returns the known bottlenecks of this node, and of the peers that show a symptom.
+    pub(super) fn bottlenecks(&self, view: &ClusterView) -> Bottlenecks {
+        let mut readings = self.peer_readings(view);
+        readings.extend(self.own_vitals().map(|own| (view.me, PeerReading::Measured(own))));
+
+        let known = readings.into_iter().filter_map(|(node, reading)| match reading {
+            PeerReading::Measured(vitals) => Some((node_text(node), vitals.bottleneck?)),
+            PeerReading::Unknown | PeerReading::Older { .. } => None,
+        });
+        known.collect()
+    }
+}
+
+impl Response {
+    fn of_sync(sync_us: u64, before: Option<Self>, now: Duration) -> Self {
+        let changed = match before {
+            Some(Self::LastSync {
+                sync_us: old_us,
+                changed,
+            }) if old_us == sync_us => changed,
+            Some(Self::LastSync { .. }) => Some(now),
+            Some(Self::Vitals(_)) | None => None,
+        };
+        Self::LastSync { sync_us, changed }
+    }
+
+    fn reading(self, now: Duration) -> PeerReading {
+        match self {
+            Self::Vitals(vitals) => PeerReading::Measured(vitals),
+            Self::LastSync { sync_us, changed } => {
+                let is_recent = changed.is_some_and(|at| now < at + RESPONSE_KEPT);
+                let sync_ms = is_recent.then_some(sync_us / 1_000);
+                PeerReading::Older { sync_ms }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_sync_of_an_older_node_counts_only_while_it_keeps_changing() {
+        let mut before = None;
+
+        for (secs, sync_us, sync_ms) in [
+            (0, 2_000, None),
+            (1, 2_000, None),
+            (2, 3_000, Some(3)),
+            (3, 3_000, Some(3)),
+            (10, 3_000, None),
+        ] {
+            let now = Duration::from_secs(secs);
+            let response = Response::of_sync(sync_us, before, now);
+            assert_eq!(response.reading(now), PeerReading::Older { sync_ms }, "{secs}");
+            before = Some(response);
+        }
+    }
+}
