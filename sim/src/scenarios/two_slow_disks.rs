@@ -19,12 +19,14 @@ pub(super) async fn play(stage: Stage) {
     stage.until_planned(0, 3, 3).await;
     stage.breaks(None, "SlowDisk");
 
+    let orders = stage.place_orders("due", 0, "http://ok.test/", 45).await;
     let sync_ms = stage.dice("sync").within(400..1_400);
     stage.set_sync_ms(&SLOW[..1], sync_ms).await;
     stage.sleep_ms(5_000).await;
     stage.set_sync_ms(SLOW, sync_ms).await;
-    join(stage.keep_creating(60), stage.demand_no_gain(SLOW, 60)).await;
+    join(stage.keep_creating(20), stage.demand_no_gain(SLOW, 60)).await;
     stage.demand(stage.groups_led_by(SLOW).is_empty(), "the slow nodes lead nothing");
+    stage.demand_delivered(&orders, 12);
 
     stage.set_sync_ms(SLOW, 1).await;
     stage.sleep_ms(30_000).await;

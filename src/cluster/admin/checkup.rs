@@ -1,4 +1,4 @@
-//! Probes this node's disk, and fetches the [`Vitals`] of its peers. Peers are asked only while one side shows a
+//! Probes this node's disk, and fetches the [`Vitals`] of its peers. Peers are asked only while some node shows a
 //! symptom, so a healthy cluster sends nothing.
 
 use std::collections::BTreeMap;
@@ -91,7 +91,13 @@ impl Cluster {
         loop {
             let view = self.0.view.borrow().clone();
             let must_compare = self.must_compare();
-            join_all(self.running_peers(&view).map(|peer| self.poll_peer(peer, must_compare))).await;
+            // A successor must know every slow voter before its election, also one that has not stood down yet.
+            let is_any_unfit = view.live().any(|member| member.facts.health >= Health::StoreBehind);
+            join_all(
+                self.running_peers(&view)
+                    .map(|peer| self.poll_peer(peer, must_compare, is_any_unfit)),
+            )
+            .await;
 
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -115,11 +121,10 @@ impl Cluster {
         })
     }
 
-    async fn poll_peer(&self, peer: &Member, must_compare: bool) {
+    async fn poll_peer(&self, peer: &Member, must_compare: bool, is_any_unfit: bool) {
         let node = peer.facts.node;
         let has_vitals = Feature::Recovery.is_read_by(peer.facts.commands);
-        let has_symptom =
-            peer.facts.health >= Health::StoreBehind || !peer.is_alive || !self.0.routes.links.is_up(peer);
+        let has_symptom = !peer.is_alive || !self.0.routes.links.is_up(peer) || is_any_unfit;
         let request = if has_vitals && (must_compare || has_symptom) {
             Request::Vitals
         } else if must_compare {
@@ -163,16 +168,31 @@ impl Cluster {
         readings
     }
 
-    /// Returns the known bottlenecks of this node, and of the peers that show a symptom.
-    pub(super) fn bottlenecks(&self, view: &ClusterView) -> Bottlenecks {
-        let mut readings = self.peer_readings(view);
-        readings.extend(self.own_vitals().map(|own| (view.me, PeerReading::Measured(own))));
+    /// Returns the vitals of this node, and of the peers that have recently sent theirs.
+    fn known_vitals(&self, view: &ClusterView) -> Vec<(NodeId, Vitals)> {
+        let mut known = Vec::from_iter(self.own_vitals().map(|own| (view.me, own)));
+        for (node, reading) in self.peer_readings(view) {
+            if let PeerReading::Measured(vitals) = reading {
+                known.push((node, vitals));
+            }
+        }
+        known
+    }
 
-        let known = readings.into_iter().filter_map(|(node, reading)| match reading {
-            PeerReading::Measured(vitals) => Some((node_text(node), vitals.bottleneck?)),
-            PeerReading::Unknown | PeerReading::Older { .. } => None,
-        });
-        known.collect()
+    pub(super) fn bottlenecks(&self, view: &ClusterView) -> Bottlenecks {
+        let known = self.known_vitals(view).into_iter();
+        known
+            .filter_map(|(node, vitals)| Some((node_text(node), vitals.bottleneck?)))
+            .collect()
+    }
+
+    /// Returns the typical latency of each disk that is known to be slow at this moment.
+    pub(super) fn slow_disks(&self, view: &ClusterView) -> BTreeMap<NodeId, Duration> {
+        self.known_vitals(view)
+            .into_iter()
+            .filter(|(_, vitals)| vitals.disk_typical_ms.min(vitals.disk_latest_ms) >= DISK_SLOW_MS)
+            .map(|(node, vitals)| (node, Duration::from_millis(vitals.disk_typical_ms)))
+            .collect()
     }
 }
 

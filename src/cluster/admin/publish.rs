@@ -138,6 +138,7 @@ impl Cluster {
 
         parts.metrics.disk_in_reserve.set(sample.is_in_reserve);
         parts.metrics.store_stalled.set(health == Health::Stalled);
+        parts.groups.allow_for_slow_disks(&self.slow_disks(view));
         parts.groups.delay_elections(election_delay(health, view));
         let before = std::mem::replace(&mut *parts.health.lock(), health);
         if before != health {

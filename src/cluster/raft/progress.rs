@@ -1,10 +1,12 @@
 //! Lets the health monitor see whether this node is applying its logs, and delay the node's elections.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use crate::raft::groups::Groups;
+use xcron_types::id::NodeId;
 
 /// The progress of all replicas of a node at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +54,13 @@ impl Groups {
             }
         }));
         receiver
+    }
+
+    /// Tells each replica the latencies of the nodes with a slow disk, whose votes take that long.
+    pub(crate) fn allow_for_slow_disks(&self, slow: &BTreeMap<NodeId, Duration>) {
+        for group in self.iter() {
+            group.with(|replica| replica.allow_for_slow_disks(slow));
+        }
     }
 
     /// Makes each replica that is on this node now wait an extra `delay` before it starts an election. Voting for other

@@ -1,6 +1,7 @@
 //! When a replica stands for election, and when it may vote. All times are those of the monotonic clock, which goes on while
 //! the process or the machine is suspended. See doc/design/replication.md#leases-and-failover.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_rs::eraftpb::MessageType;
@@ -10,6 +11,7 @@ use crate::raft::records::LogId;
 use crate::raft::replica::{LEASE, Replica};
 use crate::raft::wire::Election;
 use xcron_runtime::entropy::Entropy;
+use xcron_types::id::NodeId;
 
 /// The random part of every wait, so that two replicas seldom stand together.
 const SPREAD_MS: u64 = 150;
@@ -18,6 +20,8 @@ const ANSWER_WAIT: Duration = Duration::from_millis(50);
 /// How often the wait doubles while pre-votes fail, and while elections fail. Votes wait for disks, which may be slow.
 const PRE_VOTE_DOUBLINGS_MAX: u32 = 2;
 const VOTE_DOUBLINGS_MAX: u32 = 6;
+/// The highest disk latency that an election allows for. Beyond it, only the doubling helps.
+const VOTE_SYNC_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Timer {
     /// When a leader was heard last. At first the start of the replica: its last process may have heard one just before.
@@ -27,6 +31,8 @@ pub(super) struct Timer {
     stands_at: Duration,
     /// An unhealthy node stands this much later.
     delay: Duration,
+    /// How long a majority needs to store its votes, if every majority includes a slow disk. Otherwise zero.
+    vote_sync: Duration,
     jitter: Duration,
     /// Tries since there was a leader.
     pre_votes: u32,
@@ -45,6 +51,7 @@ impl Timer {
             changed: now,
             stands_at: now + LEASE + jitter,
             delay: Duration::ZERO,
+            vote_sync: Duration::ZERO,
             jitter,
             pre_votes: 0,
             elections: 0,
@@ -68,7 +75,10 @@ impl Timer {
     /// A vote of this replica is on its way, for itself or for another one. That election gets its time.
     pub fn voted(&mut self, now: Duration) {
         let wait = (ANSWER_WAIT + self.jitter) * (1 << self.elections.min(VOTE_DOUBLINGS_MAX));
-        self.stands_at = self.stands_at.max(now + ANSWER_WAIT + wait);
+        // Two to four syncs: standing again sooner would void the votes that are still being written.
+        let spread = self.jitter.div_duration_f64(Duration::from_millis(SPREAD_MS));
+        let for_disks = self.vote_sync.mul_f64(2.0 * (1.0 + spread));
+        self.stands_at = self.stands_at.max(now + ANSWER_WAIT + wait.max(for_disks));
         self.elections += 1;
     }
 }
@@ -117,6 +127,21 @@ impl Replica {
 
     pub fn delay_elections(&mut self, delay: Duration) {
         self.timer.delay = delay;
+    }
+
+    /// Gives elections time for the slow disks without which this group has no majority.
+    pub fn allow_for_slow_disks(&mut self, slow: &BTreeMap<NodeId, Duration>) {
+        let members = &self.log().members;
+        let has_majority =
+            |within: &Duration| members.is_quorum(|node| slow.get(&node).is_none_or(|sync| sync <= within));
+
+        let needed = slow
+            .values()
+            .copied()
+            .chain([Duration::ZERO])
+            .filter(has_majority)
+            .min();
+        self.timer.vote_sync = needed.unwrap_or_default().min(VOTE_SYNC_MAX);
     }
 
     fn stand(&mut self, now: Duration) {
