@@ -9,7 +9,7 @@ pub(super) async fn play(stage: Stage) {
     stage.breaks(None, "SlowDisk");
     let before = stage.generations();
 
-    stage.set_sync_ms(ALL, stage.dice("sync").within(400..1_400)).await;
+    stage.set_sync_ms(ALL, stage.slow_sync_ms()).await;
     stage.keep_creating(45).await;
     let report = stage.health_report().await;
     stage.demand(

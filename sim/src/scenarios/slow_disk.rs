@@ -16,7 +16,7 @@ pub(super) async fn play(stage: Stage) {
     stage.keep_creating(15).await;
     stage.demand(stage.generations() == before, "one long sync moves nothing");
 
-    stage.set_sync_ms(SLOW, stage.dice("sync").within(400..1_400)).await;
+    stage.set_sync_ms(SLOW, stage.slow_sync_ms()).await;
     stage.keep_creating(40).await;
     stage.demand(stage.groups_led_by(SLOW).is_empty(), "the slow node leads nothing");
 
@@ -25,7 +25,7 @@ pub(super) async fn play(stage: Stage) {
 
     stage.set_sync_ms(SLOW, 1).await;
     stage.sleep_ms(12_000).await;
-    stage.set_sync_ms(SLOW, 500).await;
+    stage.set_sync_ms(SLOW, stage.slow_sync_ms()).await;
     stage.sleep_ms(45_000).await;
     stage.demand(stage.generations() == before, "the idle node stays down through a brief recovery");
 

@@ -20,7 +20,7 @@ pub(super) async fn play(stage: Stage) {
     stage.breaks(None, "SlowDisk");
 
     let orders = stage.place_orders("due", 0, "http://ok.test/", 45).await;
-    let sync_ms = stage.dice("sync").within(400..1_400);
+    let sync_ms = stage.slow_sync_ms();
     stage.set_sync_ms(&SLOW[..1], sync_ms).await;
     stage.sleep_ms(5_000).await;
     stage.set_sync_ms(SLOW, sync_ms).await;

@@ -7,6 +7,12 @@ use crate::history::CallResult;
 use crate::stage::{Act, Stage, once};
 
 impl Stage {
+    /// Draws a sync time at which every disk probe is slow. Unlike a real one, a simulated probe joins the running sync,
+    /// which may have begun a second earlier.
+    pub(crate) fn slow_sync_ms(&self) -> u64 {
+        self.dice("sync").within(1_300..1_400)
+    }
+
     /// Makes each sync on `nodes` take `ms` milliseconds, plus up to a tenth.
     pub(crate) async fn set_sync_ms(&self, nodes: &[usize], ms: u64) {
         let faults = Faults {
