@@ -135,6 +135,6 @@ test("Run now warns that it adds a second run", async () => {
   const page = await open("/tasks/order-0");
 
   await page.getByRole("button", { name: "Run now" }).click();
-  assert.match(await page.locator("dialog").textContent(), /adds a second run/);
-  assert.equal(await page.locator("dialog .primary").textContent(), "Review the waiting run");
+  assert.match(await page.locator("#asking").textContent(), /adds a second run/);
+  assert.equal(await page.locator("#asking .primary").textContent(), "Review the waiting run");
 });

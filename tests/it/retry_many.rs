@@ -61,6 +61,8 @@ fn attempts(sink: &Sink) -> Vec<usize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_runs_and_open_failures_are_sent_once_under_their_ids() {
     let setup = with_waiting_and_failed_run().await;
+    // A redrive counts its attempts from 1, so the flaky receiver would refuse it.
+    setup.types(&format!("task update failed --to {}", setup.sink.url("/ok/")), 0, "");
 
     retry(&setup, "--label sale=spring", "retrying 2 runs: 1 waiting, 1 failed");
     assert_eq!(attempts(&setup.sink), [2, 2]);

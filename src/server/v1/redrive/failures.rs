@@ -31,7 +31,7 @@ impl Position {
         }
     }
 
-    fn of(FailedFire { task, outcome, .. }: &FailedFire) -> Self {
+    pub(super) fn of(FailedFire { task, outcome, .. }: &FailedFire) -> Self {
         Self {
             place: DueCursor {
                 at_ms: outcome.at_ms,

@@ -20,10 +20,11 @@ use xcron_types::id::{FireId, TaskId};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::REDRIVES_MAX;
 
-/// The number of runs after which a page ends, so that its writes finish well within a client's timeout.
+/// The number of runs after which a page ends, unless it is a dry run.
 const WRITTEN_PER_PAGE: usize = 250;
 
 /// Where a sweep continues.
+#[derive(Clone, PartialEq)]
 pub(super) enum Stage {
     Failures(Position),
     Waiting(Cursor),
@@ -51,6 +52,8 @@ pub(super) struct Candidate {
     pub(super) id: FireId,
     /// Why the run must be left as it is. `None` means that it is to be retried.
     pub(super) omission: Option<OmissionCause>,
+    /// The start of a page that begins with this run. Several runs of one task may share it.
+    pub(super) start: Stage,
     fire: FireKey,
     reason: Reason,
     is_waiting: bool,
@@ -128,10 +131,14 @@ impl Sweep<'_> {
             };
 
             for view in found.tasks.iter().filter(|view| self.wanted.includes_task(view)) {
-                page.runs
-                    .extend(view.state.retrying().filter_map(|live| self.waiting_run(view, live)));
+                page.runs.extend(
+                    view.state
+                        .retrying()
+                        .filter_map(|live| self.waiting_run(view, live, &from)),
+                );
+                from = Cursor::behind(group, view.task.id.key());
                 if page.runs.len() >= self.page_size() {
-                    return Some(Stage::Waiting(Cursor::behind(group, view.task.id.key())));
+                    return Some(Stage::Waiting(from));
                 }
             }
             from = found.next?;
@@ -142,7 +149,10 @@ impl Sweep<'_> {
         Some(Stage::Waiting(from))
     }
 
-    fn failure(&self, FailedFire { task, outcome, .. }: FailedFire) -> Candidate {
+    fn failure(&self, fire: FailedFire) -> Candidate {
+        let start = Stage::Failures(Position::of(&fire));
+        let FailedFire { task, outcome, .. } = fire;
+
         let omission = if outcome.reason == Reason::WaitingForParent {
             Some(OmissionCause::Parent)
         } else if outcome.is_count() {
@@ -157,6 +167,7 @@ impl Sweep<'_> {
             id: outcome.run().id(task.key()),
             task,
             omission,
+            start,
             fire: outcome.fire,
             reason: outcome.reason,
             is_waiting: false,
@@ -164,7 +175,7 @@ impl Sweep<'_> {
     }
 
     /// Returns `None` if the run was due too late for the filter, or has had its retry.
-    fn waiting_run(&self, TaskView { task, state }: &TaskView, live: &LiveFire) -> Option<Candidate> {
+    fn waiting_run(&self, TaskView { task, state }: &TaskView, live: &LiveFire, from: &Cursor) -> Option<Candidate> {
         let Phase::Retrying { reason, .. } = live.phase else {
             return None;
         };
@@ -192,6 +203,7 @@ impl Sweep<'_> {
             task: task.id.clone(),
             id,
             omission,
+            start: Stage::Waiting(from.clone()),
             fire: live.fire,
             reason,
             is_waiting: true,

@@ -1,5 +1,7 @@
 //! `POST /v1/fires:retry`: retries the open failures and the waiting runs that match a filter, one page per request.
 
+use std::time::Duration;
+
 use axum::extract::State;
 
 use crate::http::call::{random_key, timed_out, within};
@@ -9,12 +11,15 @@ use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::incomplete;
 use crate::v1::redrive::failures::{Position, cutoff_ms};
 use crate::v1::redrive::sweep::{Candidate, Stage, Sweep};
-use crate::v1::redrive::writes::RunWrites;
+use crate::v1::redrive::writes::{AT_ONCE, RunWrites};
 use crate::{ApiState, Shared};
 use xcron_types::failures::{OmittedRun, RetryRunsRequest, RetryRunsResponse};
 use xcron_types::fires::{FailedFilter, FireRef, RefusedFire};
 use xcron_types::id::Namespace;
 use xcron_types::problem::Code;
+
+/// After this time a request starts no further writes, so that a busy cluster still responds within a client's timeout.
+const WRITE_TIME: Duration = Duration::from_secs(2);
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&RETRY, retry)
@@ -100,25 +105,47 @@ async fn retry(
 
     let mut response = RetryRunsResponse::default();
     response.incomplete = incomplete(&page.missing);
-    response.next_page_token = page
-        .next
-        .map(|stage| tokens.sealed(&Progress { began_ms, key, stage }.text()));
 
-    let mut selected = Vec::new();
-    for run in page.runs {
-        match run.omission {
-            Some(cause) => response.omitted.push(OmittedRun::new(run.describe(), cause)),
-            None if request.dry_run => response.fires.push(run.describe()),
-            None => selected.push(run),
+    let deadline = api.clock.monotonic() + WRITE_TIME;
+    let mut rest = &page.runs[..];
+    while !rest.is_empty() {
+        let (batch, later) = rest.split_at(batch_len(rest));
+        retry_batch(&sweep, batch, &mut response).await;
+        rest = later;
+        if api.clock.monotonic() >= deadline {
+            break;
         }
     }
 
-    let ids = selected.iter().map(|run| (run.task.clone(), run.id)).collect();
-    let results = writes.send(&api, ids).await;
-    for (run, result) in selected.iter().zip(results) {
-        record(&mut response, run, result);
-    }
+    let next = rest.first().map(|run| run.start.clone()).or(page.next);
+    response.next_page_token = next.map(|stage| tokens.sealed(&Progress { began_ms, key, stage }.text()));
     Ok(Json(response))
+}
+
+/// How many of the runs to write together. A batch ends only where the next page could begin.
+fn batch_len(runs: &[Candidate]) -> usize {
+    let end = (AT_ONCE..runs.len()).find(|&index| runs[index].start != runs[index - 1].start);
+    end.unwrap_or(runs.len())
+}
+
+async fn retry_batch(sweep: &Sweep<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
+    let mut selected = Vec::new();
+    let mut ids = Vec::new();
+    for run in runs {
+        match run.omission {
+            Some(cause) => response.omitted.push(OmittedRun::new(run.describe(), cause)),
+            None if sweep.request.dry_run => response.fires.push(run.describe()),
+            None => {
+                selected.push(run);
+                ids.push((run.task.clone(), run.id));
+            }
+        }
+    }
+
+    let results = sweep.writes.send(sweep.api, ids).await;
+    for (run, result) in selected.into_iter().zip(results) {
+        record(response, run, result);
+    }
 }
 
 fn check_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {

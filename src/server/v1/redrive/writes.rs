@@ -14,7 +14,7 @@ use xcron_core::intent::{Condition, Intent};
 use xcron_types::id::{FireId, TaskId};
 
 /// The number of concurrent writes, so that targets and groups get the runs gradually.
-const AT_ONCE: usize = 32;
+pub(super) const AT_ONCE: usize = 32;
 
 /// A redrive, or a resolve, of any number of runs.
 pub(super) struct RunWrites {
