@@ -35,7 +35,11 @@ async fn a_task_is_paused_resumed_run_and_touched() {
         let tasks = has(stored());
         let seen = tasks.seen.clone();
         let answer = call(tasks, Method::POST, path, None, body).await;
-        assert_eq!(answer.json(), json!({"id": "t-1", "revision": 7}), "{path} {body}");
+        let mut response = answer.json();
+        // The stored task has a waiting run, of which only a manual run warns.
+        let notes = response.as_object_mut().expect("an object").remove("notes");
+        assert_eq!(notes.is_some(), expected == Intent::Run, "{path}");
+        assert_eq!(response, json!({"id": "t-1", "revision": 7}), "{path} {body}");
         assert_eq!(intent(&seen), expected);
     }
     for (path, body, code) in [
