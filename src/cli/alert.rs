@@ -15,7 +15,8 @@ use xcron_types::alerts::{
 use xcron_types::common::{Label, Page};
 use xcron_types::json::{Duration, is_default};
 use xcron_types::problem::Code;
-use xcron_types::tasks::{Filter, TaskPage};
+use xcron_types::tasks::Filter;
+use xcron_types::v1::TaskPage;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -191,7 +192,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
 /// typo would keep the rule silent forever.
 async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
     for id in matches.tasks.iter().flatten() {
-        let found = api.lookup().get_task(id).await;
+        let found = api.lookup().tasks().get(id).await;
         if found.is_err_and(|error| error.code() == Some(&Code::TaskNotFound)) {
             complain(&format!("warning: there is no task {id} yet"));
         }
@@ -205,7 +206,16 @@ async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
         ..Filter::default()
     };
     let is_empty = |page: TaskPage| page.next_page_token().is_none() && page.into_items().is_empty();
-    if !filter.label.is_empty() && api.lookup().list_tasks(&filter).page_size(1).await.is_ok_and(is_empty) {
+    if !filter.label.is_empty()
+        && api
+            .lookup()
+            .tasks()
+            .list()
+            .query(&filter)
+            .page_size(1)
+            .await
+            .is_ok_and(is_empty)
+    {
         complain("warning: no task has these labels yet");
     }
 }

@@ -163,7 +163,7 @@ async fn warn_if_unused(api: &Api, name: &str) {
         flow,
         ..Filter::default()
     };
-    let page = api.lookup().list_tasks(&filter).page_size(1).await;
+    let page = api.lookup().tasks().list().query(&filter).page_size(1).await;
     if page.is_ok_and(|page| page.tasks.is_empty() && page.next_page_token.is_none()) {
         complain(&format!(
             "warning: no task belongs to {name}; 'xcron flow list' shows the flows in use"
@@ -178,7 +178,8 @@ async fn note_if_unused(api: &Api, name: &str) {
     }
     let request = api
         .lookup()
-        .list_tasks(&xcron_types::tasks::Filter::default())
+        .tasks()
+        .list()
         .param(if name.contains("://") { "target" } else { "flow" }, name);
     // A pause is urgent.
     let listed = tokio::time::timeout(std::time::Duration::from_secs(1), request.page_size(1).send()).await;

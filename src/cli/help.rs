@@ -36,7 +36,7 @@ const CREATE_OPTIONS: [(&str, &str); 10] = [
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),
     ("body", "JSON body of the callback"),
-    ("retry", "none, quick (for seconds) or patient (for a day)"),
+    ("retry", "persistent (for 3 days), patient, quick or none"),
 ];
 const CREATE_EXAMPLES: &str = "\
 Examples:

@@ -337,7 +337,7 @@ mod tests {
         for (flags, query) in [(" --namespace default", "?namespace=default"), ("", "")] {
             let api = api(&format!("--api h:1 --curl{flags}"));
             assert_eq!(
-                url(api.sdk().get_task("a")).await,
+                url(api.sdk().tasks().get("a")).await,
                 format!("http://h:1/v1/tasks/a{query}")
             );
         }
@@ -352,7 +352,12 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_sent_when_the_request_is_printed() {
-        let error = api("--api h:1 --curl").sdk().run_task("a").await.expect_err("not sent");
+        let error = api("--api h:1 --curl")
+            .sdk()
+            .tasks()
+            .run("a")
+            .await
+            .expect_err("not sent");
         assert!(is_only_printed(&error.into()));
     }
 
@@ -362,7 +367,7 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let breaks_off = tokio::spawn(async move { drop(listener.accept().await) });
         let api = api(&format!("--api {address} --idempotency-key k1"));
-        let error = api.sdk().run_task("a").await.expect_err("no response");
+        let error = api.sdk().tasks().run("a").await.expect_err("no response");
         breaks_off.await.expect("no panic");
         let (text, code) = explain(&error.into());
         assert!(
@@ -371,7 +376,7 @@ mod tests {
         );
         assert_eq!(code, ExitCode::from(5));
 
-        let error = api.sdk().run_task("a").await.expect_err("nobody listens");
+        let error = api.sdk().tasks().run("a").await.expect_err("nobody listens");
         let (text, _) = explain(&error.into());
         assert!(text.contains("cannot reach") && !text.contains("unknown"), "{text}");
     }

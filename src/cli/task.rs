@@ -23,9 +23,8 @@ use xcron_types::jobs::CancelRunRequest;
 use xcron_types::json::{Duration, RawJson, ScheduleTime};
 use xcron_types::operations::BulkAction;
 use xcron_types::periods::RunPeriod;
-use xcron_types::task::NewTask;
-use xcron_types::tasks::{PauseRequest, TouchRequest};
 use xcron_types::text::escaped;
+use xcron_types::v1::{PauseRequest, TaskSpec, TouchRequest};
 
 mod attempts;
 mod backfill;
@@ -257,18 +256,27 @@ impl Command {
             Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,
             Self::Pause { selection, note, until } => pause(api, show, &selection, note, until).await,
             Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
-            Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.resume_task(id)).await,
+            Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.tasks().resume(id)).await,
             Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request(), wait).await,
             Self::Touch { tasks, at, after } => {
                 let touch = async |id: &str| {
                     let at = schedule::in_zone_of(api, Some(id), at).await?;
-                    let response = sdk.touch_task(id, &TouchRequest { at, after }).raw().await?;
+                    let mut touch = TouchRequest::default();
+                    touch.at = at;
+                    touch.after = after;
+
+                    let response = sdk.tasks().touch(id, &touch).raw().await?;
                     written::report_notes(&response.body);
                     show.done(id, &response.body, &format!("rescheduled {id}"))
                 };
                 for_each(&tasks.ids, touch).await
             }
-            Self::SkipNext(tasks) => act(show, &tasks.ids, "skipped the next run of", |id| sdk.skip_next(id)).await,
+            Self::SkipNext(tasks) => {
+                act(show, &tasks.ids, "skipped the next run of", |id| {
+                    sdk.tasks().skip_next(id)
+                })
+                .await
+            }
             Self::CancelRun { tasks, fire_id } => {
                 let cancel = CancelRunRequest { fire_id };
                 act(show, &tasks.ids, "cancelled the run of", |id| {
@@ -304,12 +312,20 @@ async fn pause(
     if tasks.is_filter() {
         let until = schedule::in_zone_of(api, None, until).await?;
         return tasks
-            .apply(api, BulkAction::Pause, Some(PauseRequest { until, note }))
+            .apply(
+                api,
+                BulkAction::Pause,
+                Some(xcron_types::tasks::PauseRequest { until, note }),
+            )
             .await;
     }
     let pause = async |id: &str| {
         let (until, note) = (schedule::in_zone_of(api, Some(id), until).await?, note.clone());
-        let response = api.sdk().pause_task(id, &PauseRequest { until, note }).raw().await?;
+        let mut pause = PauseRequest::default();
+        pause.until = until;
+        pause.note = note;
+
+        let response = api.sdk().tasks().pause(id, &pause).raw().await?;
         show.done(id, &response.body, &format!("paused {id}"))
     };
     for_each(&tasks.ids, pause).await
@@ -336,9 +352,10 @@ async fn run_now(
         return wait::run(api, show, &tasks.ids, period).await;
     }
     let request = |id: &str| {
-        period
-            .as_ref()
-            .map_or_else(|| api.sdk().run_task(id), |period| api.sdk().run_period(id, period))
+        period.as_ref().map_or_else(
+            || api.sdk().tasks().run(id),
+            |period| api.sdk().run_period(id, period).decode_as(),
+        )
     };
     act(show, &tasks.ids, "queued a run of", request).await
 }
@@ -354,7 +371,7 @@ async fn act<T>(show: Show, ids: &[String], verb: &str, request: impl Fn(&str) -
 }
 
 async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
-    let response = api.sdk().get_task(id).send().await?;
+    let response = api.sdk().tasks().get(id).send().await?;
     let zone = schedule::zone(&response.value.definition.schedule);
     let mut hidden = Vec::from_iter((response.value.consecutive_failures == 0).then_some("consecutive_failures"));
     if !show.is_interactive() || response.value.outcomes.is_empty() {
@@ -387,11 +404,10 @@ impl Create {
         if let Some(id) = self.id.as_ref().filter(|_| self.arming.is_set()) {
             return self.arming.run(api, show, id, self.definition).await;
         }
-        let more = self.definition.more(&[])?;
         if self.dry_run {
-            return written::dry_run(show, api.sdk().create_task(&self.task()?).with_fields(&more)).await;
+            return written::dry_run(show, api.sdk().tasks().create(&self.task()?)).await;
         }
-        let response = api.sdk().create_task(&self.task()?).with_fields(&more).send().await?;
+        let response = api.sdk().tasks().create(&self.task()?).send().await?;
         let id = &response.value.id;
         if response.status != StatusCode::CREATED {
             let message = format!("{id} already exists");
@@ -406,11 +422,10 @@ impl Create {
         Ok(())
     }
 
-    fn task(self) -> anyhow::Result<NewTask> {
-        let task = NewTask {
-            id: self.id,
-            ..self.definition.definition()?.into()
-        };
+    fn task(self) -> anyhow::Result<TaskSpec> {
+        let mut task = self.definition.definition()?;
+        task.id = self.id;
+
         let callback = &task.callback;
         let texts = [
             callback.url.as_str(),

@@ -54,6 +54,12 @@ impl Client {
         self.scoped(method, &format!("/v1/{kind}s{name}")).repeat(repeat)
     }
 
+    /// Builds a request to one task. `action` is empty, or a path such as `/pause`.
+    pub(crate) fn task<T: DeserializeOwned>(&self, method: Method, id: &str, action: &str) -> Request<T> {
+        let path = format!("/v1/tasks/{}{action}", segment(id));
+        self.scoped(method, &path).repeat(Repeat::WithKey)
+    }
+
     /// Builds a request with the client's namespace as a parameter, if the client has one.
     pub(crate) fn scoped<T: DeserializeOwned>(&self, method: Method, path: &str) -> Request<T> {
         let request = self.request(method, path);

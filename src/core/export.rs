@@ -13,7 +13,7 @@ mod plan;
 mod revivable;
 
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
-pub use compat::limit_lines;
+pub use compat::{Original, limit_lines};
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
@@ -28,8 +28,8 @@ use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 use xcron_types::ledgers::RetiredLedger;
-use xcron_types::task::{Progress, Schedule, TaskSpec};
 use xcron_types::text::{escaped_json, is_control};
+use xcron_types::v1::{Progress, Schedule, TaskSpec};
 
 pub const LINE_V1: u32 = 1;
 
@@ -44,15 +44,15 @@ pub struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    original: Option<Original>,
+    original: Option<OriginalLine>,
 }
 
 /// The schedule as its client wrote it, and how far it has come. `task` has both in one, for clusters that know no progress. But a
 /// later `PUT` of the unchanged definition would count as a change of that schedule.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Original {
-    pub schedule: Schedule,
-    pub progress: Progress,
+#[derive(Debug, Serialize)]
+struct OriginalLine {
+    schedule: Schedule,
+    progress: Progress,
 }
 
 /// The progress of the task.
@@ -166,7 +166,7 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     } else {
         0
     };
-    let mut definition = show::whole(stored, |url| secret::literal(url).into())?;
+    let mut definition = show::spec(stored, |url| secret::literal(url).into())?;
     let schedule = definition.schedule.clone();
     go_on(&mut definition.schedule, created_ms - rounding_ms, state.begun);
     let original = original(task, state, schedule, &definition.schedule);
@@ -175,11 +175,10 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let retry = waiting.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
     let due_ms = state.next_due_ms.or(retry.map(|live| live.fire.due_ms));
     if let Some(at_ms) = due_ms.filter(|_| !is_periodic) {
-        definition.schedule = Schedule {
-            jitter: definition.schedule.jitter,
-            timezone: definition.schedule.timezone,
-            ..Schedule::at(Timestamp::from_millis(at_ms))
-        };
+        let mut once = Schedule::at(Timestamp::from_millis(at_ms));
+        once.jitter = definition.schedule.jitter;
+        once.timezone = definition.schedule.timezone;
+        definition.schedule = once;
     }
     // A task whose schedule is over may still have open runs.
     let life = if due_ms.is_some() || state.extract.stays_pending {
@@ -193,7 +192,7 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let touched = state.next_due_ms.filter(|_| state.is_touched && is_periodic);
     let moved_from_ms = touched.and(Some(state.moved_from_ms)).filter(|from_ms| *from_ms > 0);
     let body = str::from_utf8(&stored.callback.body).ok();
-    let mut spec = show::complete(definition, stored).with_id(task.id.id());
+    let mut spec = definition.with_id(task.id.id());
     spec.namespace = task.id.other_namespace().map(str::to_owned);
     spec.ledger = exported_ledger(task, state);
     Ok(Line {
@@ -221,22 +220,23 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
 }
 
 /// `None` if the schedule that goes on says all that there is to know.
-fn original(task: &Task, state: &TaskState, schedule: Schedule, going_on: &Schedule) -> Option<Original> {
+fn original(task: &Task, state: &TaskState, schedule: Schedule, going_on: &Schedule) -> Option<OriginalLine> {
     let (stored, is_template) = (&task.definition.schedule, task.definition.callback.is_template());
     let has_interval = stored
         .lines()
         .any(|(line, _)| line.contains("rate(") || line.contains("@every"));
-    let progress = Progress {
-        created_at: Some(Timestamp::from_millis(task.created_ms)),
-        runs: schedule.max_runs.zip(going_on.max_runs).map(|(all, left)| all - left),
-        last_success: state
-            .last_success_ms()
-            .filter(|_| is_template)
-            .map(Timestamp::from_millis),
-    };
+
+    let mut progress = Progress::default();
+    progress.created_at = Some(Timestamp::from_millis(task.created_ms));
+    progress.runs = schedule.max_runs.zip(going_on.max_runs).map(|(all, left)| all - left);
+    progress.last_success = state
+        .last_success_ms()
+        .filter(|_| is_template)
+        .map(Timestamp::from_millis);
+
     let has_progress = stored.is_periodic()
         && (schedule != *going_on || has_interval || is_template || task.definition.bounds.jitter_ms != 0);
-    has_progress.then_some(Original { schedule, progress })
+    has_progress.then_some(OriginalLine { schedule, progress })
 }
 
 /// Lets a copy of the task go on where it is: an interval counts from the same instant, and `begun` runs are over.

@@ -13,6 +13,7 @@ pub mod outset;
 pub(crate) mod range;
 pub mod read;
 pub mod replace;
+mod retry;
 pub mod rule;
 pub mod schedule;
 pub mod show;

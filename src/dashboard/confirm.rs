@@ -14,8 +14,7 @@ use crate::format::{short, title_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::RenderedRequest;
 use xcron_types::language::Phrase;
-use xcron_types::task::Method;
-use xcron_types::tasks::TaskInfo;
+use xcron_types::v1::{Method, TaskInfo};
 
 #[derive(Template)]
 #[template(path = "confirm.html")]
@@ -82,7 +81,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 
 async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Question<'a>, PageError> {
     let (id, fire_id) = name.split_once(' ').unwrap_or((name, ""));
-    let task = v.scoped(v.api.read_task(id)).await?;
+    let task = v.scoped(v.api.tasks().get(id)).await?;
     let (schedule, (title, effect, button)) = (&task.definition.schedule, wording(v, what, &task)?);
     let effect = match (what, &task.definition.period) {
         ("run", Some(_)) => v.t("This runs the oldest period that has failed or was missed."),

@@ -13,12 +13,12 @@ use crate::frame::redirect;
 use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
 use crate::{list, task_form};
-use xcron_types::explain::{Explanation, Preview, PreviewRequest};
+use xcron_types::explain::{Explanation, Preview};
 use xcron_types::json::Timestamp;
-use xcron_types::task::NewTask;
-use xcron_types::tasks::{Filter, TaskInfo};
-use xcron_types::test_call::{TestCallRequest, TestCallResult};
+use xcron_types::tasks::Filter;
+use xcron_types::test_call::TestCallResult;
 use xcron_types::tokens::Scope;
+use xcron_types::v1::{PreviewRequest, TaskInfo, TaskSpec, TestCallRequest};
 
 /// The preview warns if this many tasks are due in the same second as the schedule's first run, because the last of so
 /// many tasks starts some milliseconds late.
@@ -69,6 +69,9 @@ async fn typed_form(v: &Visit) -> Form {
     if !v.is_post && form.get(&kind).is_empty() {
         form.suggest("timezone", v.times.browser_name());
     }
+    if !v.is_post && v.host.supports_persistent_retry() {
+        form.suggest("retry", "persistent");
+    }
     form
 }
 
@@ -83,7 +86,11 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
         "preview" => None,
         "test" => Some(test(&v, &form, v.fields.given("id")).await?),
         "create" => {
-            let create = v.api.create_task(&NewTask::default()).json(form.json(&v, |_| true)?);
+            let create = v
+                .api
+                .tasks()
+                .create(&TaskSpec::default())
+                .json(form.json(&v, |_| true)?);
             return Ok(redirect(&v.task(&v.keyed(create).await?.id, "?done=create")));
         }
         _ => return Err(v.unknown_action()),
@@ -111,13 +118,15 @@ pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<Tes
             || (has_placeholders && (path.starts_with("schedule.") || path.starts_with("period.")))
     };
     let request = with_id(&form.json(v, is_wanted)?, id);
-    Ok(v.scoped(v.api.test_callback(&TestCallRequest::default()).json(request))
-        .await?)
+    Ok(
+        v.scoped(v.api.tasks().test_callback(&TestCallRequest::default()).json(request))
+            .await?,
+    )
 }
 
 async fn preview(v: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
     let request = with_id(&form.json(v, |path| path.starts_with("schedule."))?, id);
-    let preview = v.scoped(v.api.preview_schedule(&PreviewRequest::default()).json(request));
+    let preview = v.scoped(v.api.tasks().preview_schedule(&PreviewRequest::default()).json(request));
     let preview = preview.param("language", v.locale.tag()).await?;
     let Some(first) = preview.next.first().filter(|_| form.get("jitter").is_empty()) else {
         return Ok((preview, false));
@@ -128,7 +137,7 @@ async fn preview(v: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, b
         due_before: second(1),
         ..Filter::default()
     };
-    let others = v.scoped(v.api.list_task_infos(&same_second)).page_size(CROWD);
+    let others = v.scoped(v.api.tasks().list().query(&same_second)).page_size(CROWD);
     let others = list::tasks(others, None, CROWD).await;
     Ok((preview, others.is_ok_and(|others| others.entries.len() >= CROWD)))
 }

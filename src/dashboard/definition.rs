@@ -10,8 +10,8 @@ use crate::fields::{flag, quoted};
 use crate::visit::Visit;
 use xcron_types::json::merge::canonical;
 use xcron_types::json::{JsonMembers, RawJson};
-use xcron_types::task::SuccessIf;
 use xcron_types::text::{JSON_BLANKS, escaped_except};
+use xcron_types::v1::{Retry, RetryPreset, SuccessIf};
 
 /// The fields for which `xcron task create` has a flag.
 const FLAGS: [(&str, &str); 31] = [
@@ -60,7 +60,12 @@ pub(crate) struct Difference {
 }
 
 impl DefinitionText {
-    pub(crate) fn of_task(task: &xcron_types::tasks::TaskInfo) -> Self {
+    pub(crate) fn of_task(task: &xcron_types::v1::TaskInfo) -> Self {
+        // A response spells out the policy. Forms and commands are clearer with its name.
+        if task.definition.retry == Some(Retry::persistent().into()) {
+            return Self::of(&task.definition.clone().with_retry(RetryPreset::Persistent));
+        }
+
         Self::of(&task.definition)
     }
 
@@ -84,7 +89,22 @@ impl DefinitionText {
     pub(crate) fn patch_to(&self, other: &Self) -> (String, Vec<Difference>) {
         let mut differences = Vec::new();
         let patch = patch("", &self.0, &other.0, &mut differences);
-        (patch.unwrap_or_else(|| "{}".to_owned()), differences)
+        let mut patch = patch.unwrap_or_else(|| "{}".to_owned());
+
+        if let Some(changed) = value_at(&patch, "retry").and_then(members)
+            && (self.is_persistent() || other.is_persistent())
+        {
+            // A switch to or from the persistent policy starts from the defaults, so send the unchanged values too.
+            let mut retry: BTreeMap<_, _> = changed.into_iter().collect();
+            retry.insert("persistent".to_owned(), "false");
+            retry.extend(value_at(&other.0, "retry").and_then(members).unwrap_or_default());
+            patch = with_value(&patch, "retry", &object(retry.into_iter().collect()));
+        }
+        (patch, differences)
+    }
+
+    fn is_persistent(&self) -> bool {
+        value_at(&self.0, "retry") == Some(r#""persistent""#) || value_at(&self.0, "retry.persistent") == Some("true")
     }
 
     pub(crate) fn curl(&self, v: &Visit) -> String {
@@ -225,7 +245,7 @@ fn flags(path: &str, json: &str) -> Option<String> {
     } else if path == "callback.body" {
         Some(flag("body", json))
     } else if path == "callback.success_if" {
-        let SuccessIf { pointer, values } = serde_json::from_str(json).ok()?;
+        let SuccessIf { pointer, values, .. } = serde_json::from_str(json).ok()?;
         let pointer = pointer.filter(|pointer| !pointer.contains(['=', '\0']))?;
         let values: Vec<&str> = values.iter().map(RawJson::as_str).collect();
         Some(flag("success-if", &format!("{pointer}={}", values.join(","))))
@@ -237,6 +257,8 @@ fn flags(path: &str, json: &str) -> Option<String> {
         } else {
             String::new()
         })
+    } else if path == "retry" && text == "persistent" {
+        Some(flag("retry", &text))
     } else if path == "delivery" {
         Some(if text == "at_most_once" { " --at-most-once" } else { "" }.to_owned())
     } else {
@@ -285,12 +307,30 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_edit_that_switches_the_retry_policy_sends_all_of_it() {
+        let text = |retry| DefinitionText::parse(&format!(r#"{{"retry":{retry}}}"#)).expect("JSON");
+        for (before, after, patch) in [
+            (
+                r#""persistent""#,
+                r#"{"factor":4}"#,
+                r#"{"factor":4,"persistent":false}"#,
+            ),
+            (
+                r#"{"factor":4,"max_attempts":2}"#,
+                r#"{"factor":4,"persistent":true}"#,
+                r#"{"factor":4,"max_attempts":null,"persistent":true}"#,
+            ),
+        ] {
+            assert_eq!(text(before).patch_to(&text(after)).0, text(patch).0);
+        }
+    }
+
     const JOB: &str = r#"{"callback":{"url":"http://a/","success_if":{"pointer":"/c","in":[0,"ok"]},"capture":"always","completion":{"timeout":"2h","heartbeat":"5m","rerun":true}}}"#;
 
     #[test]
     fn an_edit_leaves_the_fields_of_responses_and_jobs_alone() {
-        let stored =
-            DefinitionText::of(&serde_json::from_str::<xcron_types::task::Definition>(JOB).expect("a definition"));
+        let stored = DefinitionText::of(&serde_json::from_str::<xcron_types::v1::TaskSpec>(JOB).expect("a definition"));
         assert!(stored.0.contains(&JOB[1..JOB.len() - 1]), "{}", stored.0);
         let typed = DefinitionText::parse(&stored.indented().replace("5m", "6m")).expect("JSON");
         assert_eq!(

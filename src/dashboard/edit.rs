@@ -17,8 +17,7 @@ use crate::task_form::kind_of;
 use crate::times::zone_of;
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::merge::{canonical, merge};
-use xcron_types::task::{Definition, DefinitionPatch};
-use xcron_types::tasks::TaskInfo;
+use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
 
 #[derive(Template)]
 #[template(path = "edit.html")]
@@ -44,7 +43,7 @@ async fn stored_form(v: &Visit, task: &TaskInfo) -> Form {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.read_task(&v.id)).await?;
+    let task = v.scoped(v.api.tasks().get(&v.id)).await?;
     if is_text(&v) {
         let stored = DefinitionText::of_task(&task).indented();
         let text = v.fields.given("text").unwrap_or(&stored);
@@ -71,7 +70,7 @@ fn show(v: &Visit, task: &TaskInfo, page: &impl Template) -> axum::response::Res
 }
 
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let task = v.scoped(v.api.read_task(&v.id)).await?;
+    let task = v.scoped(v.api.tasks().get(&v.id)).await?;
     let saved = || Ok(redirect(&v.task(&v.id, "?done=edit")));
     let parse = |text: &str| {
         DefinitionText::parse(text).map_err(|error| PageError::bad_request(v.t("Invalid JSON: {}").with(error)))
@@ -122,7 +121,7 @@ async fn save(
     let patched = merge(before.as_str(), &patch);
     // It goes as text, so that the API reports a misspelled field.
     let request = if canonical(body(&patched)) == canonical(body(after.as_str())) {
-        v.api.update_task(&v.id, &DefinitionPatch::default()).json(patch)
+        v.api.tasks().update(&v.id, &TaskPatch::default()).json(patch)
     } else if value_at(after.as_str(), "schedule.after").is_none() {
         // A merge patch cannot put a null into the body.
         differences.retain(|difference| !difference.path.starts_with("callback.body."));
@@ -138,15 +137,7 @@ async fn save(
             "callback.body",
             body(after.as_str()),
         );
-        // A replace keeps a `period` that it omits.
-        let has_period = xcron_types::json::JsonMembers::parse(whole.as_bytes())
-            .is_ok_and(|members| members.get("period").is_some());
-        let replace = v.api.replace_task(&v.id, &Definition::default()).json(whole);
-        if has_period {
-            replace
-        } else {
-            replace.with_fields(&serde_json::json!({"period": null}))
-        }
+        v.api.tasks().put(&v.id, &TaskSpec::default()).json(whole)
     } else {
         let detail = v.t("A null in the body can be saved only by replacing the task, which would restart its delay.");
         return Err(PageError::bad_request(detail));

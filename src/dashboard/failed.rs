@@ -20,8 +20,8 @@ use xcron_types::fires::{FailedFilter, FireInProgress, FireRef, RedriveRequest, 
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter};
 use xcron_types::task::{Trigger, Verdict};
-use xcron_types::tasks::RetryingRun;
 use xcron_types::tokens::Scope;
+use xcron_types::v1::RetryingRun;
 
 /// Maximum number of failed runs that a page fetches. It displays up to `GROUPS_SHOWN` groups of `ROWS_SHOWN` rows.
 pub(crate) const READ_MAX: usize = 500;

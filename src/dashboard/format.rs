@@ -5,8 +5,8 @@ use std::fmt::Display;
 use crate::arg::Arg;
 use xcron_types::instant::duration;
 use xcron_types::json::Timestamp;
-use xcron_types::tasks::TaskInfo;
 use xcron_types::text::{escaped, escaped_except};
+use xcron_types::v1::TaskInfo;
 
 /// Enough digits of a node id to tell nodes apart.
 const ID_DIGITS: usize = 8;

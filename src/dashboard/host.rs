@@ -28,6 +28,11 @@ pub trait Host: Send + Sync + 'static {
     /// The node's time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
+    /// Whether every node of the cluster accepts the retry policy `persistent`, so that forms can suggest it.
+    fn supports_persistent_retry(&self) -> bool {
+        false
+    }
+
     /// Reads the body of a submitted form, within the server's limits on size, time and memory.
     fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>>;
 

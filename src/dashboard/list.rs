@@ -9,8 +9,7 @@ use tokio::time::timeout;
 use crate::error::PageError;
 use xcron_client::Request;
 use xcron_types::common::{MissingGroup, Page};
-use xcron_types::task::Callback;
-use xcron_types::tasks::{TaskInfo, TaskInfoPage};
+use xcron_types::v1::{Callback, TaskInfo, TaskPage};
 
 /// Maximum number of API pages fetched after the first. `PAGES_TIMEOUT` limits the total time for them.
 const PAGES_MAX: usize = 40;
@@ -69,7 +68,7 @@ pub(crate) async fn read<P: Page + Send + 'static>(
 /// Like [`read`] for tasks, but keeps only the URL of each callback. Lists do not show callback bodies, which would
 /// take most of the memory.
 pub(crate) async fn tasks(
-    request: Request<TaskInfoPage>,
+    request: Request<TaskPage>,
     token: Option<&str>,
     count: usize,
 ) -> Result<List<TaskInfo>, PageError> {

@@ -13,12 +13,11 @@ use crate::status::tone;
 use crate::times::{Times, zone_of};
 use crate::visit::Visit;
 use xcron_types::calendars::{Calendar, CalendarDefinition};
-use xcron_types::explain::PreviewRequest;
 use xcron_types::instant::read_date;
 use xcron_types::json::{Bounded, Timestamp};
 use xcron_types::problem::Code;
-use xcron_types::task::{Schedule, Trigger, Verdict};
-use xcron_types::tasks::TaskInfo;
+use xcron_types::task::{Trigger, Verdict};
+use xcron_types::v1::{PreviewRequest, Schedule, TaskInfo};
 
 /// Number of upcoming runs fetched per preview request. For a day with more runs, the count shown is a lower bound.
 const PREVIEW_RUNS: u64 = 100;
@@ -296,12 +295,10 @@ async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Res
     }
     let start = schedule.start_at.and_then(xcron_types::json::ScheduleTime::timestamp);
     (schedule.start_at, schedule.max_runs) = (Some(start.map_or(from, |start| start.max(from)).into()), None);
-    let request = PreviewRequest {
-        schedule,
-        count: Some(Bounded(count)),
-        id: Some(task.id.clone()),
-    };
-    match v.scoped(v.api.preview_schedule(&request)).await {
+    let request = PreviewRequest::new(schedule)
+        .with_count(Bounded(count))
+        .with_id(&task.id);
+    match v.scoped(v.api.tasks().preview_schedule(&request)).await {
         Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
         // The stored schedule is valid, so this error means that it has no runs after `from`.
         Err(error)

@@ -19,8 +19,9 @@ use crate::visit::{PageResult, Visit};
 use xcron_types::cluster::ClusterStatus;
 use xcron_types::health::{FindingKind, HealthReport};
 use xcron_types::runs::{Run, RunFilter, Stats, StatsQuery};
-use xcron_types::tasks::{Filter, KindFilter, ListOrder, TaskInfo};
+use xcron_types::tasks::{Filter, KindFilter, ListOrder};
 use xcron_types::tokens::Scope;
+use xcron_types::v1::TaskInfo;
 
 const JOBS: usize = 6;
 const SCHEDULES: usize = 4;
@@ -84,14 +85,14 @@ impl Reader<'_> {
         };
         let request = self
             .v
-            .scoped(self.v.api.list_task_infos(&filter))
+            .scoped(self.v.api.tasks().list().query(&filter))
             .page_size(2 * SCHEDULES);
         self.list(list::tasks(request, None, SCHEDULES)).await
     }
 
     /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
     async fn with_health(&self, health: &str, count: usize) -> Option<List<TaskInfo>> {
-        let request = self.v.scoped(self.v.api.list_task_infos(&Filter::default()));
+        let request = self.v.scoped(self.v.api.tasks().list());
         let request = request.param("health", health).page_size(count);
         self.list(async {
             match list::tasks(request.clone().param("order", "name"), None, count).await {

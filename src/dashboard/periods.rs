@@ -10,7 +10,7 @@ use crate::error::PageError;
 use crate::status::Badge;
 use crate::visit::Visit;
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodUnit};
-use xcron_types::tasks::{Filter, TaskInfo};
+use xcron_types::v1::TaskInfo;
 
 /// Maximum number of tasks that are fetched to find those connected through `needs`.
 const TASKS_READ: usize = 250;
@@ -120,7 +120,7 @@ impl PeriodRow {
 /// Returns the task and those connected to it through `needs` in either direction, with parents before their children.
 async fn pipeline(v: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
     let list = v
-        .scoped(v.api.list_task_infos(&Filter::default()))
+        .scoped(v.api.tasks().list())
         .param("with_period", true)
         .page_size(TASKS_READ);
     let mut others = list.await?.tasks;

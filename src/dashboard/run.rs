@@ -19,9 +19,9 @@ use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
-use xcron_types::task::{Delivery, Trigger, Verdict};
-use xcron_types::tasks::TaskInfo;
+use xcron_types::task::{Trigger, Verdict};
 use xcron_types::tokens::Scope;
+use xcron_types::v1::{Delivery, TaskInfo};
 
 /// Page size for searching a task's history. `PAGES_MAX` such pages cover the largest history that a task can keep.
 const PAGE_SIZE: usize = 250;
@@ -119,7 +119,7 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let (task, found) = join(v.scoped(v.api.read_task(&v.id)).into_future(), find(&v)).await;
+    let (task, found) = join(v.scoped(v.api.tasks().get(&v.id)).into_future(), find(&v)).await;
     let (task, found) = match (task.map_err(PageError::from), found) {
         (Ok(task), Ok(found)) => (task, found),
         (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => return listed(&v).await,

@@ -13,8 +13,8 @@ use crate::status::{runs_of, tone};
 use crate::tasks::rows;
 use crate::visit::{PageResult, Visit};
 use xcron_types::id::TaskId;
-use xcron_types::tasks::TaskInfo;
 use xcron_types::tokens::Scope;
+use xcron_types::v1::TaskInfo;
 
 const ROWS: usize = 10;
 /// The task list filters that the search page combines with a search by name, one request per filter. They serve to
@@ -54,7 +54,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         [("kind", "one_shot"), ("id_prefix", text)],
     );
     let (is_exact, schedules, timers, by_key) = join4(
-        async { is_id && v.scoped(v.api.read_task(text)).await.is_ok() },
+        async { is_id && v.scoped(v.api.tasks().get(text)).await.is_ok() },
         rows(&v, &by_name, None, ROWS),
         // Search all one-shot tasks by id prefix only: names are not indexed, and there may be millions of tasks.
         async {

@@ -5,7 +5,8 @@ use crate::format::grouped;
 use crate::visit::Visit;
 use xcron_types::runs::{Run, RunStatus};
 use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::tasks::{Health, TaskInfo};
+use xcron_types::tasks::Health;
+use xcron_types::v1::TaskInfo;
 
 pub(crate) struct Badge {
     /// The CSS class and icon name: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
@@ -36,7 +37,11 @@ pub(crate) fn is_run(outcome: &Outcome) -> bool {
 }
 
 pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
-    task.outcomes.iter().filter(|outcome| is_run(outcome)).collect()
+    task.outcomes
+        .iter()
+        .filter(|outcome| is_run(outcome))
+        .map(|run| &run.outcome)
+        .collect()
 }
 
 impl Visit {

@@ -25,8 +25,9 @@ use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::json::Timestamp;
 use xcron_types::periods::RunPeriod;
 use xcron_types::task::{Trigger, Verdict};
-use xcron_types::tasks::{Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
+use xcron_types::tasks::{Fired, TaskStatus};
 use xcron_types::tokens::Scope;
+use xcron_types::v1::{PauseRequest, RunCounts, TaskInfo};
 
 type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 
@@ -106,7 +107,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         language: Some(v.locale.0.into()),
         due: v.instant("due")?,
     };
-    let task = v.scoped(v.api.read_task(&v.id)).param("describe", v.locale.tag());
+    let task = v.scoped(v.api.tasks().get(&v.id)).param("describe", v.locale.tag());
     let fires = v
         .scoped(v.api.list_fires(&v.id))
         .page_size(HISTORY_ROWS)
@@ -191,13 +192,13 @@ async fn deleted(v: &Visit) -> Option<PageError> {
 pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
     let action = v.fields.get("do");
     match action {
-        "run" => v.keyed(v.api.run_task(&v.id)).raw().await?,
+        "run" => v.keyed(v.api.tasks().run(&v.id)).raw().await?,
         "pause" => {
-            let pause = PauseRequest {
-                until: v.instant("until")?,
-                note: v.fields.given("note").map(str::to_owned),
-            };
-            v.keyed(v.api.pause_task(&v.id, &pause)).raw().await?
+            let mut pause = PauseRequest::default();
+            pause.until = v.instant("until")?;
+            pause.note = v.fields.given("note").map(str::to_owned);
+
+            v.keyed(v.api.tasks().pause(&v.id, &pause)).raw().await?
         }
         "cancel-run" => v.keyed(v.api.cancel_run(&v.id, &v.fields.parse()?)).raw().await?,
         "resolve" => {
@@ -222,10 +223,10 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
             .await?;
             return Ok(v.done("resolve", &v.task(&v.id, "")));
         }
-        "resume" => v.keyed(v.api.resume_task(&v.id)).raw().await?,
-        "skip-next" => v.keyed(v.api.skip_next(&v.id)).raw().await?,
+        "resume" => v.keyed(v.api.tasks().resume(&v.id)).raw().await?,
+        "skip-next" => v.keyed(v.api.tasks().skip_next(&v.id)).raw().await?,
         "delete" => {
-            v.keyed(v.api.delete_task(&v.id)).await?;
+            v.keyed(v.api.tasks().delete(&v.id)).await?;
             return Ok(v.done(action, &v.to("/tasks")));
         }
         _ => return Err(v.unknown_action()),
@@ -243,7 +244,7 @@ async fn retry_waiting(v: &Visit) -> PageResult {
         ));
     }
 
-    let task = v.scoped(v.api.read_task(&v.id)).await?;
+    let task = v.scoped(v.api.tasks().get(&v.id)).await?;
     if let Some(run) = waiting.iter().find(|run| failed::waits_in_doubt(run, &task.retrying)) {
         return Ok(redirect(&v.run_page(&v.id, Some(&run.fire_id), run.due_at)));
     }

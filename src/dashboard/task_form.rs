@@ -2,7 +2,7 @@
 
 use crate::form::{CUSTOM, Field, Form, Kind, Section};
 use crate::visit::Visit;
-use xcron_types::task::Schedule;
+use xcron_types::v1::Schedule;
 
 const RECURRING: &str = "cron every any";
 const BY_CRON: &str = "cron any";
@@ -297,6 +297,10 @@ fn responses(v: &Visit) -> Vec<Field> {
 fn retries(v: &Visit) -> Vec<Field> {
     let policy = Field::new("retry", "retry", Kind::Switch, v.t("Policy"))
         .option("", v.t("Default"))
+        .option(
+            "persistent",
+            v.t("Persistent: for 3 days, until the receiver works again"),
+        )
         .option("none", v.t("No retries"))
         .option("quick", v.t("Quick: 3 attempts within seconds"))
         .option("patient", v.t("Patient: 10 attempts within a day"))
@@ -318,6 +322,12 @@ fn retries(v: &Visit) -> Vec<Field> {
         )
         .example("20%"),
         Field::new("max_age", "retry.max_age", Kind::Text, v.t("Give up after")).example("1d"),
+        Field::new(
+            "persistent",
+            "retry.persistent",
+            Kind::Flag,
+            v.t("Persistent: limit retries by age, not by attempts"),
+        ),
     ];
     [policy, delivery]
         .into_iter()

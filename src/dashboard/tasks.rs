@@ -15,8 +15,9 @@ use crate::visit::{PageResult, Visit};
 use xcron_types::language::Phrase;
 use xcron_types::limits::LISTED_OUTCOMES_MAX;
 use xcron_types::query;
-use xcron_types::tasks::{Filter, Health, TaskCounts, TaskInfo};
+use xcron_types::tasks::{Filter, Health};
 use xcron_types::tokens::Scope;
+use xcron_types::v1::{TaskCounts, TaskInfo};
 
 /// The query parameters that the task lists forward to `GET /v1/tasks`. All others are ignored.
 pub(crate) const FILTERS: &[&str] = &[
@@ -84,7 +85,7 @@ pub(crate) async fn rows(
     token: Option<&str>,
     count: usize,
 ) -> Result<List<TaskInfo>, PageError> {
-    let request = v.scoped(v.api.list_task_infos(&filter(pairs)?)).page_size(count);
+    let request = v.scoped(v.api.tasks().list().query(&filter(pairs)?)).page_size(count);
     let request = request
         .param("outcomes", LISTED_OUTCOMES_MAX)
         .param("describe", v.locale.tag());
@@ -196,7 +197,12 @@ async fn count(
         .iter()
         .copied()
         .filter(|(name, _)| !TABS.contains(name) && *name != "order");
-    let request = v.scoped(v.api.count_tasks(&filter(&others.chain(tab).collect::<Vec<_>>()).ok()?));
+    let request = v.scoped(
+        v.api
+            .tasks()
+            .count()
+            .query(&filter(&others.chain(tab).collect::<Vec<_>>()).ok()?),
+    );
     limit
         .into_iter()
         .fold(request, |request, limit| request.param("limit", limit))

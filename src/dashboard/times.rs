@@ -12,7 +12,7 @@ use crate::language::Locale;
 use xcron_types::instant::{Written, read_instant};
 use xcron_types::json::Timestamp;
 use xcron_types::language::{Language, Phrase};
-use xcron_types::task::Schedule;
+use xcron_types::v1::Schedule;
 
 /// The cookie with the viewer's time zone preference: `browser`, `task`, or the name of a zone.
 pub(crate) const TIMES_COOKIE: &str = "xcron_times";

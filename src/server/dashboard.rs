@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tower_service::Service as _;
 use tracing::Instrument;
 
+use crate::ApiState;
 use crate::auth::access::Identified;
 use crate::auth::audit::PERSON;
 use crate::dashboard::shared_reads::SharedReads;
@@ -22,6 +23,7 @@ use crate::http::context::Context;
 use crate::http::shares::Tenant;
 use crate::openapi::pages;
 use xcron_client::{Client, Transport, TransportError};
+use xcron_core::release::Feature;
 use xcron_dashboard::Host;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_types::limits::REQUEST_BYTES_MAX;
@@ -31,9 +33,10 @@ pub(crate) use xcron_dashboard::{ASSETS_PATH, asset, not_ready};
 mod shared_reads;
 
 /// The routes of the dashboard, and those of `api`.
-pub(crate) fn with_pages(api: Router) -> Router {
+pub(crate) fn with_pages(api: Router, state: Arc<ApiState>) -> Router {
     let site = Site {
         api: api.clone(),
+        state,
         shared: Arc::default(),
     };
     let own = site.clone();
@@ -46,6 +49,7 @@ pub(crate) fn with_pages(api: Router) -> Router {
 #[derive(Clone)]
 struct Site {
     api: Router,
+    state: Arc<ApiState>,
     shared: Arc<SharedReads>,
 }
 
@@ -128,6 +132,10 @@ impl Host for Visitor {
 
     fn now_ms(&self) -> u64 {
         self.context.server.clock.wall_ms()
+    }
+
+    fn supports_persistent_retry(&self) -> bool {
+        self.site.state.tasks.supports(Feature::Recovery)
     }
 
     fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>> {

@@ -114,12 +114,13 @@ type Shared = State<Arc<ApiState>>;
 
 #[inline]
 pub fn app(state: ApiState) -> App {
+    let state = Arc::new(state);
     let calls = routes()
         .router
         .fallback(fallback::unknown_path)
         .method_not_allowed_fallback(fallback::wrong_method)
-        .with_state(Arc::new(state));
-    dashboard::with_pages(calls)
+        .with_state(state.clone());
+    dashboard::with_pages(calls, state)
 }
 
 /// All routes, with the description of each call.

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::Timestamp;
 use crate::json::diff::FieldChange;
-use crate::json::{Bounded, Timestamp};
 use crate::language::Language;
 use crate::named_enum;
-use crate::task::{ID_PATTERN, Schedule};
+
+pub use crate::task::compat::PreviewRequest;
 
 /// The parameters of an explanation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -100,21 +101,6 @@ pub struct RenderedRequest {
     /// The body as text; absent if the task has `body_base64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
-}
-
-/// A schedule to preview.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct PreviewRequest {
-    /// The schedule.
-    pub schedule: Schedule,
-    /// The number of runs to show. Defaults to 5.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub count: Option<Bounded<1, 1_000>>,
-    /// The id that the task would have. It determines the jitter, and the value of `~` in a cron expression.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(pattern(ID_PATTERN))]
-    pub id: Option<String>,
 }
 
 /// A schedule in plain language, with its next runs.

@@ -7,10 +7,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::Timestamp;
 use crate::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 use crate::named_enum;
-use crate::task::Trigger;
+
+pub use crate::tasks::compat::RunningJob;
 
 /// The start of the path of every report URL.
 pub const REPORTS_PATH: &str = "/v1/reports/";
@@ -133,31 +133,6 @@ impl ClaimResponse {
         let ReportResponse { cancel, late } = response;
         Self { cancel, late, fence }
     }
-}
-
-/// A run whose job a receiver has accepted, and that has no outcome yet.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct RunningJob {
-    /// The run's `webhook-id`.
-    pub fire_id: String,
-    /// When the run was due.
-    pub due_at: Timestamp,
-    /// How the run was started.
-    pub trigger: Trigger,
-    /// The run's number, as in its `xcron-run` header.
-    pub run: u64,
-    /// The number of attempts so far.
-    pub attempts: u16,
-    /// When the receiver accepted the job.
-    pub accepted_at: Timestamp,
-    /// When the last stored heartbeat arrived; null if there was none.
-    pub heartbeat_at: Option<Timestamp>,
-    /// When the job times out.
-    pub deadline: Timestamp,
-    /// The last reported progress, from 0 to 1; null if there was none.
-    pub progress: Option<f64>,
-    /// The start of the last reported message; null if there was none, or the token lacks the scope `write`.
-    pub message: Option<String>,
 }
 
 /// Cancels runs of a task.

@@ -40,5 +40,6 @@ pub mod text;
 pub mod text_file;
 pub mod tokens;
 pub mod units;
+pub mod v1;
 pub mod webhook;
 pub mod widened;

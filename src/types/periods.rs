@@ -57,7 +57,7 @@ impl PeriodFields {
     }
 }
 
-/// A task, or its definition, together with `period` and `needs`. Prefer [`crate::task::TaskSpec`] and [`crate::tasks::TaskInfo`].
+/// A task, or its definition, together with `period` and `needs`. Prefer [`crate::v1::TaskSpec`] and [`crate::v1::TaskInfo`].
 pub type WithPeriod<T> = Widened<T, PeriodFields>;
 
 named_enum! {

@@ -1,26 +1,17 @@
-//! The definition of a task, as requests and responses have it, and the outcome of a run.
+//! The outcome of a run, the enums that the engine stores, and the task definitions of earlier releases.
 //!
-//! Each field is declared once, and a macro copies it into [`TaskSpec`] and into the frozen structs of earlier
-//! releases, such as `Definition`. A field's doc comment is also its description in the OpenAPI document. The node that
-//! receives a request checks ranges, and rules that involve several fields.
+//! New code defines a task with [`crate::v1`].
 
-mod callback;
-mod declare;
-mod definition;
+pub(crate) mod compat;
 mod outcome;
-mod retry;
-mod schedule;
-mod spec;
+mod stored;
 
-pub use callback::{
-    Batching, BatchingPatch, Callback, CallbackPatch, Capture, Completion, CompletionPatch, Method, NotifyOn, OnResult,
-    OnResultPatch, StatusPattern, SuccessIf, SuccessIfPatch,
-};
-pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
-pub use definition::{
-    BatchItem, Definition, DefinitionPatch, DeleteTask, Delivery, History, HistoryPatch, Misfire, MisfirePatch,
-    MisfirePolicy, NewTask, Overlap, Progress, TaskSpec,
+pub use crate::v1::{ID_PATTERN, NAMESPACE_PATTERN, StatusPattern};
+pub use compat::{
+    BatchItem, Batching, BatchingPatch, CalendarRule, Callback, CallbackPatch, Completion, CompletionPatch, Definition,
+    DefinitionPatch, DeleteTask, Exclusion, History, HistoryPatch, Misfire, MisfirePatch, NewTask, OnResult,
+    OnResultPatch, Progress, Retry, RetryPatch, RetryPreset, RetryRule, Schedule, ScheduleEntry, SuccessIf,
+    SuccessIfPatch, TaskSpec,
 };
 pub use outcome::{Outcome, ResultNotification, Trigger, Verdict};
-pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};
-pub use schedule::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
+pub use stored::{Capture, Delivery, Dialect, Method, MisfirePolicy, NotifyOn, OnHoliday, Overlap};

@@ -4,26 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::fires::{AttemptError, AttemptResponse};
-use crate::task::{Callback, ID_PATTERN, Schedule};
 
-/// A callback to send once.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct TestCallRequest {
-    /// The request, as in a task. `on_result` is not notified.
-    pub callback: Callback,
-    /// The value of `xcron-task-id`. If a task has this id, `***` stands for its secret values. Default: `test`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(pattern(ID_PATTERN))]
-    pub id: Option<String>,
-    /// The schedule whose time zone and calendar the placeholders use. The due time is now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schedule: Option<Schedule>,
-    /// The task's flow. Nothing is sent while that flow is paused. Default: the callback's target.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(pattern(ID_PATTERN))]
-    pub flow: Option<String>,
-}
+pub use crate::tasks::compat::TestCallRequest;
 
 /// The result of a test call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

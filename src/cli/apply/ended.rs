@@ -17,7 +17,7 @@ pub(super) async fn check_skipped_parents(client: &Client, plan: &Plan) -> anyho
     for step in steps.filter(|step| step.action == Action::Create) {
         let Some(Body::Task(task)) = &step.body else { continue };
         for parent in parents(task).unwrap_or_default() {
-            if present.insert(parent.clone()) && found(client.read_task(&parent).await)?.is_none() {
+            if present.insert(parent.clone()) && found(client.tasks().get(&parent).await)?.is_none() {
                 let why = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
                 return Err(refusal(&[format!("task {} needs {parent}, {why}", step.name)]));
             }

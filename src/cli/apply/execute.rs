@@ -78,7 +78,13 @@ async fn write(client: &Client, step: &Step, knows_periods: bool) -> anyhow::Res
                 None => put.revive().if_absent().await?,
             };
         }
-        None => drop(client.delete_task(name).if_match(revision.unwrap_or_default()).await?),
+        None => drop(
+            client
+                .tasks()
+                .delete(name)
+                .if_match(revision.unwrap_or_default())
+                .await?,
+        ),
     }
     Ok(())
 }

@@ -13,8 +13,8 @@ use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
 use xcron_core::directory::resource::RESOURCES;
 use xcron_core::task::{HIDDEN, secret};
-use xcron_types::task::TaskSpec;
 use xcron_types::tasks::{Filter, StatusFilter};
+use xcron_types::v1::TaskSpec;
 
 /// Maximum number of tasks in a YAML export, because `xcron apply` reads the whole file into memory.
 const TASKS_MAX: usize = 100_000;
@@ -61,7 +61,7 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
         ..Filter::default()
     };
     let (mut pages, mut tasks, mut countdowns) = (
-        client.list_task_infos(&filter).page_size(1_000).pages(),
+        client.tasks().list().query(&filter).page_size(1_000).pages(),
         Vec::new(),
         0_u64,
     );

@@ -13,7 +13,7 @@ use xcron_client::Client;
 use xcron_core::features::periods::notes::ADVICE;
 use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::fires::FailedFilter;
-use xcron_types::tasks::{Filter, TaskInfo};
+use xcron_types::v1::TaskInfo;
 
 /// Maximum number of to-be-deleted tasks whose state is fetched to warn of losses.
 const TASKS_MAX: usize = 200;
@@ -28,7 +28,7 @@ pub(super) async fn add_notes(client: &Client, items: &[Item], plan: &mut Plan) 
         .collect();
     let mut has_periods = false;
     for id in tasks.iter().take(TASKS_MAX) {
-        let task = client.read_task(id).await?;
+        let task = client.tasks().get(id).await?;
         has_periods |= task.definition.period.is_some();
         plan.notes.extend(
             of_state(client, &task)
@@ -115,7 +115,8 @@ async fn users(
         .map(|rule| (("alert", rule.name), rule.definition.matches.tasks.unwrap_or_default()))
         .collect();
     let mut pages = client
-        .list_task_infos(&Filter::default())
+        .tasks()
+        .list()
         .param("with_period", true)
         .page_size(1_000)
         .pages();

@@ -19,8 +19,8 @@ use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
 use xcron_types::json::{Invalid, JsonMembers, RawJson};
-use xcron_types::task::{NewTask, TaskSpec};
 use xcron_types::text_file::{self, Comments};
+use xcron_types::v1::TaskSpec;
 
 /// Maximum number of errors listed in one message.
 const ERRORS_SHOWN: usize = 20;
@@ -389,15 +389,14 @@ pub(super) fn schema() -> serde_json::Value {
         namespace: String,
         /// Refuses any cluster but the one with this id, which `xcron plan` prints.
         cluster: String,
-        tasks: Vec<NewTask>,
+        tasks: Vec<TaskSpec>,
         calendars: Vec<CalendarDefinition>,
         flows: Vec<FlowLimits>,
         channels: Vec<ChannelDefinition>,
         alerts: Vec<AlertRuleDefinition>,
     }
     let mut generator = SchemaSettings::draft07().into_generator();
-    generator.subschema_for::<NewTask>();
-    xcron_types::widened::widen::<TaskSpec>(&mut generator, &["NewTask"], TaskSpec::LATER_FIELDS);
+    generator.subschema_for::<TaskSpec>();
     generator.definitions_mut().remove("ExportedLedger");
     let mut schema = generator.into_root_schema_for::<File>().to_value();
     let named = [
@@ -413,7 +412,12 @@ pub(super) fn schema() -> serde_json::Value {
         let required = item["required"].as_array().into_iter().flatten().cloned();
         item["required"] = required.chain([json!(kind.key())]).collect();
     }
-    for (object, field) in [("NewTask", "owner"), ("NewTask", "progress"), ("Schedule", "after")] {
+    for (object, field) in [
+        ("NewTask", "owner"),
+        ("NewTask", "progress"),
+        ("NewTask", "ledger"),
+        ("Schedule", "after"),
+    ] {
         schema["definitions"][object]["properties"]
             .as_object_mut()
             .and_then(|fields| fields.remove(field));

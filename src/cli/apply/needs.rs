@@ -8,7 +8,7 @@ use crate::resource::found;
 use xcron_client::Client;
 use xcron_core::features::periods::form;
 use xcron_core::features::periods::needs::Ancestors;
-use xcron_types::task::TaskSpec;
+use xcron_types::v1::TaskSpec;
 
 /// The ids of the tasks that this task `needs`. `None` if the task has no `period`.
 pub(super) fn parents(task: &TaskSpec) -> Option<Vec<String>> {
@@ -37,14 +37,14 @@ pub(super) async fn ranks(client: &Client, items: &[Item]) -> anyhow::Result<BTr
         let mut walk = Ancestors::new(&item.name, own.into_iter());
         while let Some(name) = walk.wanted().cloned() {
             if !known.contains_key(&name) {
-                let stored = found(client.read_task(&name).await)?;
+                let stored = found(client.tasks().get(&name).await)?;
                 known.insert(name.clone(), stored.and_then(|task| parents(&task.definition)));
             }
             let mut its_parents = known[&name].clone();
             // Accept a missing parent if the stored version of this task already lists it. The API also lets a task
             // keep a parent that has since been deleted or has expired.
             if its_parents.is_none() && !items.iter().any(|other| other.kind == item.kind && other.name == name) {
-                let stored = found(client.read_task(&item.name).await)?.and_then(|task| parents(&task.definition));
+                let stored = found(client.tasks().get(&item.name).await)?.and_then(|task| parents(&task.definition));
                 its_parents = stored.is_some_and(|ids| ids.contains(&name)).then(Vec::new);
             }
             walk.found(its_parents)

@@ -17,8 +17,7 @@ use xcron_types::explain::{Explanation, TaskDiff};
 use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::problem::Code;
-use xcron_types::task::{Definition, TaskSpec};
-use xcron_types::tasks::{PauseRequest, TaskInfo, TaskRevision};
+use xcron_types::v1::{PauseRequest, TaskInfo, TaskRevision, TaskSpec};
 
 /// Maximum number of concurrent requests while planning or applying.
 pub(super) const AT_ONCE: usize = 32;
@@ -236,7 +235,7 @@ fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
     change
 }
 
-/// Builds the PUT request that makes the task match its file. A stored `period` that the file lacks is removed.
+/// Builds the PUT request that makes the task match its file. A stored field that the file lacks is removed.
 pub(super) fn put(
     client: &Client,
     id: &str,
@@ -248,7 +247,7 @@ pub(super) fn put(
     if !is_new {
         task.paused = Patch::Keep;
     }
-    let request = client.put_task(id, &task);
+    let request = client.tasks().put(id, &task);
     Ok(if knows_periods {
         request
     } else {
@@ -420,7 +419,7 @@ impl Planner<'_> {
         if !keeps_body && task.paused.is_keep() {
             return Ok(None);
         }
-        let stored = self.client.get_task(id).await?;
+        let stored = self.client.tasks().get(id).await?;
         if keeps_body {
             task.callback.body = stored.definition.callback.body;
         }
@@ -436,7 +435,7 @@ impl Planner<'_> {
 
     /// Skips a task whose schedule in the file has no future run. Fails instead if the stored version would still run.
     async fn skip_past(&self, id: &str) -> Result<Comparison, Failure> {
-        let next = found(self.client.get_task(id).await)?.and_then(|task| task.next_due_at);
+        let next = found(self.client.tasks().get(id).await)?.and_then(|task| task.next_due_at);
         if let Some(next) = next.filter(|next| *next > self.options.now) {
             let why = format!(
                 "`schedule` has no future run, but the stored task runs at {next}: correct the time, or remove the task and prune"
@@ -494,7 +493,7 @@ impl Planner<'_> {
     /// Compares a task in the files with its stored version, for the case that the node's dry run has failed only
     /// because the task's calendar does not exist until this apply creates it. Returns `None` if the task is new.
     async fn diff_before_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, Failure> {
-        let Some(old) = found(self.client.get_task(id).await)? else {
+        let Some(old) = found(self.client.tasks().get(id).await)? else {
             return Ok(None);
         };
         let mut new = task.clone();
@@ -506,10 +505,11 @@ impl Planner<'_> {
             (&old.definition.schedule, &old.definition.owner),
             (&task.schedule, &task.owner),
         ]
-        .map(|(schedule, owner)| Definition {
-            schedule: schedule.clone(),
-            owner: owner.clone(),
-            ..Definition::default()
+        .map(|(schedule, owner)| {
+            let mut part = TaskSpec::default();
+            part.schedule.clone_from(schedule);
+            part.owner.clone_from(owner);
+            part
         });
         let mut listed = changes(&stored, &wanted)?;
         if let Some(diff) = put.dry_run().await.ok().and_then(|explanation| explanation.diff) {
@@ -557,7 +557,7 @@ pub(super) async fn add_runs(client: &Client, plan: &mut Plan, now: Timestamp) -
     let calendars: BTreeSet<String> = calendars.map(|step| step.name.clone()).collect();
     let mut steps = plan.steps.iter_mut().filter(moves_runs);
     let listed = stream::iter(steps.by_ref().take(PREVIEWED_TASKS_MAX)).map(async |step| {
-        let old = step.revision.map(|_| client.read_task(&step.name).into_future());
+        let old = step.revision.map(|_| client.tasks().get(&step.name).into_future());
         let old = OptionFuture::from(old).await.transpose()?;
         let new = if let Some(Body::Task(task)) = &step.body {
             Some(&**task)

@@ -22,7 +22,7 @@ pub(super) async fn add_deletes(
         owner: Some(owner.to_owned()),
         ..Filter::default()
     };
-    let mut pages = client.list_task_infos(&filter).page_size(1_000).pages();
+    let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
     let (mut others, mut own_users) = (BTreeSet::new(), BTreeMap::<_, u64>::new());
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(

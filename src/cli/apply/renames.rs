@@ -12,7 +12,7 @@ use xcron_types::json::merge::canonical;
 use xcron_types::ledgers::{LedgerPreview, RetiredLedger};
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
-use xcron_types::task::{DefinitionPatch, TaskSpec};
+use xcron_types::v1::{TaskPatch, TaskSpec};
 
 /// Maximum number of period labels listed in one message.
 const LABELS_SHOWN: usize = 10;
@@ -116,7 +116,7 @@ fn body_of(task: &TaskSpec) -> String {
 /// Describes the periods that no task would run if a new task replaced the task `old_id`: those from the old task's
 /// next period until before `first`, the new task's first period. `None` if no gap is found.
 async fn gap(client: &Client, old_id: &str, first: Option<&str>) -> Result<Option<String>, Error> {
-    let unchanged = client.update_task(old_id, &DefinitionPatch::default()).dry_run();
+    let unchanged = client.tasks().update(old_id, &TaskPatch::default()).dry_run();
     let next = unchanged
         .decode_as::<LedgerPreview>()
         .await?
@@ -163,7 +163,8 @@ async fn first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Opti
     // Leave `needs` out of the dry run, because the parent tasks may not exist until this apply creates them.
     alone.needs = None;
     let effect = match client
-        .put_task(id, &alone)
+        .tasks()
+        .put(id, &alone)
         .revive()
         .dry_run()
         .decode_as::<LedgerPreview>()

@@ -9,10 +9,9 @@ use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
 use xcron_schedule::period::Unit;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
-use xcron_types::explain::{ExplainQuery, Explanation, PreviewRequest};
+use xcron_types::explain::{ExplainQuery, Explanation};
 use xcron_types::json::Timestamp;
-use xcron_types::task::{OnHoliday, Schedule, TaskSpec};
-use xcron_types::tasks::TaskInfo;
+use xcron_types::v1::{OnHoliday, PreviewRequest, Schedule, TaskInfo, TaskSpec};
 
 const DAY_MS: u64 = 86_400_000;
 const HORIZON_MS: u64 = 30 * DAY_MS;
@@ -41,7 +40,7 @@ impl Runs {
     pub(super) async fn add_zones(&mut self, client: &Client) {
         for id in self.changes.iter().filter_map(|run| run.task.as_ref()) {
             if !self.zones.contains_key(id) {
-                let task = client.get_task(id).await.ok();
+                let task = client.tasks().get(id).await.ok();
                 self.zones.insert(
                     id.clone(),
                     task.and_then(|task| zone(&task.definition.schedule).map(str::to_owned)),
@@ -95,12 +94,8 @@ pub(super) async fn of_task(
         if let (Some(_), Some(old)) = (schedule.every, old) {
             schedule.anchor.get_or_insert(old.created_at.into());
         }
-        let request = PreviewRequest {
-            schedule,
-            count: Some((COUNT as u64).into()),
-            id: Some(id.to_owned()),
-        };
-        match client.preview_schedule(&request).await {
+        let request = PreviewRequest::new(schedule).with_count(COUNT as u64).with_id(id);
+        match client.tasks().preview_schedule(&request).await {
             Ok(preview) => Ok(Some(preview.next.iter().map(|run| run.at).collect())),
             Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),
             Err(error) => Err(error),
@@ -124,7 +119,7 @@ pub(super) async fn of_task(
     if let Some(mut task) = new.cloned() {
         // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.
         (task.needs, task.paused) = Default::default();
-        keep_openings(&mut new_runs, &task, client.put_task(id, &task).revive().dry_run()).await?;
+        keep_openings(&mut new_runs, &task, client.tasks().put(id, &task).revive().dry_run()).await?;
     }
     let zone = new_schedule.or(old_schedule).and_then(zone);
     Ok(compare(&old_runs, &new_runs, known_until, zone, now.as_millis()))

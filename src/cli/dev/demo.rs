@@ -14,8 +14,8 @@ use self::services::Services;
 use xcron_client::Client;
 use xcron_runtime::clock::Clock;
 use xcron_types::json::Timestamp;
-use xcron_types::task::{BatchItem, NewTask};
-use xcron_types::tasks::{BackfillRequest, PauseRequest, TouchRequest};
+use xcron_types::tasks::BackfillRequest;
+use xcron_types::v1::{BatchItem, PauseRequest, TaskSpec, TouchRequest};
 
 const ZONE: &str = "Asia/Shanghai";
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -46,20 +46,19 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     client.put_alert("warehouse", &serde_json::from_value(rule)?).await?;
     for (id, definition) in schedules(&services) {
         client
-            .replace_task(id, &serde_json::from_str(&definition.to_string())?)
+            .tasks()
+            .put(id, &serde_json::from_str(&definition.to_string())?)
             .revive()
             .await?;
     }
-    let note = Some("Waiting for the new template".to_owned());
-    client
-        .pause_task("newsletter", &PauseRequest { until: None, note })
-        .await?;
+    let pause = PauseRequest::default().with_note("Waiting for the new template");
+    client.tasks().pause("newsletter", &pause).await?;
     let (from, to) = (
         Timestamp::from_millis(now_ms - HISTORY_DAYS * DAY_MS),
         Timestamp::from_millis(now_ms),
     );
     client.backfill("clearing", &BackfillRequest { from, to }).await?;
-    client.run_task("stock-sync").await?;
+    client.tasks().run("stock-sync").await?;
     pipeline(&client, &services.ledger, now.date()).await?;
 
     let day = if now.hour() < 7 {
@@ -69,7 +68,7 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     };
     let price = |sku: u32| {
         json!({
-            "id": format!("price-{day}-{}", 4_700 + sku), "labels": {"team": "catalog"},
+            "id": format!("price-{day}-{}", 4_700 + sku), "labels": {"team": "catalog"}, "retry": "persistent",
             "schedule": {"at": format!("{day} 08:00:00"), "timezone": ZONE}, "misfire": {"grace": "1m"},
             "callback": {"url": format!("{}/price", services.shop), "body": {"sku": 4_700 + sku, "cents": 999}},
         })
@@ -81,7 +80,10 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
         .map(price)
         .chain(waiting)
         .map(|task| Ok(BatchItem::Create(new_task(&task)?)));
-    client.batch(&tasks.collect::<anyhow::Result<Vec<_>>>()?).await?;
+    client
+        .tasks()
+        .batch(&tasks.collect::<anyhow::Result<Vec<_>>>()?)
+        .await?;
     tokio::spawn(take_orders(client, services.shop, first + ORDERS));
     Ok(())
 }
@@ -116,27 +118,18 @@ async fn pipeline(client: &Client, ledger: &str, today: jiff::civil::Date) -> an
             "name": name, "labels": {"team": "cards"}, "schedule": {"cron": cron, "timezone": ZONE}, "period": period, "needs": needs,
             "callback": {"url": format!("{ledger}/{id}?late={late}"), "template": true, "body": {"period": "{{period}}"}}, "retry": "none",
         });
-        client
-            .replace_task(id, &xcron_types::task::Definition::default())
-            .json(task.to_string())
-            .revive()
-            .await?;
+        client.tasks().put(id, &new_task(&task)?).revive().await?;
         // Make the task due now, so that it catches up on its past periods at once.
         client
-            .touch_task(
-                id,
-                &TouchRequest {
-                    at: None,
-                    after: Some(xcron_types::json::Duration::from_secs(0)),
-                },
-            )
+            .tasks()
+            .touch(id, &TouchRequest::default().with_after(Duration::ZERO))
             .await?;
     }
     Ok(())
 }
 
-/// Converts JSON to a `NewTask` by way of a string, because the callback body is kept as raw JSON text.
-fn new_task(json: &Value) -> serde_json::Result<NewTask> {
+/// Converts JSON to a `TaskSpec` by way of a string, because the callback body is kept as raw JSON text.
+fn new_task(json: &Value) -> serde_json::Result<TaskSpec> {
     serde_json::from_str(&json.to_string())
 }
 
@@ -222,6 +215,7 @@ fn order(shop: &str, number: u64, after_secs: u64) -> Value {
     json!({
         "id": format!("order-{number}"), "labels": {"team": "orders"}, "schedule": {"after": format!("{after_secs}s")},
         "callback": {"url": format!("{shop}/release"), "body": {"order": number}}, "misfire": {"grace": "1m"}, "retention": "10m",
+        "retry": "persistent",
     })
 }
 
@@ -230,12 +224,13 @@ fn order(shop: &str, number: u64, after_secs: u64) -> Value {
 async fn take_orders(client: Client, shop: String, first: u64) {
     for number in first.. {
         if let Ok(task) = new_task(&order(&shop, number, 30 * 60)) {
-            drop(client.create_task(&task).await);
+            drop(client.tasks().create(&task).await);
         }
         if number >= first + PAID_AFTER_ORDERS && number % 10 != 0 {
             drop(
                 client
-                    .delete_task(&format!("order-{}", number - PAID_AFTER_ORDERS))
+                    .tasks()
+                    .delete(&format!("order-{}", number - PAID_AFTER_ORDERS))
                     .await,
             );
         }

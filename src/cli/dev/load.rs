@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::dev::tally::DemoTally;
 use xcron_client::Client;
 use xcron_types::json::Timestamp;
-use xcron_types::task::{Callback, NewTask, Schedule};
+use xcron_types::v1::{Callback, Schedule, TaskSpec};
 
 /// The first of the tasks is due after so many seconds, the last after so many.
 const DUE_SECS: (u64, u64) = (3, 20);
@@ -51,9 +51,9 @@ impl Load {
         let (first, last) = DUE_SECS;
         let due_secs = self.now_secs + first + u64::from(number) * (last - first + 1) / u64::from(self.tasks);
         let callback = Callback::new(&self.target).with_body(json!({ "number": number }));
-        let task = NewTask::new(Schedule::at(Timestamp::from_millis(due_secs * 1_000)), callback).with_id(&id);
+        let task = TaskSpec::new(Schedule::at(Timestamp::from_millis(due_secs * 1_000)), callback).with_id(&id);
         tally.lock().creating(&id, due_secs * 1_000);
-        client.create_task(&task).await?;
+        client.tasks().create(&task).await?;
         tally.lock().created(&id);
         Ok(())
     }

@@ -20,11 +20,11 @@ use crate::import::{crontab, dkron, plan};
 use crate::online::{Api, is_only_printed};
 use crate::{complain, print};
 use xcron_runtime::clock::Clock;
-use xcron_types::explain::{Preview, PreviewRequest};
+use xcron_types::explain::Preview;
 use xcron_types::limits::LABEL_CHARS_MAX;
-use xcron_types::task::NewTask;
 use xcron_types::tasks::{Filter, KindFilter};
 use xcron_types::text_file::{self, Comments};
+use xcron_types::v1::{PreviewRequest, TaskSpec};
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]
@@ -164,7 +164,7 @@ impl Foreign {
             target: origin.filter(|origin| origin.starts_with("http") && !origin.contains("{id}")),
             ..Filter::default()
         };
-        let tasks = api.lookup().list_tasks(&filter).items();
+        let tasks = api.lookup().tasks().list().query(&filter).items();
         let tasks =
             tasks.try_filter_map(|task| std::future::ready(Ok(Existing::of(task.id, task.definition, to, &shells))));
         tasks
@@ -224,6 +224,7 @@ async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
         let body = json!({ "schedule": job.task["schedule"], "count": SHOWN_DUES, "id": job.id });
         let request = api
             .lookup()
+            .tasks()
             .preview_schedule(&PreviewRequest::default())
             .json(body.to_string());
         match request.await.map_err(anyhow::Error::new) {
@@ -260,9 +261,10 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates) -> anyhow::Result<Ex
         let request = match updates.get(&job.id) {
             None => api
                 .sdk()
-                .create_task(&NewTask::default())
+                .tasks()
+                .create(&TaskSpec::default())
                 .json(Value::from(task).to_string()),
-            Some(Some(update)) => api.sdk().update_task(&job.id, &update.patch),
+            Some(Some(update)) => api.sdk().tasks().update(&job.id, &update.patch),
             Some(None) => {
                 created += 1;
                 continue;

@@ -57,6 +57,6 @@ async fn is_positioned(client: &Client, task: &PlannedTask) -> bool {
     // Ignore errors: an older cluster cannot set a task's next due time, but may have computed the right one itself.
     // The read below checks that.
     drop(within(task, client.position_task(&task.id, position)).await);
-    let found = within(task, client.get_task(&task.id)).await;
+    let found = within(task, client.tasks().get(&task.id)).await;
     found.is_ok_and(|found| found.next_due_at == Some(position.next_due_at))
 }

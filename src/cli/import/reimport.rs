@@ -9,7 +9,7 @@ use crate::import::crontab::program;
 use crate::import::found::{Found, Job};
 use crate::task::body::replacing;
 use xcron_core::task::secret::masked;
-use xcron_types::task::{CallbackPatch, Definition, DefinitionPatch, Schedule};
+use xcron_types::v1::{CallbackPatch, Schedule, TaskPatch, TaskSpec};
 
 /// The task label that records which crontab the task was imported from.
 const LABEL: &str = "crontab";
@@ -22,7 +22,7 @@ pub(super) struct Existing {
     source: Option<String>,
     command: String,
     body: Value,
-    definition: Definition,
+    definition: TaskSpec,
 }
 
 /// The update for each crontab job that already has a task, by task id. `None` means that the task is unchanged.
@@ -30,7 +30,7 @@ pub(super) type Updates = BTreeMap<String, Option<Update>>;
 
 #[derive(Debug)]
 pub(super) struct Update {
-    pub(super) patch: DefinitionPatch,
+    pub(super) patch: TaskPatch,
     /// Descriptions of the changes, for the import's preview.
     pub(super) changes: Vec<String>,
 }
@@ -38,7 +38,7 @@ pub(super) struct Update {
 impl Existing {
     /// Recognises a task that a crontab import created for the URL `to`, and returns `None` for any other task.
     /// `shells` maps the job names in the worker's configuration to their commands.
-    pub(super) fn of(id: String, definition: Definition, to: &str, shells: &BTreeMap<String, String>) -> Option<Self> {
+    pub(super) fn of(id: String, definition: TaskSpec, to: &str, shells: &BTreeMap<String, String>) -> Option<Self> {
         let (_, digest) = id.rsplit_once('-')?;
         let (url, callback) = (to.replace("{id}", &id), &definition.callback);
         if digest.len() != 8
@@ -69,24 +69,21 @@ impl Existing {
     /// Builds the patch that makes the task match its crontab line, or `None` if it already does. Settings that were
     /// added after the import, such as a calendar, are kept.
     fn update(&self, job: &Job, source: &str) -> anyhow::Result<Option<Update>> {
-        let (stored, mut patch, mut changes) = (&self.definition, DefinitionPatch::default(), Vec::new());
+        let (stored, mut patch, mut changes) = (&self.definition, TaskPatch::default(), Vec::new());
         let line: Schedule = serde_json::from_str(&job.task["schedule"].to_string())?;
         let (old_cron, old_zone) = (&stored.schedule.cron, &stored.schedule.timezone);
         if (old_cron, old_zone) != (&line.cron, &line.timezone) {
             let old: Vec<&str> = [old_cron, old_zone].into_iter().flatten().map(String::as_str).collect();
             changes.push(format!("the schedule was {:?}", old.join(" ")));
-            let kept = if old_cron.is_some() {
+            let mut schedule = if old_cron.is_some() {
                 stored.schedule.clone()
             } else {
                 Schedule::default()
             };
-            patch.schedule = Schedule {
-                cron: line.cron,
-                timezone: line.timezone,
-                dialect: None,
-                ..kept
-            }
-            .into();
+            schedule.cron = line.cron;
+            schedule.timezone = line.timezone;
+            schedule.dialect = None;
+            patch.schedule = schedule.into();
         }
         if self.command != job.command {
             changes.push(format!("the command was {:?}", self.command));
@@ -98,11 +95,7 @@ impl Existing {
         changes.extend(differing.map(|field| format!("its {field} has changed")));
         if self.body != *body {
             let body = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
-            patch.callback = CallbackPatch {
-                body: body.into(),
-                ..CallbackPatch::default()
-            }
-            .into();
+            patch.callback = CallbackPatch::default().with_body(body).into();
         }
         if self.source.is_none() {
             patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(source.to_owned()))]).into();

@@ -13,8 +13,7 @@ use xcron_types::json::merge::merge;
 use xcron_types::json::{Duration as Interval, Timestamp};
 use xcron_types::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
 use xcron_types::problem::{Code, Problem, Retry};
-use xcron_types::task::{Callback, Definition, NewTask, Schedule};
-use xcron_types::tasks::{BatchResult, PauseRequest, TaskRevision, TouchRequest};
+use xcron_types::v1::{BatchResult, Callback, PauseRequest, Schedule, TaskRevision, TaskSpec, TouchRequest};
 
 /// Single tasks of one part that are created at the same time.
 pub(super) const SINGLE_AT_ONCE: usize = 8;
@@ -150,7 +149,7 @@ fn fitting(lengths: impl Iterator<Item = usize>) -> usize {
 /// Creates tasks of one namespace.
 async fn create_batch(client: &Client, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<BatchResult>> {
     let definitions: Vec<&str> = tasks.iter().map(|(_, task)| &*task.definition).collect();
-    let batch = client.batch(&[]).json(format!("[{}]", definitions.join(",")));
+    let batch = client.tasks().batch(&[]).json(format!("[{}]", definitions.join(",")));
     let results = within(&tasks[0].1, batch).await.context(UNKNOWN_OUTCOME)?.results;
     ensure!(
         results.len() == tasks.len(),
@@ -188,17 +187,14 @@ async fn create(client: &Client, mut task: PlannedTask) -> anyhow::Result<Result
 async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Result<(), Problem>> {
     let id = &task.id;
     // The node validates the exported pause.
-    let own_pause = (task.pause.clone()).map(|json| client.pause_task(id, &PauseRequest::default()).json(json));
-    match send(within(task, client.create_task(&stand_in(task)))).await? {
+    let own_pause = (task.pause.clone()).map(|json| client.tasks().pause(id, &PauseRequest::default()).json(json));
+    match send(within(task, client.tasks().create(&stand_in(task)))).await? {
         Ok(_) => {
-            let unfinished = PauseRequest {
-                note: Some(UNFINISHED.to_owned()),
-                until: None,
-            };
+            let unfinished = PauseRequest::default().with_note(UNFINISHED);
             let own = own_pause.as_ref().filter(|_| task.touches.is_empty());
-            let pause = own.cloned().unwrap_or_else(|| client.pause_task(id, &unfinished));
+            let pause = own.cloned().unwrap_or_else(|| client.tasks().pause(id, &unfinished));
             act(task, "pause", pause).await?;
-            let replace = client.replace_task(id, &Definition::default());
+            let replace = client.tasks().put(id, &TaskSpec::default());
             if let Err(refused) = send(within(task, replace.json(merge(&task.definition, r#"{"id":null}"#)))).await? {
                 return Ok(Err(refused));
             }
@@ -211,7 +207,7 @@ async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Re
             if let Err(refused) = send(create_request(client, task)).await? {
                 return Ok(Err(refused));
             }
-            let found = send(within(task, client.get_task(id))).await?;
+            let found = send(within(task, client.tasks().get(id))).await?;
             let pause = found.as_ref().ok().and_then(|found| found.paused.as_ref());
             if pause.is_none_or(|pause| pause.note != UNFINISHED) {
                 return Ok(found.map(drop));
@@ -220,17 +216,17 @@ async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Re
         Err(refused) => return Ok(Err(refused)),
     }
     for at_ms in &task.touches {
-        let at = Some(Timestamp::from_millis(*at_ms));
-        act(task, "touch", client.touch_task(id, &TouchRequest { at, after: None })).await?;
+        let touch = TouchRequest::default().with_at(Timestamp::from_millis(*at_ms));
+        act(task, "touch", client.tasks().touch(id, &touch)).await?;
     }
     match &own_pause {
         Some(pause) if act(task, "pause", pause.clone()).await? => {}
-        _ => drop(act(task, "resume", client.resume_task(id)).await?),
+        _ => drop(act(task, "resume", client.tasks().resume(id)).await?),
     }
     Ok(Ok(()))
 }
 
-fn stand_in(task: &PlannedTask) -> NewTask {
+fn stand_in(task: &PlannedTask) -> TaskSpec {
     // Only the URL: the rest may be of a release with other rules.
     #[derive(Default, Deserialize)]
     struct Url {
@@ -241,21 +237,20 @@ fn stand_in(task: &PlannedTask) -> NewTask {
         callback: Url,
     }
     let Target { callback } = serde_json::from_str(&task.definition).unwrap_or_default();
-    let schedule = Schedule {
-        start_at: Some(NEVER.into()),
-        ..Schedule::every(Interval::from_secs(86_400))
-    };
-    NewTask {
-        name: Some(UNFINISHED.to_owned()),
-        ..NewTask::new(schedule, Callback::new(callback.url)).with_id(&task.id)
-    }
+    let schedule = Schedule::every(Interval::from_secs(86_400)).with_start_at(NEVER);
+    TaskSpec::new(schedule, Callback::new(callback.url))
+        .with_id(&task.id)
+        .with_name(UNFINISHED)
 }
 
 /// The exported definition is sent byte for byte.
 fn create_request(client: &Client, task: &PlannedTask) -> Request<TaskRevision> {
     within(
         task,
-        client.create_task(&NewTask::default()).json(task.definition.clone()),
+        client
+            .tasks()
+            .create(&TaskSpec::default())
+            .json(task.definition.clone()),
     )
 }
 

@@ -22,7 +22,7 @@ use xcron_types::id::DEFAULT;
 use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::{Code, Problem, Retry};
-use xcron_types::task::NewTask;
+use xcron_types::v1::TaskSpec;
 
 const TASKS_AT_ONCE: usize = 32;
 
@@ -135,7 +135,8 @@ impl Revive {
         query.include_deleted_again = Some(self.include_deleted_again);
         query.include_forgotten = Some(self.include_forgotten);
         let request = client
-            .undelete_task(&task.id, &NewTask::default(), &query)
+            .tasks()
+            .undelete(&task.id, &TaskSpec::default(), &query)
             .json(task.definition.clone());
         let request = request
             .param("namespace", &task.namespace)

@@ -44,7 +44,7 @@ impl Backfill {
         let (mut from, to) = (bound("--from", &self.from).await?, bound("--to", &self.to).await?);
         if api.refuse_curl().is_ok()
             && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
-            && let Ok(task) = api.lookup().read_task(id).await
+            && let Ok(task) = api.lookup().tasks().get(id).await
             && task.definition.period.is_none()
         {
             let open = (task.running.iter().map(|run| run.due_at))

@@ -12,16 +12,15 @@ use crate::output::words::api_word;
 use crate::task::body;
 use crate::task::periods::PeriodFlags;
 use crate::task::schedule::ScheduleFlags;
-use xcron_types::json::{Duration, Patch, RawJson, is_default};
-use xcron_types::task::BatchingPatch;
-use xcron_types::task::{
-    CallbackPatch, Capture, CompletionPatch, Definition, DefinitionPatch, Delivery, HistoryPatch, Method, MisfirePatch,
-    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, SuccessIfPatch,
+use xcron_types::json::{Duration, Patch, RawJson, is_default, parse};
+use xcron_types::v1::{
+    BatchingPatch, CallbackPatch, Capture, CompletionPatch, Delivery, HistoryPatch, Method, MisfirePatch,
+    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, SuccessIfPatch, TaskPatch, TaskSpec,
 };
 
 #[derive(Debug, clap::Args)]
 pub(super) struct DefinitionFlags {
-    /// Retry policy: `none`, `quick` (for seconds) or `patient` (for a day)
+    /// Retry policy: `persistent` (for three days), `patient` (for a day), `quick` (for seconds) or `none`
     #[arg(long, value_name = "PRESET")]
     retry: Option<RetryPreset>,
     /// Report a run as overdue if it is unfinished this long after its due time [default: 15m, unless it is making progress]
@@ -156,58 +155,42 @@ impl Reset {
 
 impl DefinitionFlags {
     /// The definition of a new task: the patch, applied to nothing.
-    pub(super) fn definition(self) -> anyhow::Result<Definition> {
-        Ok(serde_json::from_str(&serde_json::to_string(&self.patch(&[])?)?)?)
-    }
-
-    /// The fields that the patch and the definition lack.
-    pub(super) fn more(&self, resets: &[Reset]) -> anyhow::Result<serde_json::Map<String, serde_json::Value>> {
-        let mut fields = self.period.fields();
-        fields.extend(
-            self.overdue_after
-                .map(|after| ("overdue_after".to_owned(), after.to_string().into())),
-        );
-        for (reset, name) in [
-            (Reset::Period, "period"),
-            (Reset::Needs, "needs"),
-            (Reset::OverdueAfter, "overdue_after"),
-        ] {
-            if reset.or(resets, fields.get(name))? == Patch::Reset {
-                fields.insert(name.to_owned(), serde_json::Value::Null);
-            }
-        }
-        Ok(fields)
+    pub(super) fn definition(self) -> anyhow::Result<TaskSpec> {
+        let patch = serde_json::to_vec(&self.patch(&[])?)?;
+        parse(&patch).map_err(|invalid| usage(invalid.message))
     }
 
     /// The given flags as a merge patch.
-    pub(super) fn patch(self, resets: &[Reset]) -> anyhow::Result<DefinitionPatch> {
+    pub(super) fn patch(self, resets: &[Reset]) -> anyhow::Result<TaskPatch> {
         let labels = pairs(&self.labels, '=', "--label", "name=value")?;
-        let misfire = MisfirePatch {
-            policy: Patch::or_keep(self.misfire),
-            ..MisfirePatch::default()
-        };
-        let history = HistoryPatch {
-            max_age: Patch::or_keep(self.history),
-            ..HistoryPatch::default()
-        };
+
+        let mut misfire = MisfirePatch::default();
+        misfire.policy = Patch::or_keep(self.misfire);
+
+        let mut history = HistoryPatch::default();
+        history.max_age = Patch::or_keep(self.history);
+
         let schedule = self.schedule.schedule();
         Reset::Calendar.or(
             resets,
             schedule.as_ref().and_then(|schedule| schedule.calendar.as_ref()),
         )?;
-        Ok(DefinitionPatch {
-            schedule: Patch::or_keep(schedule),
-            callback: Patch::or_keep(given(self.callback.patch(resets)?)),
-            name: Reset::Name.or(resets, self.name)?,
-            labels: Reset::Label.or(resets, given(labels))?,
-            misfire: Reset::Misfire.or(resets, given(misfire))?,
-            overlap: Reset::Overlap.or(resets, self.overlap)?,
-            retry: Reset::Retry.or(resets, self.retry.map(Into::into))?,
-            delivery: Patch::or_keep(self.at_most_once.then_some(Delivery::AtMostOnce)),
-            flow: Reset::Flow.or(resets, self.flow)?,
-            history: Reset::History.or(resets, given(history))?,
-            ..DefinitionPatch::default()
-        })
+
+        let mut patch = TaskPatch::default();
+        patch.schedule = Patch::or_keep(schedule);
+        patch.callback = Patch::or_keep(given(self.callback.patch(resets)?));
+        patch.name = Reset::Name.or(resets, self.name)?;
+        patch.labels = Reset::Label.or(resets, given(labels))?;
+        patch.misfire = Reset::Misfire.or(resets, given(misfire))?;
+        patch.overlap = Reset::Overlap.or(resets, self.overlap)?;
+        patch.retry = Reset::Retry.or(resets, self.retry.map(Into::into))?;
+        patch.delivery = Patch::or_keep(self.at_most_once.then_some(Delivery::AtMostOnce));
+        patch.flow = Reset::Flow.or(resets, self.flow)?;
+        patch.history = Reset::History.or(resets, given(history))?;
+        patch.period = Reset::Period.or(resets, given(self.period.period()))?;
+        patch.needs = Reset::Needs.or(resets, given(self.period.needs()))?;
+        patch.overdue_after = Reset::OverdueAfter.or(resets, self.overdue_after)?;
+        Ok(patch)
     }
 }
 
@@ -216,36 +199,34 @@ impl CallbackFlags {
         let name = |header: &String| header.split(':').next().unwrap_or_default().trim().to_owned();
         let with_values = self.secret_headers.iter().filter(|header| header.contains(':'));
         let headers = pairs(self.headers.iter().chain(with_values), ':', "--header", "'name: value'")?;
-        let on_result = OnResultPatch {
-            url: Patch::or_keep(self.on_result),
-            when: Patch::or_keep(given(self.on_result_when)),
-        };
-        let completion = CompletionPatch {
-            timeout: Patch::or_keep(self.job_timeout),
-            heartbeat: Reset::JobHeartbeat.or(resets, self.job_heartbeat)?,
-            rerun: Reset::JobRerun.or(resets, self.job_rerun.then_some(true))?,
-        };
-        Ok(CallbackPatch {
-            url: Patch::or_keep(self.url),
-            method: Patch::or_keep(self.method),
-            headers: Reset::Header.or(resets, given(headers))?,
-            secret_headers: Patch::or_keep(given(self.secret_headers.iter().map(name).collect())),
-            body: Patch::or_keep(self.body.as_deref().map(body::read).transpose()?),
-            template: Reset::Template.or(resets, self.template.then_some(true))?,
-            timeout: Reset::Timeout.or(resets, self.timeout)?,
-            success_if: Reset::SuccessIf.or(resets, self.success_if)?,
-            capture: Reset::Capture.or(resets, self.capture)?,
-            completion: Reset::Job.or(resets, given(completion))?,
-            batch: Reset::Batch.or(
-                resets,
-                self.batch.map(|max| BatchingPatch {
-                    max: Patch::or_keep(Some(max)),
-                }),
-            )?,
-            sign_with: Reset::SignWith.or(resets, self.sign_with)?,
-            on_result: Reset::OnResult.or(resets, given(on_result))?,
-            ..CallbackPatch::default()
-        })
+
+        let mut on_result = OnResultPatch::default();
+        on_result.url = Patch::or_keep(self.on_result);
+        on_result.when = Patch::or_keep(given(self.on_result_when));
+
+        let mut completion = CompletionPatch::default();
+        completion.timeout = Patch::or_keep(self.job_timeout);
+        completion.heartbeat = Reset::JobHeartbeat.or(resets, self.job_heartbeat)?;
+        completion.rerun = Reset::JobRerun.or(resets, self.job_rerun.then_some(true))?;
+
+        let mut batch = BatchingPatch::default();
+        batch.max = Patch::or_keep(self.batch);
+
+        let mut patch = CallbackPatch::default();
+        patch.url = Patch::or_keep(self.url);
+        patch.method = Patch::or_keep(self.method);
+        patch.headers = Reset::Header.or(resets, given(headers))?;
+        patch.secret_headers = Patch::or_keep(given(self.secret_headers.iter().map(name).collect()));
+        patch.body = Patch::or_keep(self.body.as_deref().map(body::read).transpose()?);
+        patch.template = Reset::Template.or(resets, self.template.then_some(true))?;
+        patch.timeout = Reset::Timeout.or(resets, self.timeout)?;
+        patch.success_if = Reset::SuccessIf.or(resets, self.success_if)?;
+        patch.capture = Reset::Capture.or(resets, self.capture)?;
+        patch.completion = Reset::Job.or(resets, given(completion))?;
+        patch.batch = Reset::Batch.or(resets, given(batch))?;
+        patch.sign_with = Reset::SignWith.or(resets, self.sign_with)?;
+        patch.on_result = Reset::OnResult.or(resets, given(on_result))?;
+        Ok(patch)
     }
 }
 
@@ -270,10 +251,11 @@ fn success_if(text: &str) -> Result<SuccessIfPatch, &'static str> {
     // As a whole first, because a quoted string may contain a comma.
     let values: Vec<RawJson> =
         serde_json::from_str(&format!("[{values}]")).unwrap_or_else(|_| values.split(',').map(value).collect());
-    Ok(SuccessIfPatch {
-        pointer: pointer.to_owned().into(),
-        values: values.into(),
-    })
+
+    let mut patch = SuccessIfPatch::default();
+    patch.pointer = pointer.to_owned().into();
+    patch.values = values.into();
+    Ok(patch)
 }
 
 /// Splits each argument into a name and a value.

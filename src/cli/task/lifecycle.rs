@@ -31,11 +31,7 @@ impl ArmingFlags {
     }
 
     pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: DefinitionFlags) -> anyhow::Result<()> {
-        let more = definition.more(&[])?;
-        let mut request = api
-            .sdk()
-            .replace_task(checked(id)?, &definition.definition()?)
-            .with_fields(&more);
+        let mut request = api.sdk().tasks().put(checked(id)?, &definition.definition()?);
         if self.revive {
             request = request.revive();
         }
@@ -72,9 +68,9 @@ impl ArmingFlags {
 pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: bool) -> anyhow::Result<()> {
     let delete = async |id: &str| {
         let request = if if_unsent {
-            api.sdk().delete_task_if_unsent(id)
+            api.sdk().tasks().delete_if_unsent(id)
         } else {
-            api.sdk().delete_task(id)
+            api.sdk().tasks().delete(id)
         };
         let response = request.send().await?;
         note_unfinished(api, id).await;

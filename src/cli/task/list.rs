@@ -6,7 +6,8 @@ use crate::output::table::{Column, Table, optional};
 use crate::task::paging::Items;
 use crate::task::schedule;
 use xcron_types::common::Label;
-use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter, Task};
+use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter};
+use xcron_types::v1::TaskInfo;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
@@ -48,11 +49,11 @@ pub(super) struct List {
     limit: u32,
 }
 
-const TASKS: Table<Task> = table(&columns(Column::text("status", status)));
+const TASKS: Table<TaskInfo> = table(&columns(Column::text("status", status)));
 /// A terminal gets the health instead of the status. The columns of a pipe are stable.
-const TASKS_WITH_HEALTH: Table<Task> = table(&columns(Column::text("health", health)));
+const TASKS_WITH_HEALTH: Table<TaskInfo> = table(&columns(Column::text("health", health)));
 
-const fn table(columns: &'static [Column<Task>]) -> Table<Task> {
+const fn table(columns: &'static [Column<TaskInfo>]) -> Table<TaskInfo> {
     Table {
         columns,
         id: |task| task.id.clone(),
@@ -60,7 +61,7 @@ const fn table(columns: &'static [Column<Task>]) -> Table<Task> {
     }
 }
 
-const fn columns(state: Column<Task>) -> [Column<Task>; 12] {
+const fn columns(state: Column<TaskInfo>) -> [Column<TaskInfo>; 12] {
     [
         Column::id("id", |task| task.id.clone()),
         state,
@@ -68,14 +69,14 @@ const fn columns(state: Column<Task>) -> [Column<Task>; 12] {
             vec![schedule::summary(&task.definition.schedule, times)]
         }),
         Column::time("next due", |task| optional(task.next_due_at)),
-        Column::text("delivered", |task: &Task| task.counts.delivered.to_string()).minor(),
+        Column::text("delivered", |task: &TaskInfo| task.counts.delivered.to_string()).minor(),
         Column::text("failed", |task| task.counts.failed.to_string()),
-        Column::text("skipped", |task: &Task| task.counts.skipped.to_string()).minor(),
-        Column::text("callback", |task: &Task| task.definition.callback.url.clone()).minor(),
-        Column::text("name", |task: &Task| optional(task.definition.name.as_ref())).wide(),
+        Column::text("skipped", |task: &TaskInfo| task.counts.skipped.to_string()).minor(),
+        Column::text("callback", |task: &TaskInfo| task.definition.callback.url.clone()).minor(),
+        Column::text("name", |task: &TaskInfo| optional(task.definition.name.as_ref())).wide(),
         Column::text("labels", labels).wide(),
-        Column::text("revision", |task: &Task| task.revision.to_string()).wide(),
-        Column::time("created", |task: &Task| task.created_at.to_string()).wide(),
+        Column::text("revision", |task: &TaskInfo| task.revision.to_string()).wide(),
+        Column::time("created", |task: &TaskInfo| task.created_at.to_string()).wide(),
     ]
 }
 
@@ -95,7 +96,7 @@ impl List {
             order: self.due.then_some(ListOrder::Due),
             ..Filter::default()
         };
-        let mut tasks = Items::read(api.sdk().list_tasks(&filter), "tasks", self.limit).await?;
+        let mut tasks = Items::read(api.sdk().tasks().list().query(&filter), "tasks", self.limit).await?;
         for row in &mut tasks.rows {
             row.zone = schedule::zone(&row.value.definition.schedule).map(str::to_owned);
             // With jitter, the due time looks overdue and out of order. Only an unsorted pipe keeps it.
@@ -114,7 +115,7 @@ impl List {
     }
 }
 
-fn status(task: &Task) -> String {
+fn status(task: &TaskInfo) -> String {
     let status = if task.paused.is_some() {
         "paused"
     } else {
@@ -123,7 +124,7 @@ fn status(task: &Task) -> String {
     status.to_owned()
 }
 
-fn health(task: &Task) -> String {
+fn health(task: &TaskInfo) -> String {
     match task.health {
         Health::Unknown => status(task),
         Health::Failing if task.consecutive_failures > 1 => format!("failing ({}x)", task.consecutive_failures),
@@ -131,7 +132,7 @@ fn health(task: &Task) -> String {
     }
 }
 
-fn labels(task: &Task) -> String {
+fn labels(task: &TaskInfo) -> String {
     let labels = Some(&task.definition.labels).filter(|labels| !labels.is_empty());
     optional(labels.and_then(|labels| serde_json::to_string(labels).ok()))
 }

@@ -1,18 +1,17 @@
 //! `xcron task periods`, and the flags that define and run periods. A period is the day, week or month that a run
 //! processes.
 
-use serde_json::{Map, Value, json};
-
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional};
 use crate::task::ids::checked;
 use crate::task::paging::Items;
 use crate::values::period_label;
-use xcron_types::json::Duration;
+use xcron_types::json::{Duration, Patch};
 use xcron_types::language::Language;
 use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus, PeriodUnit, RunPeriod};
+use xcron_types::v1::{NeedsPatch, PeriodPolicyPatch};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PeriodFlags {
@@ -40,18 +39,21 @@ pub(super) struct PeriodFlags {
 }
 
 impl PeriodFlags {
-    /// The task's `period` and `needs` as JSON objects, with only the fields whose flags were given.
-    pub(super) fn fields(&self) -> Map<String, Value> {
-        let period = json!({"unit": self.period, "offset": self.period_offset, "first": self.first_period, "catch_up": self.catch_up, "in_order": self.in_order});
-        let needs = json!({"tasks": self.needs, "alert_after": self.needs_alert_after});
-        let given = |(name, mut object): (&str, Value)| {
-            object.as_object_mut()?.retain(|_, value| !value.is_null());
-            (object != json!({})).then(|| (name.to_owned(), object))
-        };
-        [("period", period), ("needs", needs)]
-            .into_iter()
-            .filter_map(given)
-            .collect()
+    pub(super) fn period(&self) -> PeriodPolicyPatch {
+        let mut period = PeriodPolicyPatch::default();
+        period.unit = Patch::or_keep(self.period);
+        period.offset = Patch::or_keep(self.period_offset);
+        period.first = Patch::or_keep(self.first_period.clone());
+        period.catch_up = Patch::or_keep(self.catch_up);
+        period.in_order = Patch::or_keep(self.in_order);
+        period
+    }
+
+    pub(super) fn needs(&self) -> NeedsPatch {
+        let mut needs = NeedsPatch::default();
+        needs.tasks = Patch::or_keep(self.needs.clone());
+        needs.alert_after = Patch::or_keep(self.needs_alert_after);
+        needs
     }
 }
 

@@ -158,7 +158,7 @@ async fn unfinished(api: &Api, id: &str) -> anyhow::Result<Vec<Unfinished>> {
     }
     // The response of `list_fires` has neither a run's failure reason nor the period (day, week or month) that it
     // processes. Read the reason from the task, and the period from the task's list of periods.
-    let reasons = api.lookup().get_task(id).await?.retrying;
+    let reasons = api.lookup().tasks().get(id).await?.retrying;
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Running];
     let periods = match api

@@ -7,7 +7,7 @@ use crate::output::times::Times;
 use xcron_schedule::{LocalClock, split_timezone};
 use xcron_types::instant::Written;
 use xcron_types::json::{Duration, ScheduleTime, Timestamp};
-use xcron_types::task::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
+use xcron_types::v1::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ScheduleFlags {
@@ -70,34 +70,35 @@ impl ScheduleFlags {
     /// Builds a schedule from the flags, or returns `None` if no schedule flag is given. For an update, the result may
     /// be partial; `update/schedule.rs` fills in the rest from the stored schedule.
     pub(super) fn schedule(self) -> Option<Schedule> {
-        let entry = |cron: &String| ScheduleEntry {
-            cron: Some(cron.clone()),
-            timezone: self.timezone.clone(),
-            ..ScheduleEntry::default()
+        let entry = |cron: &String| {
+            let mut entry = ScheduleEntry::default().with_cron(cron);
+            entry.timezone.clone_from(&self.timezone);
+            entry
         };
         let is_list = self.cron.len() > 1;
-        let calendar = CalendarRule {
-            name: self.calendar,
-            on_holiday: self.on_holiday,
-            business_day: self.business_day,
-        };
-        let schedule = Schedule {
-            any: is_list.then(|| self.cron.iter().map(entry).collect()),
-            cron: self.cron.first().filter(|_| !is_list).cloned(),
-            timezone: self.timezone.filter(|_| !is_list),
-            at: self.at,
-            after: self.after,
-            every: self.every,
-            manual: self.manual,
-            dialect: self.dialect,
-            calendar: (calendar != CalendarRule::default()).then_some(calendar),
-            anchor: self.anchor,
-            start_at: self.start_at,
-            end_at: self.end_at,
-            max_runs: self.max_runs,
-            exclude: Some(self.exclude).filter(|exclude| !exclude.is_empty()),
-            jitter: self.jitter,
-        };
+
+        let mut calendar = CalendarRule::default();
+        calendar.name = self.calendar;
+        calendar.on_holiday = self.on_holiday;
+        calendar.business_day = self.business_day;
+
+        let mut schedule = Schedule::default();
+        schedule.any = is_list.then(|| self.cron.iter().map(entry).collect());
+        schedule.cron = self.cron.first().filter(|_| !is_list).cloned();
+        schedule.timezone = self.timezone.filter(|_| !is_list);
+        schedule.at = self.at;
+        schedule.after = self.after;
+        schedule.every = self.every;
+        schedule.manual = self.manual;
+        schedule.dialect = self.dialect;
+        schedule.calendar = (calendar != CalendarRule::default()).then_some(calendar);
+        schedule.anchor = self.anchor;
+        schedule.start_at = self.start_at;
+        schedule.end_at = self.end_at;
+        schedule.max_runs = self.max_runs;
+        schedule.exclude = Some(self.exclude).filter(|exclude| !exclude.is_empty());
+        schedule.jitter = self.jitter;
+
         (schedule != Schedule::default()).then_some(schedule)
     }
 }
@@ -135,7 +136,7 @@ pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<Stri
     if !show.uses_zones() {
         return None;
     }
-    let task = api.lookup().get_task(id).await.ok()?;
+    let task = api.lookup().tasks().get(id).await.ok()?;
     zone(&task.definition.schedule).map(str::to_owned)
 }
 
@@ -151,7 +152,7 @@ pub(crate) async fn in_zone_of(
     };
     let id =
         id.ok_or_else(|| usage("tasks may have different time zones: add an offset, as in 2027-01-01T08:00:00+08:00"))?;
-    let schedule = api.lookup().get_task(id).await?.definition.schedule;
+    let schedule = api.lookup().tasks().get(id).await?.definition.schedule;
     let zone = zone(&schedule)
         .ok_or_else(|| usage("the task has no time zone: add an offset, as in 2027-01-01T08:00:00+08:00"))?;
     Ok(Some(Timestamp::from_millis(

@@ -9,10 +9,10 @@ use crate::task::ids::checked;
 use crate::task::{body, written};
 use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
-use xcron_types::task::{DefinitionPatch, Schedule, Verdict};
-use xcron_types::tasks::Task;
+use xcron_types::task::Verdict;
 use xcron_types::text::counted;
 use xcron_types::text::escaped;
+use xcron_types::v1::{Schedule, TaskInfo, TaskPatch};
 
 mod schedule;
 
@@ -43,13 +43,12 @@ pub(super) struct Update {
 impl Update {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
-        let more = self.definition.more(&self.reset)?;
         let mut patch = self.definition.patch(&self.reset)?;
         if patch.schedule.is_keep() && schedule::RESETS.iter().any(|reset| self.reset.contains(reset)) {
             patch.schedule = Schedule::default().into();
         }
         let new_body = self.replace_body.as_deref().map(body::read).transpose()?;
-        if is_default(&patch) && more.is_empty() && new_body.is_none() {
+        if is_default(&patch) && new_body.is_none() {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
         }
         let callback = patch.callback.value();
@@ -57,14 +56,14 @@ impl Update {
         let has_secrets = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
         let (mut revision, mut had_jobs) = (None, Vec::new());
         if has_secrets || !patch.schedule.is_keep() || new_body.is_some() {
-            let stored = api.lookup().get_task(id).await?;
+            let stored = api.lookup().tasks().get(id).await?;
             // The patch for `--replace-body` is computed from the body that was just read. Require that revision of the
             // task, so that the request fails if somebody else updates the task in between.
             revision = new_body.is_some().then_some(stored.revision);
             had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
             complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
         }
-        let mut request = api.sdk().update_task(id, &patch).with_fields(&more);
+        let mut request = api.sdk().tasks().update(id, &patch);
         if let Some(revision) = revision {
             request = request.if_match(revision);
         }
@@ -90,12 +89,7 @@ impl Update {
 /// Completes `patch` from the stored task. The API replaces a schedule and the list of secret headers as a whole, so
 /// their unchanged parts must be resent. The API merges a body instead of replacing it, so `new_body` is turned into a
 /// merge patch that removes the old fields explicitly.
-fn complete(
-    patch: &mut DefinitionPatch,
-    task: Task,
-    new_body: Option<&RawJson>,
-    resets: &[Reset],
-) -> anyhow::Result<()> {
+fn complete(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>, resets: &[Reset]) -> anyhow::Result<()> {
     let stored = task.definition;
     if let Patch::Set(new) = &mut patch.schedule {
         let is_patched = patch
@@ -127,13 +121,13 @@ fn complete(
 
 /// Warns if the update has cancelled any of `jobs`, the ids of the task's long jobs that were running before it.
 async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
-    let outcomes = api.lookup().get_task(id).await.map(|task| task.outcomes);
+    let outcomes = api.lookup().tasks().get(id).await.map(|task| task.outcomes);
     let cancelled = outcomes
         .into_iter()
         .flatten()
         .filter(|run| run.verdict == Verdict::Cancelled);
     let count = cancelled
-        .filter_map(|run| run.fire_id)
+        .filter_map(|run| run.outcome.fire_id)
         .filter(|run| jobs.contains(run))
         .count();
     if count > 0 {
@@ -151,7 +145,8 @@ async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
     }
     let body = api
         .lookup()
-        .get_task(id)
+        .tasks()
+        .get(id)
         .await
         .map(|task| task.definition.callback.body);
     let kept = match body.map(|body| body.map(|body| body::kept(&body, patch)).unwrap_or_default()) {

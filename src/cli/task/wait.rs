@@ -21,9 +21,9 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::tasks::TaskInfo;
 use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun};
 use xcron_types::text::escaped;
+use xcron_types::v1::TaskInfo;
 
 /// Initial and maximum interval between polls of the task.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -46,10 +46,11 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     let request = match period {
         Some(mut period) => {
             period.identify = true;
-            client.run_period(id, &period)
+            client.run_period(id, &period).decode_as()
         }
         None => client
-            .run_task(id)
+            .tasks()
+            .run(id)
             .json(serde_json::to_vec(&RunTaskRequest { identify: true })?),
     };
     let response = request.decode_as::<RunTaskResponse>().send().await?;
@@ -106,7 +107,7 @@ async fn poll_with_retries(client: &Client, id: &str, started: Followed<'_>) -> 
 }
 
 async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<RunProgress> {
-    let task = match client.read_task(id).await {
+    let task = match client.tasks().get(id).await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
         }
@@ -137,7 +138,9 @@ async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -
     let is_own = |outcome: &Outcome| {
         (has_period || outcome.trigger == trigger) && outcome.fire_id.as_ref() == Some(&started.fire_id)
     };
-    if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(is_own)) {
+    if let Some(state) =
+        state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(|run| is_own(&run.outcome)))
+    {
         return Ok(RunProgress::Open(state));
     }
     // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run

@@ -4,8 +4,9 @@ use crate::output::Show;
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::explain::RenderedRequest;
-use xcron_types::tasks::{TaskRevision, WriteResponse};
+use xcron_types::tasks::WriteResponse;
 use xcron_types::text::escaped;
+use xcron_types::v1::TaskRevision;
 
 pub(super) fn report_notes(body: &[u8]) {
     let notes = serde_json::from_slice(body).map(|written: WriteResponse| written.notes);

@@ -5,12 +5,12 @@
 #![allow(clippy::print_stdout, reason = "an example prints its result")]
 
 use xcron_client::types::problem::Code;
-use xcron_client::types::task::{Callback, NewTask, Schedule};
+use xcron_client::types::v1::{Callback, Schedule, TaskSpec};
 use xcron_client::{Client, Error, Result};
 
 pub async fn run(client: &Client, cron: &str) -> String {
-    let task = NewTask::new(Schedule::cron(cron), Callback::new("http://127.0.0.1:9000/report"));
-    match client.create_task(&task.with_id("report")).await {
+    let task = TaskSpec::new(Schedule::cron(cron), Callback::new("http://127.0.0.1:9000/report"));
+    match client.tasks().create(&task.with_id("report")).await {
         Ok(task) => format!("created {}", task.id),
         // Match on `problem.code`, which is stable. The wording of `problem.detail` may change.
         Err(Error::Rejected { problem, .. }) => match problem.code {

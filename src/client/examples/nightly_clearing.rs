@@ -6,22 +6,20 @@
 
 use futures_util::TryStreamExt;
 use xcron_client::types::events::{Event, EventsQuery};
-use xcron_client::types::task::{Callback, Definition, Outcome, RetryPreset, Schedule};
+use xcron_client::types::task::Outcome;
+use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskSpec};
 use xcron_client::{BoxError, Client};
 
 pub async fn run(client: &Client, url: &str) -> Result<Outcome, BoxError> {
     let schedule = Schedule::cron("0 1 * * *").with_timezone("Asia/Shanghai");
-    let clearing = Definition {
-        retry: Some(RetryPreset::Patient.into()),
-        ..Definition::new(schedule, Callback::new(url))
-    };
+    let clearing = TaskSpec::new(schedule, Callback::new(url)).with_retry(RetryPreset::Persistent);
 
     // A dry run validates the definition, and explains it.
-    let explanation = client.replace_task("clearing", &clearing).dry_run().await?;
+    let explanation = client.tasks().put("clearing", &clearing).dry_run().await?;
     println!("{}", explanation.text.join("\n"));
 
-    // `replace_task` creates the task or replaces it, so it is safe to call on every deployment.
-    client.replace_task("clearing", &clearing).await?;
+    // `put` creates the task or replaces it, so it is safe to call on every deployment.
+    client.tasks().put("clearing", &clearing).await?;
 
     // Subscribe to the task's events before starting the run, so that its outcome cannot be missed.
     let query = EventsQuery {
@@ -29,7 +27,7 @@ pub async fn run(client: &Client, url: &str) -> Result<Outcome, BoxError> {
         ..EventsQuery::default()
     };
     let mut events = client.events(&query).await?;
-    client.run_task("clearing").await?;
+    client.tasks().run("clearing").await?;
     while let Some(event) = events.try_next().await? {
         if let Event::Fire(run) = event {
             return Ok(run.outcome);

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde_json::json;
-use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
+use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskSpec};
 use xcron_client::{Client, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,12 +27,12 @@ pub type Orders = HashMap<u32, State>;
 /// order, but never an order without a timer.
 pub async fn on_order(client: &Client, orders: &mut Orders, order: u32, url: &str) -> Result<()> {
     let callback = Callback::new(url).with_body(json!({ "order": order }));
-    let timeout = NewTask {
-        retry: Some(RetryPreset::Patient.into()),
-        ..NewTask::new(Schedule::after(Duration::from_mins(30)), callback)
-    };
+    let timeout = TaskSpec::new(Schedule::after(Duration::from_mins(30)), callback).with_retry(RetryPreset::Persistent);
     // The task's id contains the order number, so a repeated call never creates a second task.
-    client.create_task(&timeout.with_id(format!("order-{order}"))).await?;
+    client
+        .tasks()
+        .create(&timeout.with_id(format!("order-{order}")))
+        .await?;
     // INSERT INTO orders VALUES ($1, 'open') ON CONFLICT DO NOTHING
     orders.entry(order).or_insert(State::Open);
     Ok(())
@@ -48,7 +48,7 @@ pub async fn on_payment(client: &Client, orders: &mut Orders, order: u32) -> boo
     }
     // Deleting the timer only avoids a needless callback, because `on_timeout` leaves a paid order alone. So errors can
     // be ignored.
-    drop(client.delete_task(&format!("order-{order}")).await);
+    drop(client.tasks().delete(&format!("order-{order}")).await);
     true
 }
 

@@ -6,8 +6,7 @@
 
 use serde_json::json;
 use xcron_client::types::json::Timestamp;
-use xcron_client::types::task::{Callback, Definition, Schedule};
-use xcron_client::types::tasks::Task;
+use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskInfo, TaskSpec};
 use xcron_client::{BoxError, Client};
 
 /// A row of the shop's database, and the body of a callback.
@@ -27,25 +26,26 @@ pub fn on_price(stored: &mut Price, new: Price) {
     }
 }
 
-pub async fn run(client: &Client, url: &str) -> Result<Task, BoxError> {
+pub async fn run(client: &Client, url: &str) -> Result<TaskInfo, BoxError> {
     let from: Timestamp = "2100-01-01T08:00:00+08:00".parse()?;
     let (schedule, version) = (Schedule::at(from), from.as_millis());
     // Each price change has its own task id, so that scheduling another change, say for 08:05, does not replace this
     // one.
     let id = format!("price-4711-{version}");
     let callback = Callback::new(url).with_body(json!({"sku": 4711, "price": 99, "sale": true, "version": version}));
-    client.replace_task(&id, &Definition::new(schedule, callback)).await?;
+    let change = TaskSpec::new(schedule, callback).with_retry(RetryPreset::Persistent);
+    client.tasks().put(&id, &change).await?;
 
     // Correct the price by reading the task, changing it and writing it back. If somebody else writes in between,
     // `if_match` makes the write fail as `outdated`.
-    let mut task = client.get_task(&id).await?;
+    let mut task = client.tasks().get(&id).await?;
     // With its higher version, the correction wins even if the first price is already on its way.
     task.definition.callback.body = Some(json!({"sku": 4711, "price": 89, "version": version + 1}).into());
-    let correction = client.replace_task(&task.id, &task.definition);
+    let correction = client.tasks().put(&task.id, &task.definition);
     correction.if_match(task.revision).await?;
 
     // Now that the correction is stored, xcron starts no further callback with the old price.
-    Ok(client.get_task(&id).await?)
+    Ok(client.tasks().get(&id).await?)
 }
 
 #[tokio::main]

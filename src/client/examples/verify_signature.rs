@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use xcron_client::types::limits::BODY_BYTES_MAX;
 use xcron_client::types::signature::SigningSecret;
-use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
+use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskSpec};
 use xcron_client::{BoxError, Client, is_test_call, verify_callback};
 
 #[allow(clippy::disallowed_methods, reason = "a receiver uses its own clock")]
@@ -46,16 +46,10 @@ pub async fn run(client: &Client, sign_with: &str) -> Result<String, BoxError> {
     let secret = secret.ok_or("the node sent no valid secret")?;
 
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let callback = Callback {
-        sign_with: Some(sign_with.to_owned()),
-        ..Callback::new(format!("http://{}/", listener.local_addr()?))
-    };
-    let task = NewTask {
-        // Turn off retries, because this example's receiver stops after one callback.
-        retry: Some(RetryPreset::None.into()),
-        ..NewTask::new(Schedule::after(Duration::from_secs(1)), callback)
-    };
-    let created = client.create_task(&task).await?;
+    let callback = Callback::new(format!("http://{}/", listener.local_addr()?)).with_sign_with(sign_with);
+    // Turn off retries, because this example's receiver stops after one callback.
+    let task = TaskSpec::new(Schedule::after(Duration::from_secs(1)), callback).with_retry(RetryPreset::None);
+    let created = client.tasks().create(&task).await?;
 
     // Wait for a connection that carries data, because a node may open one in advance and close it without a request.
     let connection = loop {

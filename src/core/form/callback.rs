@@ -8,18 +8,23 @@ use http::HeaderValue;
 
 use crate::form::headers::header_fault;
 use crate::form::range::duration_within;
-use crate::form::{handling, sizes, url};
+use crate::form::{handling, json, sizes, url};
 use crate::target::target_of;
 use crate::task::secret::{self, ASTERISKS};
-use crate::task::{BodyForm, Callback, HIDDEN, Handling, OnResult, Success, Verdicts};
+use crate::task::{BodyForm, Callback, HIDDEN, Handling, Method, OnResult, Success, Verdicts};
 use xcron_types::id::TaskId;
 use xcron_types::json::{Fault, Invalid, malformed, must_be};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
-use xcron_types::task::{self as api, StatusPattern};
+use xcron_types::v1::{self as api, StatusPattern};
+
+/// Like [`from_spec`], for the type of earlier releases.
+pub fn read(given: xcron_types::task::Callback) -> Result<Callback, Invalid> {
+    from_spec(json::convert(given).map_err(|error| malformed(format!("`callback` {error}")))?)
+}
 
 /// Validates a callback and converts it to its stored form. The URL is checked separately, so that schedule errors are
 /// reported before URL errors.
-pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
+pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
     let api::Callback {
         url,
         method,
@@ -38,8 +43,9 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
         template,
         sign_with,
         on_result,
+        ..
     } = given;
-    let method = method.unwrap_or_default();
+    let method = Method::from(method.unwrap_or_default());
     let (form, body) = match (body, body_text, body_base64) {
         (None, None, None) if method.has_body() => (BodyForm::Json, b"{}".to_vec()),
         (None, None, None) => (BodyForm::Json, Vec::new()),
@@ -61,7 +67,7 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
     check_content_type(content_type.as_deref())?;
     let headers = self::headers(headers)?;
     let handling = Handling {
-        capture,
+        capture: capture.map(Into::into),
         success_if: success_if
             .map(|given| handling::success_if(given, method))
             .transpose()?,
@@ -174,7 +180,7 @@ fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
     Ok(Success(if statuses == [2] { Vec::new() } else { statuses }))
 }
 
-fn on_result(api::OnResult { url, when }: api::OnResult) -> Result<OnResult, Invalid> {
+fn on_result(api::OnResult { url, when, .. }: api::OnResult) -> Result<OnResult, Invalid> {
     url::check(&url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.on_result.url` {error}")))?;
     let when = match when {
         None => Verdicts::TOLD.iter().map(|(_, verdict)| *verdict).collect(),

@@ -10,10 +10,10 @@ use xcron_types::limits::{
     BATCHED_RUNS_MAX, JOB_INTERVAL_MS_MIN, JOB_TIMEOUT_MS_MAX, POINTER_BYTES_MAX, SUCCESS_VALUE_BYTES_MAX,
     SUCCESS_VALUES_MAX,
 };
-use xcron_types::task as api;
+use xcron_types::v1 as api;
 
 pub(super) fn success_if(given: api::SuccessIf, method: Method) -> Result<SuccessIf, Invalid> {
-    let api::SuccessIf { pointer, values } = given;
+    let api::SuccessIf { pointer, values, .. } = given;
     if method == Method::Head {
         return Err(malformed(
             "`callback.success_if` cannot be combined with the method HEAD, whose response has no body",
@@ -93,20 +93,17 @@ pub(super) fn check_batch(callback: &Callback, delivery: Option<api::Delivery>) 
 }
 
 pub(super) fn show_success_if(stored: &SuccessIf) -> Result<api::SuccessIf, serde_json::Error> {
-    Ok(api::SuccessIf {
-        pointer: Some(stored.pointer.clone()),
-        values: stored
-            .values
-            .iter()
-            .map(|value| value.parse())
-            .collect::<Result<_, _>>()?,
-    })
+    let mut shown = api::SuccessIf::default();
+    shown.pointer = Some(stored.pointer.clone());
+    for value in &stored.values {
+        shown.values.push(value.parse()?);
+    }
+    Ok(shown)
 }
 
 pub(super) fn show_completion(stored: Completion) -> api::Completion {
-    api::Completion {
-        timeout: Some(Duration::from_millis(stored.timeout_ms)),
-        heartbeat: stored.heartbeat_ms.map(Duration::from_millis),
-        rerun: stored.rerun.then_some(true),
-    }
+    let mut shown = api::Completion::default().with_timeout(Duration::from_millis(stored.timeout_ms));
+    shown.heartbeat = stored.heartbeat_ms.map(Duration::from_millis);
+    shown.rerun = stored.rerun.then_some(true);
+    shown
 }

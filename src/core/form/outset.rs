@@ -3,8 +3,8 @@
 use crate::task::{Definition, InitialState};
 use xcron_types::json::{Invalid, RawJson, Timestamp, must_be, parse};
 use xcron_types::limits::NOTE_CHARS_MAX;
-use xcron_types::task::Progress;
 use xcron_types::tasks::PauseRequest;
+use xcron_types::v1::Progress;
 
 #[derive(serde::Deserialize)]
 struct Paused {
@@ -25,6 +25,7 @@ pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Resu
         created_at,
         runs,
         last_success,
+        ..
     } = progress.unwrap_or_default();
     Ok(Some(Box::new(InitialState {
         pause: request.map(|request| pause(request, "paused.note")).transpose()?,

@@ -5,8 +5,7 @@
 
 use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{json, outset, schedule, show, sizes};
-use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use crate::form::{json, outset, retry, schedule, show, sizes};
 use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
@@ -14,8 +13,9 @@ use xcron_types::json::merge::merge;
 use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members, malformed, must_be, parse};
 use xcron_types::limits::{HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX};
 use xcron_types::periods::{PeriodFields, WithPeriod};
-use xcron_types::task::{self as api, DefinitionPatch, DeleteTask, NewTask, RetryRule, TaskSpec};
+use xcron_types::task::NewTask;
 use xcron_types::tasks::{Task, UnfinishedWork};
+use xcron_types::v1::{self as api, DeleteTask, TaskPatch, TaskSpec};
 
 #[doc(hidden)]
 pub use crate::compat::patch_needs_second_release;
@@ -82,7 +82,7 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
         if !is_alone {
             return Err(must_be("delete", "the only field of its item"));
         }
-        let DeleteTask { delete } = from_members(members)?;
+        let DeleteTask { delete, .. } = from_members(members)?;
         return Ok(BatchItem::Delete(check_name("delete", &delete)?.within(namespace)));
     }
     let task = from_members(members).map_err(|error| match parse::<DeleteTask>(bytes) {
@@ -132,9 +132,8 @@ fn of_response(bytes: &[u8]) -> Option<Result<TaskSpec, Invalid>> {
 
 /// Checks the names of the fields in a merge patch, and returns its text. The result of the patch is checked when it is applied.
 pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
-    let mut patch = JsonMembers::parse(bytes)?;
-    patch.0.retain(|(name, _)| !TaskSpec::LATER_FIELDS.contains(&&**name));
-    check_fields::<DefinitionPatch>(&patch, None)?;
+    let patch = JsonMembers::parse(bytes)?;
+    check_fields::<TaskPatch>(&patch, None)?;
     let in_body = patch.get("namespace").filter(|raw| raw.get() != "null");
     check_namespace(
         in_body
@@ -155,9 +154,13 @@ pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
 pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition, bool), Invalid> {
     let JsonMembers(changes) = JsonMembers::parse(patch.as_bytes())?;
     let has_schedule = changes.iter().any(|(name, _)| name == "schedule");
-    let form = show::public(old, |url| url.into())
+    let mut form = show::public_spec(old, |url| url.into())
         .map_err(|error| malformed(format!("the stored body is corrupt: {error}")))?;
-    let form = show::complete(form, old);
+    // The delays of one kind of policy do not suit the other, so a switch starts from the defaults.
+    if old.retry.is_some_and(|policy| retry::is_switched(&policy, patch)) {
+        form.retry = None;
+    }
+
     let mut text = serde_json::to_string(&form).expect("checked JSON encodes");
     if has_schedule {
         text = merge(&text, r#"{"schedule":null}"#);
@@ -217,13 +220,13 @@ pub const OPTIONS: [&str; 13] = [
 
 /// Reads an object that has only [`OPTIONS`] into the definition of a createTask.
 pub fn add_options(bytes: &[u8], definition: &mut Definition) -> Result<(), Invalid> {
-    let options: api::Definition = parse(bytes)?;
+    let options: TaskSpec = parse(bytes)?;
     definition.name = name(options.name)?;
     definition.labels = labels(options.labels.into_iter().collect())?;
-    definition.retry = options.retry.map(retry).transpose()?;
+    definition.retry = options.retry.map(retry::read).transpose()?;
     definition.flow = flow(options.flow)?;
     definition.history = history(options.history.unwrap_or_default())?;
-    let callback = callback::read(options.callback)?;
+    let callback = callback::from_spec(options.callback)?;
     definition.callback = Callback {
         url: std::mem::take(&mut definition.callback.url),
         body: std::mem::take(&mut definition.callback.body),
@@ -238,7 +241,7 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
     fields.ledger = given.ledger.take();
     let overdue_after_ms = duration_within("overdue_after", given.overdue_after, 1_000..=RETENTION_MS_MAX)
         .map_err(|_| must_be("overdue_after", r#"a duration from 1s to 365d, such as "15m""#))?;
-    let api::Definition {
+    let TaskSpec {
         name,
         labels,
         schedule,
@@ -251,9 +254,10 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
         owner,
         retention,
         history,
-    } = given.into();
-    let callback = callback::read(callback)?;
-    let (schedule, bounds) = schedule::read(schedule, now_ms)?;
+        ..
+    } = given;
+    let callback = callback::from_spec(callback)?;
+    let (schedule, bounds) = schedule::from_spec(schedule, now_ms)?;
     if callback.is_template() {
         template::check_host(&callback.url)?;
     }
@@ -270,12 +274,12 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,
         misfire: self::misfire(misfire.unwrap_or_default(), schedule.is_periodic())?,
-        overlap: overlap.unwrap_or(Overlap::standard(schedule.is_periodic())),
+        overlap: overlap.map_or(Overlap::standard(schedule.is_periodic()), Into::into),
         schedule,
         bounds,
         callback,
-        retry: retry.map(self::retry).transpose()?,
-        delivery: delivery.unwrap_or_default(),
+        retry: retry.map(retry::read).transpose()?,
+        delivery: delivery.unwrap_or_default().into(),
         retention_ms: duration_within("retention", retention, 0..=RETENTION_MS_MAX)?,
         flow: self::flow(flow)?,
         history: self::history(history.unwrap_or_default())?,
@@ -325,7 +329,7 @@ fn flow(flow: Option<String>) -> Result<Option<String>, Invalid> {
     Ok(flow)
 }
 
-fn history(api::History { max_age, max_fires }: api::History) -> Result<HistoryLimit, Invalid> {
+fn history(api::History { max_age, max_fires, .. }: api::History) -> Result<HistoryLimit, Invalid> {
     let default = HistoryLimit::default();
     Ok(HistoryLimit {
         ms: duration_within("history.for", max_age, 1..=RETENTION_MS_MAX)?.unwrap_or(default.ms),
@@ -333,8 +337,8 @@ fn history(api::History { max_age, max_fires }: api::History) -> Result<HistoryL
     })
 }
 
-fn misfire(api::Misfire { policy, grace }: api::Misfire, is_periodic: bool) -> Result<Misfire, Invalid> {
-    let policy = policy.unwrap_or_default();
+fn misfire(api::Misfire { policy, grace, .. }: api::Misfire, is_periodic: bool) -> Result<Misfire, Invalid> {
+    let policy = MisfirePolicy::from(policy.unwrap_or_default());
     // Responses and exports show the default policy beside a grace, so it is accepted.
     if policy != MisfirePolicy::default() && !is_periodic {
         return Err(malformed(
@@ -343,47 +347,4 @@ fn misfire(api::Misfire { policy, grace }: api::Misfire, is_periodic: bool) -> R
     }
     let grace_ms = duration_within("misfire.grace", grace, 1..=RETENTION_MS_MAX)?;
     Ok(Misfire { policy, grace_ms })
-}
-
-fn retry(rule: RetryRule) -> Result<RetryPolicy, Invalid> {
-    let api::Retry {
-        max_attempts,
-        initial_delay,
-        factor,
-        max_delay,
-        jitter,
-        max_age,
-    } = match rule {
-        RetryRule::Preset(preset) => return Ok(RetryPolicy::PRESETS[preset as usize].1),
-        RetryRule::Policy(policy) => policy,
-    };
-    let default = RetryPolicy::default();
-    let attempts_max = integer_within("retry.max_attempts", max_attempts, 1..=ATTEMPTS_MAX)?;
-    let delay_max_ms = duration_within("retry.max_delay", max_delay, 1..=DELAY_MS_MAX)?.unwrap_or(default.delay_max_ms);
-    let first_delay_ms = duration_within("retry.initial_delay", initial_delay, 1..=DELAY_MS_MAX)?;
-    Ok(RetryPolicy {
-        attempts_max: attempts_max.unwrap_or(default.attempts_max),
-        first_delay_ms: first_delay_ms.unwrap_or(default.first_delay_ms).min(delay_max_ms),
-        factor_percent: factor.map_or(Ok(default.factor_percent), factor_percent)?,
-        delay_max_ms,
-        jitter_percent: jitter.as_deref().map_or(Ok(default.jitter_percent), jitter_percent)?,
-        age_max_ms: duration_within("retry.max_age", max_age, 1..=AGE_MS_MAX)?.unwrap_or(0),
-    })
-}
-
-fn factor_percent(factor: f64) -> Result<u16, Invalid> {
-    // A float is displayed with the fewest digits that identify it, so 1.15 has two decimals here too.
-    let text = factor.to_string();
-    let (whole, decimals) = text.split_once('.').unwrap_or((&text, ""));
-    let percent = format!("{whole}{decimals:0<2}").parse().ok();
-    percent
-        .filter(|percent| decimals.len() <= 2 && (100..=1_000).contains(percent))
-        .ok_or_else(|| must_be("retry.factor", "a number from 1 to 10 with at most two decimals"))
-}
-
-fn jitter_percent(jitter: &str) -> Result<u8, Invalid> {
-    let percent = jitter.strip_suffix('%').and_then(|digits| digits.parse().ok());
-    percent
-        .filter(|percent| *percent <= 100)
-        .ok_or_else(|| must_be("retry.jitter", r#"a percentage from "0%" to "100%""#))
 }

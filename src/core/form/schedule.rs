@@ -1,6 +1,7 @@
 //! Checks the schedule of a task in a request, and converts it.
 
 use crate::form::callback::check_name;
+use crate::form::json;
 use crate::form::range::{duration_within, integer_within};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
 use xcron_schedule::{
@@ -12,7 +13,8 @@ use xcron_types::limits::{
     BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX,
     TIMEZONE_BYTES_MAX,
 };
-use xcron_types::task as api;
+use xcron_types::task::OnHoliday;
+use xcron_types::v1 as api;
 
 /// The time zone of a cron expression without one.
 pub const TIMEZONE_DEFAULT: &str = "UTC";
@@ -28,11 +30,17 @@ struct Reading<'r> {
     now_ms: u64,
 }
 
+/// Like [`from_spec`], for the type of earlier releases.
+pub fn read(given: xcron_types::task::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
+    let given = json::convert(given).map_err(|error| malformed(format!("`schedule` {error}")))?;
+    from_spec(given, now_ms)
+}
+
 /// Checks the field `schedule` of a request.
-pub fn read(mut given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
+pub fn from_spec(mut given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
     let exclude = given.exclude.take();
     let mut reading = Reading {
-        dialect: given.dialect.unwrap_or_default(),
+        dialect: given.dialect.unwrap_or_default().into(),
         zone: None,
         now_ms,
     };
@@ -193,10 +201,10 @@ fn calendar(given: &api::CalendarRule, schedule: &Schedule, dialect: Dialect) ->
             "`schedule.calendar` requires cron expressions, which give each run a date",
         ));
     }
-    let choice = match (given.business_day, given.on_holiday) {
-        (None, None | Some(api::OnHoliday::Skip)) => DayChoice::Same,
-        (None, Some(api::OnHoliday::Next)) => DayChoice::Next,
-        (None, Some(api::OnHoliday::Previous)) => DayChoice::Previous,
+    let choice = match (given.business_day, given.on_holiday.map(OnHoliday::from)) {
+        (None, None | Some(OnHoliday::Skip)) => DayChoice::Same,
+        (None, Some(OnHoliday::Next)) => DayChoice::Next,
+        (None, Some(OnHoliday::Previous)) => DayChoice::Previous,
         (Some(_), Some(_)) => {
             return Err(bad(
                 "`schedule.calendar.business_day` cannot be combined with `on_holiday`",
@@ -248,6 +256,7 @@ fn exclusion(given: api::Exclusion, path: &str, outer: Reading<'_>, schedule: &S
         timezone,
         from,
         to,
+        ..
     } = given;
     let zone = timezone.as_deref().or(outer.zone);
     if let Some(zone) = timezone.as_ref().filter(|_| cron.is_none()) {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::features::periods::form::period_fields;
 use crate::form::handling::{show_completion, show_success_if};
-use crate::retry::RetryPolicy;
+use crate::form::retry;
 use crate::task::PeriodRun;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
@@ -18,11 +18,16 @@ use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::json::diff::{self, FieldChange};
 use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
-use xcron_types::task::{self as api, NotifyOn, ResultNotification, RetryRule, StatusPattern};
+use xcron_types::task::{self as released, ResultNotification};
+use xcron_types::v1::{self as api, NotifyOn, StatusPattern};
+
+mod compat;
+
+pub use compat::{complete, public, schedule, whole};
 
 /// The definition with its secrets, and with each URL as `url` writes it. Most fields that have their defaults are left out. Fails if
 /// the stored body is not JSON, which the API never accepts.
-pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<api::Definition, serde_json::Error> {
+pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<api::TaskSpec, serde_json::Error> {
     let Definition {
         name,
         labels,
@@ -39,44 +44,36 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
         retention_ms,
         outset: _,
         period: _,
-        overdue_after_ms: _,
+        overdue_after_ms,
     } = stored;
-    Ok(api::Definition {
-        name: (!name.is_empty()).then(|| name.clone()),
-        labels: labels.iter().cloned().collect(),
-        schedule: schedule(stored),
-        misfire: (*misfire != Misfire::default()).then(|| api::Misfire {
-            policy: Some(misfire.policy),
-            grace: misfire.grace_ms.map(Duration::from_millis),
-        }),
-        overlap: unless(*overlap, &Overlap::standard(kind.is_periodic())),
-        callback: self::callback(callback, url)?,
-        retry: retry.map(|policy| RetryRule::Policy(self::retry(policy))),
-        delivery: Some(*delivery),
-        flow: flow.clone(),
-        owner: owner.as_deref().map(str::to_owned),
-        retention: retention_ms.map(Duration::from_millis),
-        history: (*history != HistoryLimit::default()).then(|| api::History {
-            max_age: Some(Duration::from_millis(history.ms)),
-            max_fires: Some(history.fires),
-        }),
-    })
-}
 
-/// Adds the fields that the frozen [`api::Definition`] lacks to the result of [`whole`] or [`public`].
-pub fn complete(shown: api::Definition, stored: &Definition) -> api::TaskSpec {
-    let (mut spec, periods) = (api::TaskSpec::from(shown), period_fields(stored));
-    (spec.period, spec.needs) = (periods.period, periods.needs);
-    spec.overdue_after = stored.overdue_after_ms.map(Duration::from_millis);
-    spec
+    let mut shown = api::TaskSpec::default();
+    shown.name = (!name.is_empty()).then(|| name.clone());
+    shown.labels = labels.iter().cloned().collect();
+    shown.schedule = schedule_spec(stored);
+    shown.misfire = (*misfire != Misfire::default()).then(|| self::misfire(*misfire));
+    shown.overlap = unless(*overlap, &Overlap::standard(kind.is_periodic())).map(Into::into);
+    shown.callback = self::callback(callback, url)?;
+    shown.retry = retry.map(retry::show);
+    shown.delivery = Some((*delivery).into());
+    shown.flow = flow.clone();
+    shown.owner = owner.as_deref().map(str::to_owned);
+    shown.retention = retention_ms.map(Duration::from_millis);
+    shown.history = (*history != HistoryLimit::default()).then(|| self::history(*history));
+    shown.overdue_after = overdue_after_ms.map(Duration::from_millis);
+
+    let periods = period_fields(stored);
+    shown.period = periods.period;
+    shown.needs = periods.needs;
+    Ok(shown)
 }
 
 /// What differs between two definitions. Secrets are compared, but not shown.
 pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, serde_json::Error> {
-    let literal = |definition| whole(definition, |url| secret::literal(url).into());
+    let literal = |definition| spec(definition, |url| secret::literal(url).into());
     // A header that either of them calls secret is hidden in both.
     let hidden = |definition| {
-        let mut shown = whole(definition, |url| secret::masked(url).into())?;
+        let mut shown = spec(definition, |url| secret::masked(url).into())?;
         let headers = shown.callback.headers.iter_mut();
         for (_, value) in headers.filter(|(name, _)| old.callback.is_secret(name) || new.callback.is_secret(name)) {
             HIDDEN.clone_into(value);
@@ -92,16 +89,26 @@ pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, s
             to: Some(secret.clone()),
         })
     };
-    let later_fields = |stored| complete(api::Definition::default(), stored);
-    let all = diff::changes(&literal(old)?, &literal(new)?)?.into_iter().map(show);
-    Ok(all
-        .chain(diff::changes(&later_fields(old), &later_fields(new))?)
-        .collect())
+    let mut all: Vec<_> = diff::changes(&literal(old)?, &literal(new)?)?
+        .into_iter()
+        .map(show)
+        .collect();
+
+    // Released responses list these fields last.
+    all.sort_by_key(|change| {
+        released::TaskSpec::LATER_FIELDS
+            .iter()
+            .any(|name| change.field.starts_with(name))
+    });
+    Ok(all)
 }
 
-/// Like [`whole`], but with the values of secret headers hidden, for responses.
-pub fn public(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<api::Definition, serde_json::Error> {
-    let mut definition = whole(stored, url)?;
+/// Like [`spec`], but with the values of secret headers hidden, for responses.
+pub fn public_spec(
+    stored: &Definition,
+    url: impl Fn(&str) -> Cow<'_, str>,
+) -> Result<api::TaskSpec, serde_json::Error> {
+    let mut definition = spec(stored, url)?;
     let headers = definition.callback.headers.iter_mut();
     for (_, value) in headers.filter(|(name, _)| stored.callback.is_secret(name)) {
         HIDDEN.clone_into(value);
@@ -133,28 +140,53 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
         1..=5 => StatusPattern(format!("{status}xx")),
         _ => (*status).into(),
     };
-    Ok(api::Callback {
-        url: shown(url).into_owned(),
-        method: unless(*method, &Method::default()),
-        headers: headers.iter().cloned().collect(),
-        secret_headers: secret_headers.clone(),
-        body: is_json.then(|| RawJson::from_slice(body)).transpose()?,
-        body_text: (*form == BodyForm::Text).then(|| String::from_utf8_lossy(body).into_owned()),
-        body_base64: (*form == BodyForm::Bytes).then(|| STANDARD.encode(body)),
-        content_type: content_type.clone(),
-        timeout: unless(*timeout_ms, &0).map(Duration::from_millis),
-        success: unless(success.0.iter().map(status).collect(), &Vec::new()),
-        success_if: stored.success_if().map(show_success_if).transpose()?,
-        capture: stored.capture(),
-        completion: stored.completion().map(show_completion),
-        batch: stored.batch_max().map(|max| api::Batching { max: Some(max.into()) }),
-        template: stored.is_template().then_some(true),
-        sign_with: sign_with.clone(),
-        on_result: on_result.as_ref().map(|OnResult { url, when }| api::OnResult {
-            url: shown(url).into_owned(),
-            when: Some(notify_on(*when)),
-        }),
-    })
+
+    let mut callback = api::Callback::default();
+    callback.url = shown(url).into_owned();
+    callback.method = unless(*method, &Method::default()).map(Into::into);
+    callback.headers = headers.iter().cloned().collect();
+    callback.secret_headers = secret_headers.clone();
+    callback.body = is_json.then(|| RawJson::from_slice(body)).transpose()?;
+    callback.body_text = (*form == BodyForm::Text).then(|| String::from_utf8_lossy(body).into_owned());
+    callback.body_base64 = (*form == BodyForm::Bytes).then(|| STANDARD.encode(body));
+    callback.content_type = content_type.clone();
+    callback.timeout = unless(*timeout_ms, &0).map(Duration::from_millis);
+    callback.success = unless(success.0.iter().map(status).collect(), &Vec::new());
+    callback.success_if = stored.success_if().map(show_success_if).transpose()?;
+    callback.capture = stored.capture().map(Into::into);
+    callback.completion = stored.completion().map(show_completion);
+    callback.batch = stored.batch_max().map(batching);
+    callback.template = stored.is_template().then_some(true);
+    callback.sign_with = sign_with.clone();
+    callback.on_result = on_result
+        .as_ref()
+        .map(|OnResult { url, when }| self::on_result(shown(url).into_owned(), *when));
+    Ok(callback)
+}
+
+fn misfire(stored: Misfire) -> api::Misfire {
+    let mut shown = api::Misfire::default().with_policy(stored.policy);
+    shown.grace = stored.grace_ms.map(Duration::from_millis);
+    shown
+}
+
+fn history(stored: HistoryLimit) -> api::History {
+    let mut shown = api::History::default().with_max_age(Duration::from_millis(stored.ms));
+    shown.max_fires = Some(stored.fires);
+    shown
+}
+
+fn batching(max: u16) -> api::Batching {
+    let mut shown = api::Batching::default();
+    shown.max = Some(max.into());
+    shown
+}
+
+fn on_result(url: String, when: Verdicts) -> api::OnResult {
+    let mut shown = api::OnResult::default();
+    shown.url = url;
+    shown.when = Some(notify_on(when));
+    shown
 }
 
 fn notify_on(verdicts: Verdicts) -> Vec<NotifyOn> {
@@ -163,27 +195,8 @@ fn notify_on(verdicts: Verdicts) -> Vec<NotifyOn> {
         .collect()
 }
 
-fn retry(policy: RetryPolicy) -> api::Retry {
-    let RetryPolicy {
-        attempts_max,
-        first_delay_ms,
-        factor_percent,
-        delay_max_ms,
-        jitter_percent,
-        age_max_ms,
-    } = policy;
-    api::Retry {
-        max_attempts: Some(attempts_max),
-        initial_delay: Some(Duration::from_millis(first_delay_ms)),
-        factor: Some(f64::from(factor_percent) / 100.0),
-        max_delay: Some(Duration::from_millis(delay_max_ms)),
-        jitter: Some(format!("{jitter_percent}%")),
-        max_age: unless(age_max_ms, &0).map(Duration::from_millis),
-    }
-}
-
 /// The schedule of a definition, with its bounds.
-pub fn schedule(stored: &Definition) -> api::Schedule {
+pub fn schedule_spec(stored: &Definition) -> api::Schedule {
     let Bounds {
         start_ms,
         end_ms,
@@ -194,26 +207,26 @@ pub fn schedule(stored: &Definition) -> api::Schedule {
         timezone,
         calendar,
     } = &stored.bounds;
-    let kind = match &stored.schedule {
+    let mut shown = match &stored.schedule {
         Schedule::After { after_ms } => api::Schedule::after(Duration::from_millis(*after_ms)),
-        Schedule::Any(list) => api::Schedule {
-            any: Some(list.iter().map(entry).collect()),
-            ..api::Schedule::default()
-        },
+        Schedule::Any(list) => {
+            let mut any = api::Schedule::default();
+            any.any = Some(list.iter().map(entry).collect());
+            any
+        }
         Schedule::Manual => api::Schedule::manual(),
         single => entry(single).into(),
     };
-    api::Schedule {
-        start_at: start_ms.map(time),
-        end_at: end_ms.map(time),
-        max_runs: unless(*runs_max, &0),
-        exclude: unless(exclude.iter().map(exclusion).collect(), &Vec::new()),
-        jitter: unless(*jitter_ms, &0).map(Duration::from_millis),
-        dialect: unless(*dialect, &Dialect::default()),
-        timezone: kind.timezone.or(timezone.as_deref().map(str::to_owned)),
-        calendar: calendar.as_deref().map(calendar_rule),
-        ..kind
-    }
+
+    shown.start_at = start_ms.map(time);
+    shown.end_at = end_ms.map(time);
+    shown.max_runs = unless(*runs_max, &0);
+    shown.exclude = unless(exclude.iter().map(exclusion).collect(), &Vec::new());
+    shown.jitter = unless(*jitter_ms, &0).map(Duration::from_millis);
+    shown.dialect = unless(*dialect, &Dialect::default()).map(Into::into);
+    shown.timezone = shown.timezone.or(timezone.as_deref().map(str::to_owned));
+    shown.calendar = calendar.as_deref().map(calendar_rule);
+    shown
 }
 
 fn time(at_ms: u64) -> ScheduleTime {
@@ -227,11 +240,12 @@ fn calendar_rule(used: &CalendarUse) -> api::CalendarRule {
         DayChoice::Previous => (Some(api::OnHoliday::Previous), None),
         DayChoice::Nth(nth) => (None, Some(nth.into())),
     };
-    api::CalendarRule {
-        name: Some(used.name.clone()),
-        on_holiday,
-        business_day,
-    }
+
+    let mut shown = api::CalendarRule::default();
+    shown.name = Some(used.name.clone());
+    shown.on_holiday = on_holiday;
+    shown.business_day = business_day;
+    shown
 }
 
 fn entry(schedule: &Schedule) -> api::ScheduleEntry {
@@ -266,8 +280,8 @@ fn exclusion(stored: &Exclusion) -> api::Exclusion {
 }
 
 /// An outcome of the task with this key.
-pub fn outcome(outcome: &Outcome, task: TaskKey) -> api::Outcome {
-    api::Outcome {
+pub fn outcome(outcome: &Outcome, task: TaskKey) -> released::Outcome {
+    released::Outcome {
         fire_id: (outcome.attempts > 0).then(|| outcome.run().id(task).to_string()),
         due_at: Timestamp::from_millis(outcome.fire.due_ms),
         trigger: outcome.fire.trigger.into(),
@@ -307,7 +321,7 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> Tra
 
 /// The same for one that is known to be open.
 pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> TrackedOutcome {
-    let mut shown = TrackedOutcome::from(api::Outcome {
+    let mut shown = TrackedOutcome::from(released::Outcome {
         fire_id: Some(ended.run().id(task).to_string()),
         ..outcome(ended, task)
     });

@@ -258,7 +258,7 @@ pub(crate) async fn save_rule(v: Arc<Visit>) -> PageResult {
     // An unknown task id only causes a warning, because a rule may be created before its task.
     for id in saved.definition.matches.tasks.iter().flatten() {
         let status = v
-            .scoped(v.api.get_task(id))
+            .scoped(v.api.tasks().get(id))
             .await
             .err()
             .and_then(|error| error.status());

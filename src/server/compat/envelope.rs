@@ -21,8 +21,8 @@ use xcron_core::task::{BodyForm, Bounds, Delivery, Schedule, TaskView};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
-use xcron_types::task as api;
 use xcron_types::tasks::Fired;
+use xcron_types::v1 as api;
 
 /// The latest instant with ten digits, in Unix seconds.
 const INSTANT_SECONDS_MAX: u64 = 9_999_999_999;
@@ -151,7 +151,7 @@ impl<'a> OriginalTask<'a> {
             create_time: (task.created_ms / 1_000).to_string(),
             r#type: kind,
             format,
-            schedule: (!is_whole).then(|| show::schedule(definition)),
+            schedule: (!is_whole).then(|| show::schedule_spec(definition)),
             at,
             run_count: state.counts.delivered,
             delivery: at_most_once.then_some(definition.delivery),

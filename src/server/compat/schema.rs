@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use xcron_core::form::read::OPTIONS;
 use xcron_types::limits::{CRON_BYTES_MAX, TIMEZONE_BYTES_MAX};
-use xcron_types::task::{Callback, Definition, ID_PATTERN};
+use xcron_types::v1::{Callback, ID_PATTERN, TaskSpec};
 
 /// Copies properties from the schema of `T` into `schema`: the one named `shared`, and those that [`OPTIONS`] lists
 /// directly under `prefix`.
@@ -57,7 +57,7 @@ impl JsonSchema for CreateTask {
                 "callback": generator.subschema_for::<CreateTaskCallback>(),
             },
         });
-        with_fields_of::<Definition>(schema, "delivery", "", generator)
+        with_fields_of::<TaskSpec>(schema, "delivery", "", generator)
     }
 }
 

@@ -17,8 +17,7 @@ use crate::openapi::webhooks::webhooks;
 use crate::routes;
 use xcron_types::periods::Backfilled;
 use xcron_types::problem::{self, Code, Problem, Retry};
-use xcron_types::task::TaskSpec;
-use xcron_types::tasks::UnfinishedWork;
+use xcron_types::v1::TaskSpec;
 use xcron_types::widened::{Notes, widen};
 
 /// The tags, by the beginning of their paths.
@@ -81,17 +80,10 @@ impl Schemas {
     #[inline]
     fn into_components(mut self) -> Map<String, Value> {
         for generator in [&mut self.requests, &mut self.responses] {
-            widen::<TaskSpec>(
-                generator,
-                &["Definition", "DefinitionPatch", "NewTask", "Task"],
-                TaskSpec::LATER_FIELDS,
-            );
-            widen::<TaskSpec>(generator, &["NewTask"], &["ledger"]);
             widen::<TaskSpec>(generator, &["TestCallRequest"], &["period"]);
-            widen::<UnfinishedWork>(generator, &["Task"], UnfinishedWork::FIELDS);
             widen::<xcron_types::periods::OfPeriod>(generator, &["ResultNotification"], &["period"]);
             widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
-            widen::<Notes>(generator, &["TaskRevision", "Calendar"], &["notes"]);
+            widen::<Notes>(generator, &["Calendar"], &["notes"]);
         }
         let mut all = self.responses.take_definitions(true);
         for (name, schema) in self.requests.take_definitions(true) {
@@ -106,12 +98,11 @@ impl Schemas {
             );
             all.insert(name, schema);
         }
-        for (field, name) in [("period", "PeriodPolicy"), ("needs", "Needs")] {
+        // These patches share the descriptions of the objects that they patch.
+        for name in ["PeriodPolicy", "Needs"] {
             let mut patch = all[name].clone();
             patch.as_object_mut().and_then(|patch| patch.remove("required"));
             all.insert(format!("{name}Patch"), patch);
-            all["DefinitionPatch"]["properties"][field]["anyOf"][0]["$ref"] =
-                format!("#/components/schemas/{name}Patch").into();
         }
         renamed::add_to(&mut all);
         all

@@ -5,28 +5,23 @@ use serde_json::Value;
 /// Each operation's id, and its call templates for Python, TypeScript and Rust. `@` stands for the path parameter, and
 /// `$` for the body. With an empty template, Python and TypeScript use the generic `request` method.
 pub(super) const CALLS: [[&str; 4]; 61] = [
-    ["postTask", "create_task($)", "tasks.create($)", "create_task($)"],
-    ["getTask", "get_task(@)", "tasks.get(@)", "get_task(@)"],
-    ["putTask", "put_task(@, $)", "tasks.put(@, $)", "replace_task(@, $)"],
+    ["postTask", "create_task($)", "tasks.create($)", "tasks().create($)"],
+    ["getTask", "get_task(@)", "tasks.get(@)", "tasks().get(@)"],
+    ["putTask", "put_task(@, $)", "tasks.put(@, $)", "tasks().put(@, $)"],
     [
         "patchTask",
         "patch_task(@, $)",
         "tasks.patch(@, $)",
-        "update_task(@, $)",
+        "tasks().update(@, $)",
     ],
-    ["dropTask", "delete_task(@)", "tasks.delete(@)", "delete_task(@)"],
-    [
-        "listTasks",
-        "list_tasks()",
-        "tasks.list().toArray()",
-        "list_tasks(&Default::default())",
-    ],
-    ["countTasks", "", "", "count_tasks(&Default::default())"],
+    ["dropTask", "delete_task(@)", "tasks.delete(@)", "tasks().delete(@)"],
+    ["listTasks", "list_tasks()", "tasks.list().toArray()", "tasks().list()"],
+    ["countTasks", "", "", "tasks().count()"],
     [
         "preview",
         "preview_schedule($)",
         "tasks.preview($)",
-        "preview_schedule($)",
+        "tasks().preview_schedule($)",
     ],
     [
         "explain",
@@ -34,12 +29,22 @@ pub(super) const CALLS: [[&str; 4]; 61] = [
         "tasks.explain(@)",
         "explain_task(@, &Default::default())",
     ],
-    ["testCallback", "", "", "test_callback($)"],
-    ["runTask", "run_task(@)", "tasks.run(@)", "run_task(@)"],
-    ["pauseTask", "pause_task(@, $)", "tasks.pause(@, $)", "pause_task(@, $)"],
-    ["resumeTask", "resume_task(@)", "tasks.resume(@)", "resume_task(@)"],
-    ["touchTask", "touch_task(@, $)", "tasks.touch(@, $)", "touch_task(@, $)"],
-    ["skipNext", "skip_next(@)", "tasks.skipNext(@)", "skip_next(@)"],
+    ["testCallback", "", "", "tasks().test_callback($)"],
+    ["runTask", "run_task(@)", "tasks.run(@)", "tasks().run(@)"],
+    [
+        "pauseTask",
+        "pause_task(@, $)",
+        "tasks.pause(@, $)",
+        "tasks().pause(@, $)",
+    ],
+    ["resumeTask", "resume_task(@)", "tasks.resume(@)", "tasks().resume(@)"],
+    [
+        "touchTask",
+        "touch_task(@, $)",
+        "tasks.touch(@, $)",
+        "tasks().touch(@, $)",
+    ],
+    ["skipNext", "skip_next(@)", "tasks.skipNext(@)", "tasks().skip_next(@)"],
     ["backfill", "", "tasks.backfill(@, $)", "backfill(@, $)"],
     [
         "cancelRun",
@@ -234,6 +239,7 @@ mod tests {
         .concat();
         let rust = [
             include_str!("../../client/tasks.rs"),
+            include_str!("../../client/operations.rs"),
             include_str!("../../client/admin.rs"),
             include_str!("../../client/alerts.rs"),
             include_str!("../../client/calendars.rs"),
@@ -243,6 +249,7 @@ mod tests {
         .concat();
         for [_, calls @ ..] in CALLS {
             for (call, source) in calls.into_iter().zip([python, &typescript, &rust]) {
+                let call = call.trim_start_matches("tasks().");
                 let name = call.split('(').next().and_then(|path| path.rsplit('.').next());
                 assert!(
                     call.is_empty() || source.contains(&format!(" {}(", name.expect("a name"))),

@@ -32,8 +32,7 @@ use xcron_core::form::read::BatchItem;
 use xcron_core::intent::{self, Condition, Intent, Written};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::limits::BATCH_REQUEST_BYTES_MAX;
-use xcron_types::task;
-use xcron_types::tasks::{BatchResponse, BatchResult};
+use xcron_types::v1::{self, BatchResponse, BatchResult};
 
 use input::{Array, Input, Items, Lines};
 pub use places::BatchPlaces;
@@ -157,12 +156,12 @@ struct BatchBody {
 
 impl http::Input for BatchBody {
     fn describe(signature: &mut Signature) {
-        BodyStream::<task::BatchItem>::describe(signature);
+        BodyStream::<v1::BatchItem>::describe(signature);
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
-            body: BodyStream::<task::BatchItem>::extract(request).await?.body,
+            body: BodyStream::<v1::BatchItem>::extract(request).await?.body,
             headers: request.parts.headers.clone(),
             version: request.parts.version,
         })
@@ -404,20 +403,20 @@ impl Batch {
 fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Written, ApiError>) -> BatchResult {
     let is_delete = request.is_some_and(|request| matches!(request.intent, Intent::Delete(_)));
     let written = result.as_ref().ok();
-    BatchResult {
-        index,
-        status: match result {
-            Ok(Written { is_new: true, .. }) => 201,
-            Ok(_) => 200,
-            Err(error) => error.code.status(),
-        },
-        id: request.map(|request| request.id.id().to_owned()),
-        revision: written.filter(|_| !is_delete).map(|written| written.revision),
-        deleted: (is_delete && written.is_some()).then_some(true),
-        fired: written.and_then(|written| written.fired),
-        notes: Vec::new(),
-        problem: result.as_ref().err().map(ApiError::problem),
-    }
+
+    let mut item = BatchResult::default();
+    item.index = index;
+    item.status = match result {
+        Ok(Written { is_new: true, .. }) => 201,
+        Ok(_) => 200,
+        Err(error) => error.code.status(),
+    };
+    item.id = request.map(|request| request.id.id().to_owned());
+    item.revision = written.filter(|_| !is_delete).map(|written| written.revision);
+    item.deleted = (is_delete && written.is_some()).then_some(true);
+    item.fired = written.and_then(|written| written.fired);
+    item.problem = result.as_ref().err().map(ApiError::problem);
+    item
 }
 
 /// What the audit log says of an item until its result is known.

@@ -24,13 +24,14 @@ use xcron_core::task::{
     AttemptRecord, Bounds, Definition, Life, LiveFire, Outcome, Phase, Schedule, TaskView, Trigger,
 };
 use xcron_schedule::{Cron, CronError, Seed, Timetable, steps};
-use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, PreviewRequest, ScheduledRun};
+use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, ScheduledRun};
 use xcron_types::id::{Namespace, NodeHex, TaskId};
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::limits::{LIST_TASKS_MAX, REQUEST_STEPS_MAX};
 use xcron_types::problem::Code;
+use xcron_types::v1::PreviewRequest;
 
 /// The number of runs in an explanation, and by default in a preview.
 const DUES_SHOWN: usize = 5;
@@ -292,7 +293,7 @@ async fn preview(
         .count
         .and_then(|count| count.0.try_into().ok())
         .unwrap_or(DUES_SHOWN);
-    let (when, mut bounds) = form::schedule::read(request.schedule, now_ms)?;
+    let (when, mut bounds) = form::schedule::from_spec(request.schedule, now_ms)?;
     attach_calendar(&api, limit, namespace.as_str(), &mut bounds).await?;
     let timetable = when
         .timetable(&bounds, seed, now_ms)

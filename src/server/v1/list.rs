@@ -21,13 +21,13 @@ use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
 use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
 use xcron_types::common::PageQuery;
-use xcron_types::failures::TrackedOutcome;
 use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
 use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX};
 use xcron_types::periods::PeriodFilter;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter, TaskPage};
+use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter};
+use xcron_types::v1::{TaskInfo, TaskPage};
 
 mod count;
 mod details;
@@ -240,7 +240,7 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
 fn encode(
     mut page: StoredPage,
     tokens: &PageTokens<'_>,
-    mut show: impl FnMut(&TaskView) -> Result<tasks::TaskInfo<TrackedOutcome>, ApiError>,
+    mut show: impl FnMut(&TaskView) -> Result<TaskInfo, ApiError>,
 ) -> Result<(Vec<u8>, Option<String>), ApiError> {
     const START: &[u8] = br#"{"tasks":["#;
     let mut json = START.to_vec();
@@ -254,11 +254,11 @@ fn encode(
             break;
         }
     }
-    let rest = TaskPage {
-        tasks: Vec::new(),
-        next_page_token: page.next.map(|next| tokens.token(&next.text())),
-        incomplete: incomplete(&page.missing),
-    };
+
+    let mut rest = TaskPage::default();
+    rest.next_page_token = page.next.map(|next| tokens.token(&next.text()));
+    rest.incomplete = incomplete(&page.missing);
+
     let end = serde_json::to_vec(&rest).expect("plain structs always encode");
     // A new buffer has no spare capacity, which the memory of responses would not count.
     Ok(([&json, &end[START.len()..]].concat(), rest.next_page_token))

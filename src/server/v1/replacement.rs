@@ -1,5 +1,4 @@
-//! Reads the body of `PUT /v1/tasks/{id}`. If the body omits `period`, decides whether the task keeps or loses its
-//! stored `period`.
+//! Reads the body of `PUT /v1/tasks/{id}`. Finds out which fields its client knows, so that the task keeps the others.
 //!
 //! The node that receives the request decides this, with one read of the task. So it works whichever release the leader
 //! of the task's Raft group runs.
@@ -13,18 +12,19 @@ use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
 use crate::v1::writes::words;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
-use xcron_core::form::replace::{excludes_period, keeping_period};
+use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping};
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
 use xcron_types::json::JsonMembers;
+use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER};
 
-type Body = JsonBytes<xcron_types::task::Definition>;
+type Body = JsonBytes<DefinitionSchema>;
 
 /// The body of `PUT /v1/tasks/{id}`.
 pub(super) struct Replacement {
     pub(super) json: Body,
     limit: Option<Duration>,
-    looks_like_old_deploy: bool,
+    writer: Writer,
 }
 
 impl Input for Replacement {
@@ -35,62 +35,82 @@ impl Input for Replacement {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
             limit: request.context.limit,
-            looks_like_old_deploy: looks_like_old_deploy(request),
+            writer: Writer::of(request),
             json: Body::extract(request).await?,
         })
     }
 }
 
-/// Whether the request has the headers and parameters of release 0.3.0's `xcron apply` or of its Java class `Schedules`. Both remove
-/// `period` by omitting it, and neither sends its version.
-fn looks_like_old_deploy(request: &Incoming) -> bool {
-    let headers = &request.parts.headers;
-    let has = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
-    let is_conditional = headers.contains_key(IF_MATCH);
-    if let Some(agent) = headers.get(USER_AGENT) {
-        return agent == "xcron-java" && is_conditional && has("revive=true");
+/// What a request's headers and parameters say about its client.
+///
+/// The deploy tools of releases 0.3.0 and 0.4.0 remove a field by omitting it, and send neither their fields nor their
+/// version. Other programs with the SDKs of those releases can send requests that look the same.
+enum Writer {
+    /// The value of `xcron-known-fields`.
+    Declared(String),
+    /// Looks like `xcron apply` of release 0.3.0.
+    ThirdApply,
+    /// Looks like `xcron apply` of release 0.4.0.
+    FourthApply,
+    /// Looks like the Java class `Schedules` of either release.
+    JavaSchedules,
+    Unknown,
+}
+
+impl Writer {
+    fn of(request: &Incoming) -> Self {
+        let headers = &request.parts.headers;
+        if let Some(fields) = headers.get(KNOWN_FIELDS_HEADER) {
+            return Self::Declared(fields.to_str().unwrap_or_default().to_owned());
+        }
+
+        let has = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
+        let is_conditional = headers.contains_key(IF_MATCH);
+        let is_plan = has("revive=true") && has("dry_run=true");
+        let is_apply = headers.contains_key("idempotency-key") && has("namespace=") && (is_conditional || is_plan);
+
+        match headers.get(USER_AGENT) {
+            None if is_apply => Self::ThirdApply,
+            Some(agent) if agent == "xcron-rust" && is_apply => Self::FourthApply,
+            Some(agent) if agent == "xcron-java" && is_conditional && has("revive=true") => Self::JavaSchedules,
+            _ => Self::Unknown,
+        }
     }
-    headers.contains_key("idempotency-key")
-        && has("namespace=")
-        && (is_conditional || (has("revive=true") && has("dry_run=true")))
+
+    /// Whether the client means to remove `field` if `body` omits it.
+    fn knows(&self, field: &str, body: &str) -> bool {
+        match (self, field) {
+            (Self::Declared(fields), _) => fields.split(',').any(|known| ["*", field].contains(&known.trim())),
+            (Self::ThirdApply | Self::JavaSchedules, "period") => !is_written_back(body),
+            (Self::JavaSchedules, "overdue_after") => true,
+            // This release states `period` for every recurring task, while its `replace_task` has no such field.
+            (Self::FourthApply, "overdue_after") => {
+                JsonMembers::parse(body.as_bytes()).is_ok_and(|members| members.get("period").is_some())
+            }
+            _ => false,
+        }
+    }
 }
 
 impl Replacement {
-    /// Parses the new definition. If the body omits `period` and the stored one is kept, also returns a note that says
-    /// so.
+    /// Parses the new definition. If the task keeps fields that the body omits, also returns a note that says so.
     pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
-        let (body, now_ms) = (&self.json.bytes, api.clock.wall_ms());
-        let given = read::whole(body, id.namespace(), now_ms);
-        let may_keep = match &given {
-            Ok(definition) => !excludes_period(definition),
-            // An error about a missing `period`, caused by `needs` or a placeholder, may go away once the stored
-            // `period` is added.
-            Err(invalid) => invalid.message.ends_with("`period`"),
-        };
-        if may_keep && self.leaves_period_open() {
-            let stored = call::within(self.limit, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
-            match stored.ok_or_else(|| call::timed_out(self.limit, "the task was not updated", "try again"))? {
-                Ok(stored) if stored.task.definition.period.is_some() => {
-                    let (definition, note) = keeping_period(body, &stored.task.definition, id.namespace(), now_ms)?;
-                    return Ok((definition, Some(note)));
-                }
-                Ok(_) | Err(Failed::Rejected(_)) => {}
-                // Reading the stored task has failed. Word the error as a failed update, which is what the client asked
-                // for.
-                Err(failed) => return Err(words("updated").error(failed)),
-            }
-        }
-        Ok((given?, None))
-    }
+        let now_ms = api.clock.wall_ms();
+        let given = read::whole(&self.json.bytes, id.namespace(), now_ms);
 
-    /// Whether the request neither sets nor removes `period`.
-    fn leaves_period_open(&self) -> bool {
-        JsonMembers::parse(&self.json.bytes).is_ok_and(|members| {
-            // Release 0.3.0's deploy tools remove `period` by omitting it. A body with a `delivery` field is assumed to
-            // come from another client: every task response has that field, so a client that writes back what it has
-            // read keeps `period`.
-            let is_old_deploy = self.looks_like_old_deploy && members.get("delivery").is_none();
-            members.get("period").is_none() && !is_old_deploy
-        })
+        let body = String::from_utf8_lossy(&self.json.bytes);
+        let body = body.trim_start_matches('\u{feff}');
+        let fields = fields_to_keep(body, &given, |field| self.writer.knows(field, body));
+        if fields.is_empty() {
+            return Ok((given?, None));
+        }
+
+        let stored = call::within(self.limit, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
+        match stored.ok_or_else(|| call::timed_out(self.limit, "the task was not updated", "try again"))? {
+            Ok(stored) => Ok(keeping(&fields, body, &stored.task.definition, id.namespace(), now_ms)?),
+            Err(Failed::Rejected(_)) => Ok((given?, None)),
+            // Word the failed read as a failed update, which is what the client asked for.
+            Err(failed) => Err(words("updated").error(failed)),
+        }
     }
 }

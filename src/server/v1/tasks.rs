@@ -25,12 +25,12 @@ use xcron_core::form::read;
 use xcron_core::intent::{Condition, Intent, Written};
 use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
-use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns, TrackedOutcome};
+use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
-use xcron_types::task::{DefinitionPatch, NewTask};
-use xcron_types::tasks::{ReadQuery, TaskInfo, TaskRevision, WriteQuery};
+use xcron_types::tasks::{ReadQuery, TaskRevision, WriteQuery};
+use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
 
 mod arming;
 mod dry_run;
@@ -75,7 +75,7 @@ async fn create(
     options: WriteOptions,
     sizes: SizeLimits,
     namespace: Namespace,
-    body: JsonBytes<NewTask>,
+    body: JsonBytes<TaskSpec>,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     let WriteOptions { limit, key, is_dry_run } = options;
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
@@ -116,7 +116,7 @@ async fn get(
     visibility: UrlVisibility,
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
-) -> Result<Tagged<Json<TaskInfo<TrackedOutcome>>>, ApiError> {
+) -> Result<Tagged<Json<TaskInfo>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
     let task = view::described(&api, &stored, visibility, query.describe)?;
@@ -128,7 +128,8 @@ static REPLACE: Operation = Operation {
     summary: "Create or replace a task",
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
                   keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
-                  A body without `period` keeps the stored `period` and `needs`; `\"period\": null` removes both.",
+                  An omitted field that older clients do not know, such as `period`, may keep its stored value, which \
+                  `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
     examples: &[r#"{"schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
     ..Operation::put("/v1/tasks/{id}")
@@ -176,7 +177,7 @@ async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
     EditOptions(mut options, open_runs): EditOptions,
-    body: JsonBytes<DefinitionPatch>,
+    body: JsonBytes<TaskPatch>,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, "PATCH", condition, &body.bytes);

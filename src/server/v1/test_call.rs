@@ -33,8 +33,9 @@ use xcron_types::json::{JsonMembers, from_members};
 use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};
 use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::problem::Code;
-use xcron_types::task::{Capture, Definition, Schedule};
-use xcron_types::test_call::{TestCallRequest, TestCallResult};
+use xcron_types::task::Capture;
+use xcron_types::test_call::TestCallResult;
+use xcron_types::v1::{Schedule, TaskSpec, TestCallRequest};
 use xcron_types::webhook;
 
 /// How long a test call waits for the receiver. Shorter than the default timeout of API clients.
@@ -218,10 +219,8 @@ async fn tested_task(
         task_id("id", request.id.as_deref().unwrap_or("test"), namespace)?,
         api.clock.wall_ms(),
     );
-    let given = Definition {
-        flow: request.flow,
-        ..Definition::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback)
-    };
+    let mut given = TaskSpec::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback);
+    given.flow = request.flow;
     let given = serde_json::to_vec(&WithPeriod::new(given, fields)).expect("a body that was read from JSON encodes");
     let mut definition = read::whole(&given, namespace.as_str(), now_ms)?;
     api.jobs.check(&definition)?;

@@ -88,7 +88,7 @@ pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<S
                 .as_bytes(),
         )
         .ok()?;
-        let (schedule, bounds) = form::schedule::read(schedule, 0).ok()?;
+        let (schedule, bounds) = form::schedule::from_spec(schedule, 0).ok()?;
         Some(explain::notes(&schedule, &bounds, Language::English))
     };
     match intent {

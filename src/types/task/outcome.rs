@@ -23,8 +23,10 @@ named_enum! {
 
 named_enum! {
     /// How a run was started.
+    #[derive(Default)]
     pub enum Trigger {
         /// The task's schedule.
+        #[default]
         Schedule = "schedule",
         /// A request to run the task now.
         Manual = "manual",

@@ -3,8 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{Duration, Timestamp};
-use crate::limits::NOTE_CHARS_MAX;
+use crate::json::Timestamp;
+
+pub(super) mod compat;
 
 /// The optional body of an action that has no fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -40,31 +41,6 @@ pub struct StartedRun {
     pub fire_id: String,
     /// The run's due time, which is when the request was applied.
     pub due_at: Timestamp,
-}
-
-/// Pauses a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct PauseRequest {
-    /// When the task resumes automatically. By default it stays paused until it is resumed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub until: Option<Timestamp>,
-    /// The reason for the pause.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = NOTE_CHARS_MAX))]
-    pub note: Option<String>,
-}
-
-/// Reschedules the next run. Exactly one field is required.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct TouchRequest {
-    /// The new time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub at: Option<Timestamp>,
-    /// The new time, as a delay from now.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub after: Option<Duration>,
 }
 
 /// Repeats the scheduled runs of a time range in the past.

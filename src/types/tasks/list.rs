@@ -1,18 +1,14 @@
 //! Lists of tasks.
 
-use std::collections::BTreeMap;
-
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::common::{Label, MissingGroup, Page};
+use crate::common::Label;
 use crate::explain::TextLanguage;
-use crate::failures::TrackedOutcome;
 use crate::json::{Bounded, Timestamp};
 use crate::limits::{LISTED_OUTCOMES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX, TASK_ID_BYTES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::ID_PATTERN;
-use crate::tasks::Task;
 
 /// Selects tasks, for a list or a bulk operation. A task must match every field. An empty filter matches the whole namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -92,8 +88,10 @@ named_enum! {
     /// How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing` (it is recurring
     /// and its last finished run failed), `retrying` and `scheduled`. A finished task is `succeeded`, `failed` or `skipped`, by its
     /// last run.
+    #[derive(Default)]
     pub enum Health {
         /// The task is waiting for its next run.
+        #[default]
         Scheduled = "scheduled",
         /// A long job of the task is running.
         Running = "running",
@@ -167,47 +165,4 @@ pub struct CountQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1000)]
     pub limit: Option<Bounded<1, { SORTED_TASKS_MAX as u64 }>>,
-}
-
-/// How many tasks match a filter.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskCounts {
-    /// The number of tasks.
-    pub total: u64,
-    /// The number of matching tasks for each `health` value that occurs.
-    pub health: BTreeMap<String, u64>,
-    /// Whether the numbers are lower bounds, because the count stopped at its limit.
-    pub more: bool,
-    /// The groups whose tasks are not counted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub incomplete: Vec<MissingGroup>,
-}
-
-/// A page of tasks.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskPage {
-    /// The tasks.
-    #[schemars(with = "Vec<Task<TrackedOutcome>>")]
-    pub tasks: Vec<Task>,
-    /// The `page_token` of the next page; null on the last one.
-    pub next_page_token: Option<String>,
-    /// The groups whose tasks are missing from this page.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub incomplete: Vec<MissingGroup>,
-}
-
-impl Page for TaskPage {
-    type Item = Task;
-
-    fn next_page_token(&self) -> Option<&str> {
-        self.next_page_token.as_deref()
-    }
-
-    fn incomplete(&self) -> &[MissingGroup] {
-        &self.incomplete
-    }
-
-    fn into_items(self) -> Vec<Task> {
-        self.tasks
-    }
 }

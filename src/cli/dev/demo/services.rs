@@ -135,14 +135,14 @@ impl Service {
     /// Starts a clearing job once the backfill is done, and another after each, so that the demo always has a running
     /// job. `was_own` is false if the job that just ended belonged to the backfill.
     async fn keep_busy(&self, was_own: bool) {
-        let Ok(task) = self.client.get_task("clearing").await else {
+        let Ok(task) = self.client.tasks().get("clearing").await else {
             return;
         };
         if task.queued.is_empty()
             && task.running.is_empty()
             && (!self.has_begun.swap(true, Ordering::Relaxed) || was_own)
         {
-            drop(self.client.run_task("clearing").await);
+            drop(self.client.tasks().run("clearing").await);
         }
     }
 }

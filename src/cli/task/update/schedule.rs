@@ -5,7 +5,7 @@ use crate::task::definition::Reset;
 use crate::task::schedule::zone;
 use xcron_schedule::split_timezone;
 use xcron_types::json::Timestamp;
-use xcron_types::task::{Schedule, ScheduleEntry};
+use xcron_types::v1::{Schedule, ScheduleEntry};
 
 /// The options of `--reset` that change the schedule.
 pub(super) const RESETS: [Reset; 2] = [Reset::Calendar, Reset::Any];
@@ -137,12 +137,10 @@ fn keep_other_entries(new: &mut Schedule, stored: &[ScheduleEntry]) -> anyhow::R
     if stored.is_empty() {
         return Ok(());
     }
-    let single = new.cron.take().map(|cron| {
-        vec![ScheduleEntry {
-            cron: Some(cron),
-            ..ScheduleEntry::default()
-        }]
-    });
+    let single = new
+        .cron
+        .take()
+        .map(|cron| vec![ScheduleEntry::default().with_cron(cron)]);
     let mut given = new.any.take().or(single).unwrap_or_default().into_iter();
     let mut entries = stored.to_vec();
     for entry in entries.iter_mut().filter(|entry| entry.cron.is_some()) {

@@ -12,7 +12,8 @@ use xcron_core::task::TaskView;
 use xcron_types::common::MissingGroup;
 use xcron_types::id::Namespace;
 use xcron_types::limits::SORTED_TASKS_MAX;
-use xcron_types::tasks::{self, CountQuery, ListOrder, TaskCounts};
+use xcron_types::tasks::{self, CountQuery, ListOrder};
+use xcron_types::v1::TaskCounts;
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&COUNT, count)

@@ -12,8 +12,8 @@ use crate::v1::tasks::view;
 use xcron_cluster::router::details::NEWEST;
 use xcron_core::form::show;
 use xcron_core::task::{Outcome, TaskView};
-use xcron_types::failures::TrackedOutcome;
-use xcron_types::tasks::{ListDetails, TaskInfo};
+use xcron_types::tasks::ListDetails;
+use xcron_types::v1::TaskInfo;
 
 /// Time limit for reading the listed tasks' run histories. Those reads need a Raft leader, although the list itself
 /// does not. After this time, the remaining tasks show only the few latest outcomes that are stored in their state.
@@ -48,7 +48,7 @@ pub(super) fn task(
     outcomes: Option<Vec<Outcome>>,
     details: ListDetails,
     visibility: UrlVisibility,
-) -> Result<TaskInfo<TrackedOutcome>, ApiError> {
+) -> Result<TaskInfo, ApiError> {
     let (mut task, key) = (
         view::described(api, stored, visibility, details.describe)?,
         stored.task.id.key(),

@@ -22,8 +22,8 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::problem::Code;
-use xcron_types::task::NewTask;
 use xcron_types::tasks::WriteQuery;
+use xcron_types::v1::TaskSpec;
 
 pub(super) static UNDELETE: Operation = Operation {
     id: "undeleteTask",
@@ -43,7 +43,7 @@ pub(super) async fn undelete(
     Query(query): Query<UndeleteQuery>,
     Query(mode): Query<WriteQuery>,
     sizes: SizeLimits,
-    body: JsonBytes<NewTask>,
+    body: JsonBytes<TaskSpec>,
 ) -> Result<Json<Undeleted>, ApiError> {
     let (namespace, now_ms) = (
         Namespace::parse(id.namespace()).unwrap_or_default(),

@@ -112,6 +112,7 @@ def put_task(
     """Creates a task, or replaces its whole definition.
 
     - Without `period`, the task keeps its `period` and `needs`; `period=None` removes both.
+    - A definition with `delivery`, such as one that was read, likewise keeps `overdue_after`.
     - `if_match` is the revision that the stored task must have.
     - `revive` allows reusing the id of a deleted task.
     - `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.

@@ -57,7 +57,10 @@ public final class Definition {
         return with("/period/unit", unit);
     }
 
-    /** Sets a built-in retry policy: "none", "quick" or "patient". */
+    /**
+     * Sets a built-in retry policy: "persistent" (for three days, resuming as soon as the receiver works again),
+     * "patient", "quick" or "none".
+     */
     public Definition retry(String policy) {
         return with("/retry", policy);
     }

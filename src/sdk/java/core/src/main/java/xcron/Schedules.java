@@ -7,6 +7,7 @@ import java.io.UncheckedIOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -182,8 +183,13 @@ public final class Schedules implements AutoCloseable {
         if (stored.has("period") && !task.fields().has("period")) {
             task = task.with("/period", null);
         }
+
+        // The declaration is complete, so the node must not keep a field that it omits.
+        Map<String, String> headers = new HashMap<>(ifUnchanged(stored));
+        headers.put("xcron-known-fields", "*");
+
         String target = Xcron.path("tasks", id) + "?revive=true";
-        JsonNode written = client.call("PUT", target, task.fields(), ifUnchanged(stored)).json();
+        JsonNode written = client.call("PUT", target, task.fields(), headers).json();
         Background.LOG.log(Level.INFO, "declared the task " + id);
         written.path("notes").forEach(note -> Background.LOG.log(Level.WARNING, id + ": " + note.asText()));
     }

@@ -99,6 +99,7 @@ public final class Xcron {
     /**
      * Creates a task, or replaces its definition. If the definition has no {@code period}, the task keeps its stored
      * {@code period} and {@code needs} (the tasks that it waits for). {@code task.with("/period", null)} removes both.
+     * A definition with {@code delivery} likewise keeps {@code overdue_after}.
      */
     public Written put(String id, Definition task) {
         return Json.as(call("PUT", path("tasks", id), task.fields()), Written.class);

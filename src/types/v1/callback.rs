@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::json::{Duration, RawJson};
 use crate::limits::{BODY_BYTES_MAX, HEADERS_MAX, POINTER_BYTES_MAX, SUCCESS_VALUES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
-use crate::task::declare::{ID_PATTERN, object};
+use crate::v1::declare::{ID_PATTERN, object, setters};
 
 object! {
     /// The HTTP request that each run sends.
@@ -70,6 +70,13 @@ object! {
     pub struct CallbackPatch {}
 }
 
+impl CallbackPatch {
+    setters! {
+        with_url(url: String),
+        with_body(body: RawJson),
+    }
+}
+
 impl Callback {
     /// A `POST` of `{}` to this URL.
     pub fn new(url: impl Into<String>) -> Self {
@@ -84,6 +91,15 @@ impl Callback {
     pub fn with_body(mut self, body: impl Into<RawJson>) -> Self {
         self.body = Some(body.into());
         self
+    }
+
+    setters! {
+        with_method(method: Method),
+        with_timeout(timeout: Duration),
+        with_completion(completion: Completion),
+        with_batch(batch: Batching),
+        with_template(template: bool),
+        with_sign_with(sign_with: String),
     }
 
     /// Adds a header.
@@ -127,6 +143,14 @@ object! {
     pub struct CompletionPatch {}
 }
 
+impl Completion {
+    setters! {
+        with_timeout(timeout: Duration),
+        with_heartbeat(heartbeat: Duration),
+        with_rerun(rerun: bool),
+    }
+}
+
 object! {
     /// The limits of batch delivery.
     pub struct Batching {
@@ -139,10 +163,10 @@ object! {
     pub struct BatchingPatch {}
 }
 
-// Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// Which attempts keep their response or error: those that failed, all, or none.
     #[derive(Default)]
+    #[non_exhaustive]
     pub enum Capture {
         #[default]
         Failures = "failures",
@@ -169,6 +193,7 @@ object! {
 
 named_enum! {
     /// A verdict that `on_result` can be notified of. A cancelled run has no notification.
+    #[non_exhaustive]
     pub enum NotifyOn {
         Delivered = "delivered",
         Failed = "failed",
@@ -176,10 +201,10 @@ named_enum! {
     }
 }
 
-// Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// The HTTP method of a callback.
     #[derive(Default)]
+    #[non_exhaustive]
     pub enum Method {
         #[default]
         Post = "POST",
@@ -188,13 +213,6 @@ named_enum! {
         Delete = "DELETE",
         Get = "GET",
         Head = "HEAD",
-    }
-}
-
-impl Method {
-    /// Whether a callback without a body of its own gets the body `{}`.
-    pub fn has_body(self) -> bool {
-        matches!(self, Self::Post | Self::Put | Self::Patch)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::json::{Duration, ScheduleTime, Timestamp, schedule_time};
 use crate::limits::{CRON_BYTES_MAX, EXCLUSIONS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX};
 use crate::named_enum;
-use crate::task::declare::{ID_PATTERN, object};
+use crate::v1::declare::{ID_PATTERN, object, setters};
 
 object! {
     /// When a task runs. Set exactly one of `cron`, `at`, `after`, `every`, `any` and `manual`.
@@ -89,11 +89,13 @@ impl Schedule {
         }
     }
 
-    /// Sets the time zone.
-    #[must_use]
-    pub fn with_timezone(mut self, timezone: impl Into<String>) -> Self {
-        self.timezone = Some(timezone.into());
-        self
+    setters! {
+        with_timezone(timezone: String),
+        with_dialect(dialect: Dialect),
+        with_calendar(calendar: CalendarRule),
+        with_start_at(start_at: ScheduleTime),
+        with_end_at(end_at: ScheduleTime),
+        with_jitter(jitter: Duration),
     }
 
     /// Whether the schedule can be due more than once.
@@ -118,6 +120,12 @@ object! {
         every: Option<Duration>,
         /// A time that the runs of `every` are aligned to. Default: when the task was created.
         anchor: Option<ScheduleTime>,
+    }
+}
+
+impl ScheduleEntry {
+    setters! {
+        with_cron(cron: String),
     }
 }
 
@@ -160,8 +168,8 @@ object! {
 named_enum! {
     /// The scheduler whose syntax a cron expression follows.
     #[derive(Default)]
+    #[non_exhaustive]
     pub enum Dialect {
-        // Variants are stored by position, so add new ones only at the end.
         /// Linux crontabs, Kubernetes, GitHub Actions and Vercel.
         #[default]
         Linux = "linux",
@@ -193,6 +201,7 @@ object! {
 named_enum! {
     /// How to handle a run whose date is not a business day.
     #[derive(Default)]
+    #[non_exhaustive]
     pub enum OnHoliday {
         /// There is no run.
         #[default]

@@ -11,25 +11,28 @@ use serde_json::Value;
 
 use crate::json::{Duration, NAME_OR_OBJECT, one_of};
 use crate::named_enum;
-use crate::task::declare::object;
+use crate::v1::declare::{object, setters};
 
 object! {
     /// A retry policy with exponential backoff.
     pub struct Retry {
+        /// Retry until `max_age` instead of counting attempts, and resume as soon as the receiver works again. Cannot be
+        /// combined with `max_attempts`. Default: `false`.
+        persistent: Option<bool> => bool,
         /// The number of attempts, including the first, up to 1,000. Default: 6.
         #[schemars(range(min = 1, max = 1_000))]
         max_attempts: Option<u16> => u16,
-        /// The delay before the second attempt, capped by `max_delay`. Default: `5s`.
+        /// The delay before the second attempt, capped by `max_delay`. Default: `5s`, or `1s` if persistent.
         initial_delay: Option<Duration> => Duration,
-        /// Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3.
+        /// Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3, or 2 if persistent.
         #[schemars(range(min = 1, max = 10))]
         factor: Option<f64> => f64,
-        /// The longest delay, up to `7d`. Default: `10m`.
+        /// The longest delay, up to `7d`. Default: `10m`, or `6h` if persistent.
         max_delay: Option<Duration> => Duration,
         /// The random share of each delay, from `0%` to `100%`. Default: `20%`.
         #[schemars(pattern("^(100|[0-9]?[0-9])%$"))]
         jitter: Option<String> => String,
-        /// No attempt starts more than this after the due time, up to `30d`. Default: no limit.
+        /// No attempt starts more than this after the due time, up to `30d`. Default: no limit, or `3d` if persistent.
         max_age: Option<Duration> => Duration,
     }
 
@@ -37,8 +40,39 @@ object! {
     pub struct RetryPatch {}
 }
 
+impl Retry {
+    /// The fields of [`RetryPreset::Persistent`], as a response shows them. Start here to change some of them.
+    pub fn persistent() -> Self {
+        Self {
+            persistent: Some(true),
+            max_attempts: None,
+            initial_delay: Some(Duration::from_secs(1)),
+            factor: Some(2.0),
+            max_delay: Some(Duration::from_secs(6 * 3_600)),
+            jitter: Some("20%".to_owned()),
+            max_age: Some(Duration::from_secs(3 * 86_400)),
+        }
+    }
+
+    /// A policy with this many attempts, including the first.
+    pub fn attempts(count: u16) -> Self {
+        Self {
+            max_attempts: Some(count),
+            ..Self::default()
+        }
+    }
+
+    setters! {
+        with_initial_delay(initial_delay: Duration),
+        with_factor(factor: f64),
+        with_max_delay(max_delay: Duration),
+        with_max_age(max_age: Duration),
+    }
+}
+
 named_enum! {
     /// A built-in retry policy.
+    #[non_exhaustive]
     pub enum RetryPreset {
         /// One attempt.
         None = "none",
@@ -46,6 +80,8 @@ named_enum! {
         Quick = "quick",
         /// Ten attempts within a day.
         Patient = "patient",
+        /// For three days, resuming as soon as the receiver works again.
+        Persistent = "persistent",
     }
 }
 
@@ -54,9 +90,16 @@ named_enum! {
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
+#[non_exhaustive]
 pub enum RetryRule<P = Retry> {
     Preset(RetryPreset),
     Policy(P),
+}
+
+impl From<Retry> for RetryRule {
+    fn from(policy: Retry) -> Self {
+        Self::Policy(policy)
+    }
 }
 
 impl<P> From<RetryPreset> for RetryRule<P> {

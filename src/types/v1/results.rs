@@ -1,4 +1,4 @@
-//! The results of a batch.
+//! The responses to writes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,23 +6,42 @@ use serde::{Deserialize, Serialize};
 use crate::problem::Problem;
 use crate::tasks::Fired;
 
+/// A task's id and revision after a write.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TaskRevision {
+    /// The task's id.
+    pub id: String,
+    /// The version of the task's definition, starting at 1.
+    pub revision: u32,
+    /// Effects on runs that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// The response to a delete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TaskDeleted {
+    /// Always `true`.
+    pub deleted: bool,
+    /// Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
+    /// compatible with release 0.1.0: treat that as `maybe`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fired: Option<Fired>,
+}
+
 /// The response to a batch that was sent as a JSON array. An NDJSON batch gets one result on each line instead.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct BatchResponse {
     /// One result for each item, in the order of the items.
     pub results: Vec<BatchResult>,
 }
 
-impl BatchResponse {
-    /// Parses a batch response. This function is not generic, so it is compiled with this crate's optimisation level,
-    /// and stays fast for an unoptimised caller.
-    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
-        serde_json::from_slice(json)
-    }
-}
-
 /// The result of one item of a batch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct BatchResult {
     /// The item's position, starting at 0.
     pub index: u64,
@@ -47,4 +66,12 @@ pub struct BatchResult {
     /// Why the item failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
+}
+
+impl BatchResponse {
+    /// Parses a batch response. This function is not generic, so it is compiled with this crate's optimisation level,
+    /// and stays fast for an unoptimised caller.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
 }

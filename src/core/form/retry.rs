@@ -1,0 +1,167 @@
+//! Checks the field `retry` of a request, and converts it between its API and stored forms.
+
+use crate::form::json::value_at;
+use crate::form::range::{duration_within, integer_within};
+use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use xcron_types::instant::duration;
+use xcron_types::json::{Duration, Invalid, malformed, must_be};
+use xcron_types::v1::{Retry, RetryPreset, RetryRule};
+
+/// A persistent policy must reach its `max_age` within this many attempts, because a run counts them in 16 bits.
+const PERSISTENT_ATTEMPTS_MAX: u64 = 65_000;
+
+pub(super) fn read(rule: RetryRule) -> Result<RetryPolicy, Invalid> {
+    match rule {
+        RetryRule::Preset(RetryPreset::Persistent) => Ok(RetryPolicy::PERSISTENT),
+        RetryRule::Preset(preset) => Ok(RetryPolicy::PRESETS[preset as usize].1),
+        RetryRule::Policy(given) if given.persistent == Some(true) => persistent(&given),
+        RetryRule::Policy(given) => with_defaults(&given, RetryPolicy::default()),
+        _ => Err(must_be("retry", "the name of a policy, or an object")),
+    }
+}
+
+fn with_defaults(given: &Retry, default: RetryPolicy) -> Result<RetryPolicy, Invalid> {
+    let attempts_max = integer_within("retry.max_attempts", given.max_attempts, 1..=ATTEMPTS_MAX)?;
+    let delay_max_ms =
+        duration_within("retry.max_delay", given.max_delay, 1..=DELAY_MS_MAX)?.unwrap_or(default.delay_max_ms);
+    let first_delay_ms = duration_within("retry.initial_delay", given.initial_delay, 1..=DELAY_MS_MAX)?;
+
+    Ok(RetryPolicy {
+        attempts_max: attempts_max.unwrap_or(default.attempts_max),
+        first_delay_ms: first_delay_ms.unwrap_or(default.first_delay_ms).min(delay_max_ms),
+        factor_percent: given.factor.map_or(Ok(default.factor_percent), factor_percent)?,
+        delay_max_ms,
+        jitter_percent: given
+            .jitter
+            .as_deref()
+            .map_or(Ok(default.jitter_percent), jitter_percent)?,
+        age_max_ms: duration_within("retry.max_age", given.max_age, 1..=AGE_MS_MAX)?.unwrap_or(default.age_max_ms),
+    })
+}
+
+fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
+    if given.max_attempts.is_some() {
+        let why = "cannot be combined with `retry.persistent`, which is limited by age";
+        return Err(contradiction("max_attempts", why, r#""max_age":"1d""#));
+    }
+
+    let policy = with_defaults(given, RetryPolicy::PERSISTENT)?;
+    if given
+        .initial_delay
+        .is_some_and(|delay| delay.as_millis() > policy.delay_max_ms)
+    {
+        let why = format!(
+            "must not exceed `retry.max_delay`, which is {}",
+            duration(policy.delay_max_ms)
+        );
+        return Err(contradiction(
+            "initial_delay",
+            &why,
+            r#""initial_delay":"10s","max_delay":"1h""#,
+        ));
+    }
+
+    if policy.age_max_ms <= policy.first_delay_ms {
+        let why = format!(
+            "must exceed `retry.initial_delay`, which is {}, to leave time for a retry",
+            duration(policy.first_delay_ms)
+        );
+        return Err(contradiction(
+            "max_age",
+            &why,
+            r#""initial_delay":"10s","max_age":"1d""#,
+        ));
+    }
+
+    check_attempts_last(&policy)?;
+    Ok(policy)
+}
+
+/// Refuses a policy whose attempts would run out before its `max_age`.
+fn check_attempts_last(policy: &RetryPolicy) -> Result<(), Invalid> {
+    // Jitter shortens a delay by half of its share on average.
+    let needed_ms = policy.age_max_ms * 200 / (200 - u64::from(policy.jitter_percent));
+    let mut elapsed_ms = 0;
+    let mut delay_ms = policy.first_delay_ms;
+
+    for delays_left in (1..PERSISTENT_ATTEMPTS_MAX).rev() {
+        if elapsed_ms + delay_ms * delays_left >= needed_ms {
+            return Ok(());
+        }
+
+        let next_ms = (delay_ms * u64::from(policy.factor_percent) / 100).min(policy.delay_max_ms);
+        if next_ms == delay_ms {
+            break;
+        }
+        elapsed_ms += delay_ms;
+        delay_ms = next_ms;
+    }
+
+    let field = if delay_ms == policy.delay_max_ms {
+        "max_delay"
+    } else {
+        "factor"
+    };
+    let why = format!(
+        "keeps the delays at {}, so {PERSISTENT_ATTEMPTS_MAX} attempts would not last until `retry.max_age`, which is {}",
+        duration(delay_ms),
+        duration(policy.age_max_ms)
+    );
+    Err(contradiction(
+        field,
+        &why,
+        r#""factor":2,"max_delay":"1m","max_age":"3d""#,
+    ))
+}
+
+/// `example` has the members of a valid policy, besides `persistent`.
+fn contradiction(field: &str, why: &str, example: &str) -> Invalid {
+    malformed(format!(
+        r#"`retry.{field}` {why}; a valid policy is {{"persistent":true,{example}}}"#
+    ))
+}
+
+fn factor_percent(factor: f64) -> Result<u16, Invalid> {
+    // A float is displayed with the fewest digits that identify it, so 1.15 has two decimals here too.
+    let text = factor.to_string();
+    let (whole, decimals) = text.split_once('.').unwrap_or((&text, ""));
+    let percent = format!("{whole}{decimals:0<2}").parse().ok();
+    percent
+        .filter(|percent| decimals.len() <= 2 && (100..=1_000).contains(percent))
+        .ok_or_else(|| must_be("retry.factor", "a number from 1 to 10 with at most two decimals"))
+}
+
+fn jitter_percent(jitter: &str) -> Result<u8, Invalid> {
+    let percent = jitter.strip_suffix('%').and_then(|digits| digits.parse().ok());
+    percent
+        .filter(|percent| *percent <= 100)
+        .ok_or_else(|| must_be("retry.jitter", r#"a percentage from "0%" to "100%""#))
+}
+
+/// Whether a merge patch of a task turns a persistent policy into one that counts attempts, or the reverse.
+pub(super) fn is_switched(stored: &RetryPolicy, patch: &str) -> bool {
+    match value_at(patch, "retry.persistent") {
+        Some(value) => (value == "true") != stored.is_persistent(),
+        None => stored.is_persistent() && counts_attempts(patch),
+    }
+}
+
+/// Whether a task or its patch sets `retry.max_attempts`.
+pub(super) fn counts_attempts(task: &str) -> bool {
+    value_at(task, "retry.max_attempts").is_some_and(|value| value != "null")
+}
+
+pub(super) fn show(policy: RetryPolicy) -> RetryRule {
+    let mut shown = if policy.is_persistent() {
+        Retry::persistent()
+    } else {
+        Retry::attempts(policy.attempts_max)
+    };
+
+    shown.initial_delay = Some(Duration::from_millis(policy.first_delay_ms));
+    shown.factor = Some(f64::from(policy.factor_percent) / 100.0);
+    shown.max_delay = Some(Duration::from_millis(policy.delay_max_ms));
+    shown.jitter = Some(format!("{}%", policy.jitter_percent));
+    shown.max_age = (policy.age_max_ms != 0).then(|| Duration::from_millis(policy.age_max_ms));
+    shown.into()
+}

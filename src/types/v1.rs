@@ -1,0 +1,37 @@
+//! Tasks in the `/v1` API: the types of `client.tasks()`, which the server, the command line and the dashboard share.
+//!
+//! The types are non-exhaustive, so that later releases can add fields and variants. Build one with its constructor or
+//! `default()`, then call its `with_` methods or assign its fields.
+//!
+//! A field's doc comment is also its description in the OpenAPI document. The node that receives a request checks
+//! ranges, and rules that involve several fields.
+
+mod actions;
+mod callback;
+mod declare;
+mod definition;
+mod info;
+mod results;
+mod retry;
+mod schedule;
+mod trials;
+
+pub use actions::{PauseRequest, TouchRequest};
+pub use callback::{
+    Batching, BatchingPatch, Callback, CallbackPatch, Capture, Completion, CompletionPatch, Method, NotifyOn, OnResult,
+    OnResultPatch, StatusPattern, SuccessIf, SuccessIfPatch,
+};
+pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
+pub(crate) use declare::{records, same_schema, setters};
+pub(crate) use definition::duration_text;
+pub use definition::{
+    BatchItem, DefinitionSchema, DeleteTask, Delivery, History, HistoryPatch, KNOWN_FIELDS_HEADER, LATER_FIELDS,
+    Misfire, MisfirePatch, MisfirePolicy, NeedsPatch, Overlap, PeriodPolicyPatch, Progress, TaskPatch, TaskSpec,
+};
+pub use info::{
+    ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, RunningJob, TaskCounts, TaskInfo, TaskPage, UnfinishedWork,
+};
+pub use results::{BatchResponse, BatchResult, TaskDeleted, TaskRevision};
+pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};
+pub use schedule::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
+pub use trials::{PreviewRequest, TestCallRequest};
