@@ -98,7 +98,10 @@ async fn successes_on_one_path_do_not_wake_the_runs_of_a_broken_one() {
         .await;
     let successes = outage.repair();
     let probes = outage.shop.received().len() - failures - successes;
-    assert!(successes >= 12 && probes <= 5, "{successes} successes, {probes} probes");
+    assert!(
+        successes >= 12 && (1..=5).contains(&probes),
+        "{successes} successes, {probes} probes"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

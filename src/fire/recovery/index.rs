@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::recovery::scan::Scan;
 use xcron_cluster::raft::Group;
 use xcron_core::features::recovery::{ParkedOrder, ParkedRow};
-use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
 use xcron_core::task::parked::{ParkedRun, Route};
 use xcron_storage::store::StoreError;
@@ -87,11 +86,6 @@ impl RouteLister {
 
 /// The group's first parked run whose route is `from` or a later one.
 pub(super) async fn first_from(group: &Group, from: Route) -> Result<Option<ParkedRun>, StoreError> {
-    // After an outage, this check avoids a scan of all the removed rows.
-    if group.store().facet_count(Facet::Retrying)?.tasks == 0 {
-        return Ok(None);
-    }
-
     let order = ParkedOrder::OldestFirst;
     let end = order.sort_key(Route::new(u64::MAX, u64::MAX), u128::MAX);
     Ok(read_group(group, order.sort_key(from, 0), &end, 1).await?.pop())

@@ -4,12 +4,14 @@ use std::process::Command;
 
 use xcron_client::TestNode;
 
+use crate::harness::command::captured;
 use crate::persistent::shop::Shop;
 
 /// Sets up a guide on a node whose clock shows `start`, and keeps the shop down for `outage`. Returns the task and the
 /// body of each request that has succeeded a minute after the repair.
 async fn recovered_work(guide: &str, start: &str, outage: &str) -> Vec<String> {
-    let program = Command::new(env!("CARGO_BIN_EXE_xcron"));
+    let mut program = Command::new(env!("CARGO_BIN_EXE_xcron"));
+    program.stderr(captured());
     let node = TestNode::start_with(program, start.parse().expect("an instant")).expect("the node starts");
     let shop = Shop::start_down().await;
     let run = |line: &str| {
@@ -53,7 +55,7 @@ async fn the_days_are_cleared_and_then_the_statement_is_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_price_changes() {
     let guide = include_str!("../../../doc/guides/prices.md");
-    let work = recovered_work(guide, "2100-01-01T07:00:00+08:00", "3h").await;
+    let work = recovered_work(guide, "2100-01-01T07:00:00+08:00", "4h").await;
     assert_eq!(work, [r#"price-4711-v7 {"sku":4711,"cents":999,"version":7}"#]);
 }
 
