@@ -83,7 +83,7 @@ impl Schemas {
             widen::<TaskSpec>(generator, &["TestCallRequest"], &["period"]);
             widen::<xcron_types::periods::OfPeriod>(generator, &["ResultNotification"], &["period"]);
             widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
-            widen::<Notes>(generator, &["Calendar"], &["notes"]);
+            widen::<Notes>(generator, &["BulkPreview", "Calendar", "RunTaskResponse"], &["notes"]);
         }
         let mut all = self.responses.take_definitions(true);
         for (name, schema) in self.requests.take_definitions(true) {
