@@ -68,6 +68,7 @@ async fn contradictory_retry_fields_are_refused_with_a_valid_example() {
         (json!({"factor": 1}), "factor"),
     ] {
         put(&client, &json!({"retry": retry}))
+            .header("xcron-known-fields", "*")
             .await
             .expect("valid unless it is persistent");
 
