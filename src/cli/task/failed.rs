@@ -370,6 +370,18 @@ async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
 }
 
 impl Redrive {
+    async fn warn_of_runs_in_doubt(&self, api: &Api) {
+        let filter = FailedFilter {
+            verdict: None,
+            since: self.filter.since,
+            label: Vec::from_iter(self.filter.label.clone()),
+            target: self.filter.target.clone(),
+        };
+        let text =
+            "has runs in doubt, whose work may be done: they are retried only if you name them or pass --in-doubt";
+        note_open(api, &filter, |open| open.in_doubt, text).await;
+    }
+
     /// With `note` it resolves the runs instead.
     pub(super) async fn run(mut self, api: &Api, show: Show, note: Option<&str>) -> anyhow::Result<()> {
         if let ([task], Some(_)) = (&self.run[..], note) {
@@ -381,15 +393,7 @@ impl Redrive {
             ));
         }
         if note.is_none() && self.run.is_empty() && !self.in_doubt {
-            let filter = FailedFilter {
-                verdict: None,
-                since: self.filter.since,
-                label: Vec::from_iter(self.filter.label.clone()),
-                target: self.filter.target.clone(),
-            };
-            let text =
-                "has runs in doubt, whose work may be done: they are retried only if you name them or pass --in-doubt";
-            note_open(api, &filter, |open| open.in_doubt, text).await;
+            self.warn_of_runs_in_doubt(api).await;
         }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {

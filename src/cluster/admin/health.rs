@@ -13,11 +13,10 @@
 
 use std::time::Duration;
 
-use crate::admin::vitals::Bottleneck;
+use crate::admin::vitals::{Bottleneck, SAMPLE_INTERVAL};
 use crate::gossip::{ClusterView, Health};
 use crate::raft::{ApplyProgress, BACKLOG_FULL};
 
-pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The node's health becomes `StoreBehind` after this many consecutive health samples in which the store's backlog is
 /// full.
 const BEHIND_SAMPLES: u32 = 4;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::health::SAMPLE_INTERVAL;
-
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of disk probes whose median is the disk's typical latency.
 const PROBES_KEPT: usize = 9;
 /// A probe that is unfinished after this long means that the disk hangs. A shorter wait may be one long fsync.

@@ -56,7 +56,7 @@ pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     shown.callback = self::callback(callback, url)?;
     shown.retry = retry.map(retry::show);
     shown.delivery = Some((*delivery).into());
-    shown.flow = flow.clone();
+    shown.flow.clone_from(flow);
     shown.owner = owner.as_deref().map(str::to_owned);
     shown.retention = retention_ms.map(Duration::from_millis);
     shown.history = (*history != HistoryLimit::default()).then(|| self::history(*history));
@@ -145,11 +145,11 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     callback.url = shown(url).into_owned();
     callback.method = unless(*method, &Method::default()).map(Into::into);
     callback.headers = headers.iter().cloned().collect();
-    callback.secret_headers = secret_headers.clone();
+    callback.secret_headers.clone_from(secret_headers);
     callback.body = is_json.then(|| RawJson::from_slice(body)).transpose()?;
     callback.body_text = (*form == BodyForm::Text).then(|| String::from_utf8_lossy(body).into_owned());
     callback.body_base64 = (*form == BodyForm::Bytes).then(|| STANDARD.encode(body));
-    callback.content_type = content_type.clone();
+    callback.content_type.clone_from(content_type);
     callback.timeout = unless(*timeout_ms, &0).map(Duration::from_millis);
     callback.success = unless(success.0.iter().map(status).collect(), &Vec::new());
     callback.success_if = stored.success_if().map(show_success_if).transpose()?;
@@ -157,7 +157,7 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     callback.completion = stored.completion().map(show_completion);
     callback.batch = stored.batch_max().map(batching);
     callback.template = stored.is_template().then_some(true);
-    callback.sign_with = sign_with.clone();
+    callback.sign_with.clone_from(sign_with);
     callback.on_result = on_result
         .as_ref()
         .map(|OnResult { url, when }| self::on_result(shown(url).into_owned(), *when));

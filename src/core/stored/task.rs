@@ -210,8 +210,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(BODY_FORM, (form != 0).then_some(form));
         sections.put(CONTENT_TYPE, content_type.as_ref());
         sections.put(SUCCESS, (!success.0.is_empty()).then_some(&success.0));
-        let counted_retry = retry.as_ref().filter(|policy| !policy.is_persistent());
-        sections.put(RETRY, counted_retry.map(RetryV1::from));
+        sections.put(RETRY, retry.as_ref().and_then(counted_retry));
         sections.put(NAME, (!name.is_empty()).then_some(name));
         sections.put(LABELS, (!labels.is_empty()).then_some(labels));
         let limits = (bounds.start_ms, bounds.end_ms, bounds.runs_max);
@@ -310,6 +309,14 @@ impl Definition {
             period: sections.get(WHAT, PERIOD)?,
             overdue_after_ms: sections.get(WHAT, OVERDUE_AFTER)?,
         })
+    }
+}
+
+fn counted_retry(policy: &RetryPolicy) -> Option<RetryV1> {
+    if policy.is_persistent() {
+        None
+    } else {
+        Some(policy.into())
     }
 }
 

@@ -16,7 +16,6 @@ for_each_release! {
 }
 
 /// Each saved restore has its arguments, and either the tasks that it brought back or its exit code.
-#[expect(clippy::unused_async, reason = "`for_each_release` awaits each test")]
 async fn a_restore_chooses_the_same_history(fixture: Fixture) {
     fixture.unpack("histories");
     let root = fixture.place.path("").display().to_string();

@@ -164,7 +164,6 @@ async fn an_encrypted_backup_of_a_cluster_replays_to_the_same_result(fixture: Fi
     replays(fixture, "follow-encrypted", &key_option).await;
 }
 
-#[expect(clippy::unused_async, reason = "`for_each_release` awaits each test")]
 async fn a_continuous_backup_is_restored_to_a_point_in_time(fixture: Fixture) {
     fixture.unpack("follow");
     let [backup, data, keys] =

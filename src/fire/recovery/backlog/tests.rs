@@ -115,7 +115,7 @@ fn an_outage_costs_one_request_in_each_round() {
 fn after_the_probe_the_runs_go_oldest_first() {
     let mut model = Model::with(0..5_000);
     model.play(1, |_| Reception::Success);
-    assert_eq!(model.requests[1..], Vec::from_iter(0..4_999));
+    assert_eq!(model.requests[1..], (0..4_999).collect::<Vec<_>>());
 }
 
 #[test]

@@ -26,8 +26,8 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
     let (at, key) = (Timestamp::from_millis, task.id.key());
 
     let mut info = TaskInfo::default();
-    info.id = task.id.id().to_owned();
-    info.namespace = task.id.namespace().to_owned();
+    task.id.id().clone_into(&mut info.id);
+    task.id.namespace().clone_into(&mut info.namespace);
     info.revision = state.revision;
     info.status = match state.life {
         Life::Pending => TaskStatus::Pending,
