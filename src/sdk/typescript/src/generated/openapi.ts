@@ -898,6 +898,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/fires:retry": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Retry all unfinished runs
+         * @description Redrives the matching open failures, and makes the next attempt of the matching waiting runs due now. Each run keeps its `webhook-id`. Repeat the request with `next_page_token` until that is null.
+         */
+        post: operations["retryRuns"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/flows": {
         parameters: {
             query?: never;
@@ -1279,7 +1299,7 @@ export interface paths {
         get: operations["getTask"];
         /**
          * Create or replace a task
-         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. A body without `period` keeps the stored `period` and `needs`; `"period": null` removes both.
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that older clients do not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
          */
         put: operations["putTask"];
         post?: never;
@@ -1565,7 +1585,7 @@ export interface paths {
         put?: never;
         /**
          * Run a task now
-         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one.
+         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one. For other tasks, `notes` warns if an earlier run is waiting for a retry, because both runs will be sent.
          */
         post: operations["runTask"];
         delete?: never;
@@ -2308,6 +2328,8 @@ export interface components {
             count: number;
             /** @description Whether counting stopped early. */
             more: boolean;
+            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The ids of the first matching tasks. */
             samples: string[];
         };
@@ -2768,7 +2790,7 @@ export interface components {
             };
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
-            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description Your id for the task. Default: a generated UUID. */
             task_id?: string;
@@ -2878,7 +2900,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description When the task runs. A patch replaces the schedule as a whole. */
             schedule: components["schemas"]["Schedule"];
@@ -2923,7 +2945,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["RetryPatch"] | null;
             /** @description When the task runs. A patch replaces the schedule as a whole. */
             schedule?: components["schemas"]["Schedule"] | null;
@@ -3410,7 +3432,7 @@ export interface components {
         Health: "scheduled" | "running" | "retrying" | "failing" | "paused" | "succeeded" | "failed" | "skipped";
         /** @description One entry of the health report. */
         HealthFinding: {
-            /** @description Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. */
+            /** @description Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`. */
             cause?: string | null;
             /** @description The command that fixes the problem, or that shows the details you need to decide on a fix. */
             command?: string | null;
@@ -3698,7 +3720,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description When the task runs. A patch replaces the schedule as a whole. */
             schedule: components["schemas"]["Schedule"];
@@ -3863,6 +3885,20 @@ export interface components {
          * @enum {string}
          */
         NotifyOn: "delivered" | "failed" | "skipped";
+        /**
+         * @description Why a retry has left an unfinished run as it is.
+         * @enum {string}
+         */
+        OmissionCause: "in_doubt" | "paused" | "parent" | "too_old" | "before_since";
+        /** @description An unfinished run that a retry has left as it is. */
+        OmittedRun: {
+            /** @description Why the run was not retried. */
+            cause: components["schemas"]["OmissionCause"];
+            /** @description The run's `webhook-id`. */
+            fire_id: string;
+            /** @description The task's id. */
+            task: string;
+        };
         /**
          * @description How to handle a run whose date is not a business day.
          * @enum {string}
@@ -4548,15 +4584,33 @@ export interface components {
             /** @description The length of each period. */
             unit: components["schemas"]["PeriodUnit"];
         };
+        /** @description An unfinished run that a retry has selected. */
+        RetriedRun: {
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description The run's `webhook-id`, which the retry keeps. */
+            fire_id: string;
+            /** @description The label of the run's period, if the task has `period`. */
+            period?: string | null;
+            /** @description Why the run is unfinished, such as `http_503` or `missed`. */
+            reason: string;
+            /** @description The task's id. */
+            task: string;
+            /** @description True if the run was waiting for its next attempt, and false if it was an open failure. */
+            waiting: boolean;
+        };
         /** @description A retry policy with exponential backoff. */
         Retry: {
             /**
              * Format: double
-             * @description Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3.
+             * @description Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3, or 2 if persistent.
              */
             factor?: number | null;
             /**
-             * @description The delay before the second attempt, capped by `max_delay`. Default: `5s`.
+             * @description The delay before the second attempt, capped by `max_delay`. Default: `5s`, or `1s` if persistent.
              * @example 90s
              * @example 1h30m
              */
@@ -4564,7 +4618,7 @@ export interface components {
             /** @description The random share of each delay, from `0%` to `100%`. Default: `20%`. */
             jitter?: string | null;
             /**
-             * @description No attempt starts more than this after the due time, up to `30d`. Default: no limit.
+             * @description No attempt starts more than this after the due time, up to `30d`. Default: no limit, or `3d` if persistent.
              * @example 90s
              * @example 1h30m
              */
@@ -4572,11 +4626,13 @@ export interface components {
             /** @description The number of attempts, including the first, up to 1,000. Default: 6. */
             max_attempts?: number | null;
             /**
-             * @description The longest delay, up to `7d`. Default: `10m`.
+             * @description The longest delay, up to `7d`. Default: `10m`, or `6h` if persistent.
              * @example 90s
              * @example 1h30m
              */
             max_delay?: string | null;
+            /** @description Retry until `max_age` instead of counting attempts, and resume as soon as the receiver works again. Cannot be combined with `max_attempts`. Default: `false`. */
+            persistent?: boolean | null;
         };
         /**
          * @description Whether the same request can succeed.
@@ -4591,11 +4647,11 @@ export interface components {
         RetryPatch: {
             /**
              * Format: double
-             * @description Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3.
+             * @description Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3, or 2 if persistent.
              */
             factor?: number | null;
             /**
-             * @description The delay before the second attempt, capped by `max_delay`. Default: `5s`.
+             * @description The delay before the second attempt, capped by `max_delay`. Default: `5s`, or `1s` if persistent.
              * @example 90s
              * @example 1h30m
              */
@@ -4603,7 +4659,7 @@ export interface components {
             /** @description The random share of each delay, from `0%` to `100%`. Default: `20%`. */
             jitter?: string | null;
             /**
-             * @description No attempt starts more than this after the due time, up to `30d`. Default: no limit.
+             * @description No attempt starts more than this after the due time, up to `30d`. Default: no limit, or `3d` if persistent.
              * @example 90s
              * @example 1h30m
              */
@@ -4611,17 +4667,60 @@ export interface components {
             /** @description The number of attempts, including the first, up to 1,000. Default: 6. */
             max_attempts?: number | null;
             /**
-             * @description The longest delay, up to `7d`. Default: `10m`.
+             * @description The longest delay, up to `7d`. Default: `10m`, or `6h` if persistent.
              * @example 90s
              * @example 1h30m
              */
             max_delay?: string | null;
+            /** @description Retry until `max_age` instead of counting attempts, and resume as soon as the receiver works again. Cannot be combined with `max_attempts`. Default: `false`. */
+            persistent?: boolean | null;
         };
         /**
          * @description A built-in retry policy.
          * @enum {string}
          */
-        RetryPreset: "none" | "quick" | "patient";
+        RetryPreset: "none" | "quick" | "patient" | "persistent";
+        /** @description Selects the unfinished runs to retry. A run must match every filter. Without a filter, `all` is required. */
+        RetryRunsRequest: {
+            /** @description Allow a request without a filter, which selects the whole namespace. Defaults to `false`. */
+            all?: boolean;
+            /** @description Only list the runs. Defaults to `false`. */
+            dry_run?: boolean;
+            /** @description Also retry the runs that are in doubt, whose work may be done. Defaults to `false`. */
+            in_doubt?: boolean;
+            /**
+             * @description Only runs of tasks that have this label.
+             * @example team=billing
+             */
+            label?: string | null;
+            /** @description The `next_page_token` of the previous response. All other fields must stay the same. */
+            page_token?: string | null;
+            /**
+             * Format: date-time
+             * @description Only runs that last failed at or after this time.
+             */
+            since?: string | null;
+            /** @description Only runs of tasks whose callback URL has this scheme, host and port. */
+            target?: string | null;
+            /**
+             * Format: date-time
+             * @description Only open failures from before this time, and waiting runs that were due before it.
+             */
+            until?: string | null;
+        };
+        /** @description One page of a retry of unfinished runs. */
+        RetryRunsResponse: {
+            /** @description The runs whose next attempt is now due, or in a dry run would be. */
+            fires: components["schemas"]["RetriedRun"][];
+            /** @description The groups that could not be read. They may have further unfinished runs. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The `page_token` of the next request; null after the last page. Earlier pages may be empty. */
+            next_page_token: string | null;
+            /** @description The unfinished runs that were deliberately left as they are. */
+            omitted: components["schemas"]["OmittedRun"][];
+            /** @description The runs whose retry was refused or, with the code `unknown`, not confirmed. */
+            refused: components["schemas"]["RefusedFire"][];
+        };
         /** @description A run that is waiting for its next attempt. */
         RetryingRun: {
             /** @description The number of attempts so far. */
@@ -4775,6 +4874,8 @@ export interface components {
         RunTaskResponse: {
             /** @description The task's id. */
             id: string;
+            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The version of the task's definition, starting at 1. */
             revision: number;
             /** @description The new run, if the request set `identify`. Absent if later runs or writes have already pushed it out of the task's recent runs. */
@@ -5101,7 +5202,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description Runs that are waiting for their next attempt. */
             retrying: components["schemas"]["RetryingRun"][];
@@ -8539,6 +8640,84 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ExpiredResolved"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    retryRuns: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RetryRunsRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RetryRunsResponse"];
                 };
             };
             400: components["responses"]["Problem400"];

@@ -94,20 +94,23 @@ class Retry(TypedDict):
     """A retry policy with exponential backoff."""
 
     factor: NotRequired[float | None]
-    """Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3."""
+    """Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3, or 2 if persistent."""
     initial_delay: NotRequired[str | timedelta | None]
-    """The delay before the second attempt, capped by `max_delay`. Default: `5s`."""
+    """The delay before the second attempt, capped by `max_delay`. Default: `5s`, or `1s` if persistent."""
     jitter: NotRequired[str | None]
     """The random share of each delay, from `0%` to `100%`. Default: `20%`."""
     max_age: NotRequired[str | timedelta | None]
-    """No attempt starts more than this after the due time, up to `30d`. Default: no limit."""
+    """No attempt starts more than this after the due time, up to `30d`. Default: no limit, or `3d` if persistent."""
     max_attempts: NotRequired[int | None]
     """The number of attempts, including the first, up to 1,000. Default: 6."""
     max_delay: NotRequired[str | timedelta | None]
-    """The longest delay, up to `7d`. Default: `10m`."""
+    """The longest delay, up to `7d`. Default: `10m`, or `6h` if persistent."""
+    persistent: NotRequired[bool | None]
+    """Retry until `max_age` instead of counting attempts, and resume as soon as the receiver works again. Cannot be
+    combined with `max_attempts`. Default: `false`."""
 
 
-RetryPreset: TypeAlias = Literal["none", "quick", "patient"]
+RetryPreset: TypeAlias = Literal["none", "quick", "patient", "persistent"]
 """A built-in retry policy."""
 HistoryPatch = TypedDict(
     "HistoryPatch", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]}
@@ -130,17 +133,20 @@ class RetryPatch(TypedDict):
     """A merge patch of `retry`."""
 
     factor: NotRequired[float | None]
-    """Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3."""
+    """Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3, or 2 if persistent."""
     initial_delay: NotRequired[str | timedelta | None]
-    """The delay before the second attempt, capped by `max_delay`. Default: `5s`."""
+    """The delay before the second attempt, capped by `max_delay`. Default: `5s`, or `1s` if persistent."""
     jitter: NotRequired[str | None]
     """The random share of each delay, from `0%` to `100%`. Default: `20%`."""
     max_age: NotRequired[str | timedelta | None]
-    """No attempt starts more than this after the due time, up to `30d`. Default: no limit."""
+    """No attempt starts more than this after the due time, up to `30d`. Default: no limit, or `3d` if persistent."""
     max_attempts: NotRequired[int | None]
     """The number of attempts, including the first, up to 1,000. Default: 6."""
     max_delay: NotRequired[str | timedelta | None]
-    """The longest delay, up to `7d`. Default: `10m`."""
+    """The longest delay, up to `7d`. Default: `10m`, or `6h` if persistent."""
+    persistent: NotRequired[bool | None]
+    """Retry until `max_age` instead of counting attempts, and resume as soon as the receiver works again. Cannot be
+    combined with `max_attempts`. Default: `false`."""
 
 
 class ExportedLedger(TypedDict):
@@ -403,8 +409,9 @@ class Definition(TypedDict):
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
-    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
-    day), or a policy of your own. Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
+    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
+    Default: the node's `retry` settings."""
     schedule: Schedule
     """When the task runs. A patch replaces the schedule as a whole."""
 
@@ -456,8 +463,9 @@ class NewTask(TypedDict):
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
-    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
-    day), or a policy of your own. Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
+    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
+    Default: the node's `retry` settings."""
     schedule: Schedule
     """When the task runs. A patch replaces the schedule as a whole."""
 
@@ -501,8 +509,9 @@ class DefinitionPatch(TypedDict):
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | RetryPatch | None]
-    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
-    day), or a policy of your own. Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
+    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
+    Default: the node's `retry` settings."""
     schedule: NotRequired[Schedule | None]
     """When the task runs. A patch replaces the schedule as a whole."""
 

@@ -337,6 +337,8 @@ class RunTaskResponse(TypedDict):
 
     id: str
     """The task's id."""
+    notes: NotRequired[list[str]]
+    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
     revision: int
     """The version of the task's definition, starting at 1."""
     run: NotRequired[StartedRun | None]
@@ -529,8 +531,9 @@ class Task(TypedDict):
     retention: NotRequired[str | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
-    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
-    day), or a policy of your own. Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
+    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
+    Default: the node's `retry` settings."""
     retrying: list[RetryingRun]
     """Runs that are waiting for their next attempt."""
     revision: int
