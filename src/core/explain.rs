@@ -356,6 +356,10 @@ fn live(live: &LiveFire, state: &TaskState, language: Language) -> String {
         Phase::Retrying { at_ms, reason, .. } => {
             let next = if state.is_held(live) {
                 language.t("It will be retried when the task is resumed.")
+            } else if state.tracking.parked.iter().any(|run| run.fire == live.fire) {
+                language
+                    .t("It will be retried within a minute once its receiver works again, and at {} at the latest.")
+                    .with(rfc3339_ms(at_ms))
             } else {
                 language.t("It will be retried at {}.").with(rfc3339_ms(at_ms))
             };

@@ -221,3 +221,35 @@ async fn runs_of_other_policies_keep_their_delays() {
     outage.node.advance("125m");
     assert_eq!(outage.repair(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recurring_task_leaves_no_failure_after_a_long_outage() {
+    let outage = Outage::of_task(json!({"schedule": {"after": null, "every": "1h"}})).await;
+    outage.node.advance("1210m");
+    assert_eq!(outage.repair(), 2);
+    assert!(outage.node.get("/v1/tasks/t").await.contains(r#""failed":0"#));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_whose_own_request_fails_gives_way_to_the_next() {
+    let outage = Outage::of_task(json!({
+        "schedule": {"after": null, "every": "1h"},
+        "callback": {"template": true, "body": ["{{due}}"]},
+        "retry": {"max_delay": "10m"},
+    }))
+    .await;
+    outage.shop.respond(422, 0);
+    outage.node.advance("135m");
+
+    let requests = outage.shop.received();
+    assert_ne!(requests[0].body, requests[requests.len() - 1].body);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explanation_says_that_the_run_resumes_by_itself() {
+    let outage = Outage::of_task(json!({})).await;
+    outage.node.advance("10m");
+    outage
+        .node
+        .types("task explain t", 0, "within a minute once its receiver works again");
+}

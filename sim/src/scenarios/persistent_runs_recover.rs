@@ -45,6 +45,10 @@ pub(super) async fn play(stage: Stage) {
     let attempts = stage.recorder.lock().attempts.len() as u64;
     stage.demand(attempts <= MEAN_ATTEMPTS_MAX * ORDERS, &format!("the cost is near that of backoff: {attempts}"));
     stage.demand(stage.attempts("order-4").iter().all(|attempt| !attempt.is_sent), "a paused task is not sent");
+
+    client.call(Call::Resume("order-4".into())).await;
+    stage.sleep_ms(3_000).await;
+    stage.demand(stage.attempts("order-4").iter().any(|attempt| attempt.is_sent), "a resumed task is sent at once");
 }
 
 async fn crash_leader_of(stage: &Stage, task: &str) {

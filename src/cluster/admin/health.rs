@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use crate::admin::vitals::{Bottleneck, SAMPLE_INTERVAL};
+use crate::admin::vitals::Bottleneck;
 use crate::gossip::{ClusterView, Health};
 use crate::raft::{ApplyProgress, BACKLOG_FULL};
 

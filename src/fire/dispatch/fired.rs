@@ -9,8 +9,9 @@ use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
 use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::reason::Reason;
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
-use xcron_core::task::parked::ParkedRun;
+use xcron_core::task::parked::{ParkedRun, is_unavailable};
 use xcron_core::task::{
     Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Overlap, Success, Task, TaskState, Trigger,
 };
@@ -126,8 +127,14 @@ impl Fired {
         flow_key_of(&self.id, self.flow.as_deref(), &self.url)
     }
 
-    /// When the next fire of the schedule starts, if it waits for the outcome of this attempt's fire.
-    pub(super) fn next_from_ms(&self, attempt: DueAttempt) -> Option<u64> {
+    /// When the next fire of the schedule starts, if it waits for this attempt's fire and should cut its retries short.
+    pub(super) fn next_from_ms(&self, attempt: DueAttempt, reason: Reason) -> Option<u64> {
+        // Giving up a persistent run would only leave a failure behind, unless the next run's request is different.
+        let next_may_succeed = self.state.extract.is_template && !is_unavailable(reason);
+        if self.retry.is_persistent() && !next_may_succeed {
+            return None;
+        }
+
         let next_ms = attempt
             .next_due_ms
             .map(|due_ms| self.state.start_ms(FireKey::scheduled(due_ms)));

@@ -47,7 +47,7 @@ impl Dispatcher {
             due_ms: task
                 .state
                 .aging_since_ms(attempt.fire, task.retry.is_persistent(), at_ms),
-            next_from_ms: task.next_from_ms(attempt),
+            next_from_ms: task.next_from_ms(attempt, answer.reason()),
             success: &task.success,
         };
         let is_delivered = matches!(answer, TargetAnswer::Status { code, .. } if task.success.includes(code));

@@ -97,6 +97,11 @@ fn read_with(path: &str, value: &Value) -> Result<(), Invalid> {
         ["callback", "on_result", ..] => task["callback"]["on_result"] = json!({"url": "http://h/"}),
         ["callback", "success_if", _] => task["callback"]["success_if"] = json!({"pointer": "/a", "in": [0]}),
         ["callback", "completion", _] => task["callback"]["completion"] = json!({"timeout": "7d"}),
+        ["period" | "needs", _] => {
+            task["schedule"] = json!({"cron": "0 1 * * *", "calendar": {"name": "c"}});
+            task["period"] = json!({"unit": "day"});
+            task["needs"] = json!({"tasks": ["parent"]});
+        }
         _ => {}
     }
     *keys.iter().fold(&mut task, |object, key| &mut object[key]) = value.clone();
@@ -120,7 +125,9 @@ fn check(path: &str, good: &[Value], bad: &[Value]) {
 #[test]
 fn the_reader_keeps_to_the_schema() {
     let mut tried = 0;
-    for (keys, schema) in fields().iter().filter(|(keys, _)| keys.iter().all(|key| key != "0")) {
+    // Only exports write `ledger`, whose fields depend on each other. The schema has no bounds for `needs.tasks`.
+    let is_plain = |key: &String| !["0", "ledger", "tasks"].contains(&key.as_str());
+    for (keys, schema) in fields().iter().filter(|(keys, _)| keys.iter().all(is_plain)) {
         let (good, bad) = samples(schema);
         check(&keys.join("."), &good, &bad);
         tried += good.len() + bad.len();
@@ -136,6 +143,8 @@ fn every_duration_has_its_range() {
         ("callback.timeout", "1ms", "10m"),
         ("history.for", "1ms", "365d"),
         ("misfire.grace", "1ms", "365d"),
+        ("needs.alert_after", "1s", "365d"),
+        ("overdue_after", "1s", "365d"),
         ("retention", "0s", "365d"),
         ("retry.initial_delay", "1ms", "7d"),
         ("retry.max_age", "1ms", "30d"),

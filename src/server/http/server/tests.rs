@@ -360,8 +360,8 @@ async fn send_item(stream: &mut TcpStream, id: usize) {
 async fn a_batch_of_lines_is_answered_while_it_is_sent() {
     let limits = ServeLimits {
         connections_max: 1,
-        header_timeout: Duration::from_secs(1),
-        keep_alive: Duration::from_secs(1),
+        header_timeout: Duration::from_millis(100),
+        keep_alive: Duration::from_millis(100),
         ..LIMITS
     };
     let server = start(limits, FakeTasks::default()).await;
