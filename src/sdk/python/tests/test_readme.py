@@ -60,6 +60,8 @@ def test_the_price_changes_at_eight_sharp(xcron_node, shop):
 def test_a_retried_price_does_not_overwrite_a_newer_one(xcron_node, shop):
     with failing(shop["sql"], "INSERT ON prices"):
         xcron_node.advance(to="2100-01-04T08:04:59+01:00", wait="60s")
+        # An advance begins by testing the receiver, and that early retry must still fail.
+        xcron_node.advance("999ms")
     assert [attempt["task"] for attempt in xcron_node.advance("1h")] == ["price-4711-2", "price-4711-1"]
     assert shop["sql"]("SELECT cents FROM prices") == [(1299,)]
 

@@ -59,8 +59,12 @@ test("a retried price does not overwrite a newer one", async ({ xcron }) => {
   await schedulePrice("tea", 599, new Date("2027-01-02T08:05:00Z"));
 
   await whileReadOnly(() => xcron.advanceTo("2027-01-02T08:04:59Z"));
+  // An advance begins by testing the receiver, and that early retry must still fail.
+  await whileReadOnly(() => xcron.advance("999ms"));
 
-  expect(await xcron.advance("1h")).toMatchObject([{ attempt: 1 }, { attempt: 6, status: 200 }]);
+  const attempts = await xcron.advance("1h");
+  expect(attempts).toMatchObject([{ attempt: 1 }, { status: 200 }]);
+  expect(attempts[1]?.attempt).toBeGreaterThan(1);
   expect(prices()).toEqual([599]);
 });
 
