@@ -11,6 +11,7 @@ from benchmarks.trial import Figures, Trial, call, free_address, until
 
 ORDERS = 100_000
 BROKEN_ORDERS = ORDERS // 20
+CREATE_SECS = 60
 OUTAGE_SECS = 5 * 3_600
 # Each jump of the clocks multiplies the outage's age by this. Delays double, so no jump skips a retry.
 JUMP_FACTOR = 1.25
@@ -86,13 +87,13 @@ def recovery(trial: Trial) -> Figures:
     arrivals = trial.folder / "arrivals"
     failures = trial.folder / "failures"
 
-    due = int(time.time()) + 30
+    due = int(time.time()) + CREATE_SECS
     create_orders(trial, range(ORDERS, 2 * ORDERS), due, url)
     burst_secs = trial.last_arrival(ORDERS) - due
     arrivals.write_text("")
 
     (trial.folder / "down").touch()
-    due = int(time.time()) + 40
+    due = int(time.time()) + CREATE_SECS
     create_orders(trial, range(BROKEN_ORDERS), due, f"{url}?broken")
     create_orders(trial, range(BROKEN_ORDERS, ORDERS), due, url)
     wait_out_outage(trial, due)

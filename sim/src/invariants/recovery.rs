@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::Violation;
+use crate::history::{Call, Violation};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, is_heard_2xx, ms};
 use crate::invariants::view::GroupView;
 use crate::targets::Behaviour;
@@ -45,7 +45,8 @@ fn late_run(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
 
     // An at-most-once run may end without a success if its leader fails.
     let can_succeed = Behaviour::of(&task.url) == Behaviour::Ok && !task.at_most_once;
-    let is_wanted = !facts.is_deleted_by(deadline_us) && !facts.is_stopped_by(deadline_us);
+    let was_paused = facts.asked(|call| matches!(call, Call::Pause(_))).next().is_some();
+    let is_wanted = !was_paused && !facts.is_deleted_by(deadline_us) && !facts.is_stopped_by(deadline_us);
     if !task.rules.is_persistent || !can_succeed || !is_wanted || run.history.ended_us < deadline_us {
         return None;
     }
