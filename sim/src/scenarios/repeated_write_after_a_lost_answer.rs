@@ -39,6 +39,8 @@ pub(super) async fn play(stage: Stage) {
         stage.net.set_link(leader, front, late);
         let slow = async {
             let mut client = stage.client(2 * round, front);
+            // The lost answer must be that of the write, and not that of a read before it.
+            client.knows_later_fields = true;
             client.update(slow, None).await
         };
         let fast = async {

@@ -38,6 +38,8 @@ pub struct Client {
     pub token: Option<String>,
     /// The `Idempotency-Key` of its next request.
     pub idempotency_key: Option<String>,
+    /// Whether its updates state `overdue_after`. Otherwise the node first reads the task, to keep that field.
+    pub knows_later_fields: bool,
 }
 
 impl Stage {
@@ -51,6 +53,7 @@ impl Stage {
             connection: None,
             token: None,
             idempotency_key: None,
+            knows_later_fields: false,
         }
     }
 }
@@ -101,7 +104,10 @@ impl Client {
 
     /// Sends a call again that must have no further effect. It is not recorded.
     pub async fn repeat(&mut self, call: &Call) {
-        let (method, path, body) = request(call);
+        let (method, path, mut body) = request(call);
+        if self.knows_later_fields && method == Method::PUT {
+            body.insert_str(1, r#""overdue_after":null,"#);
+        }
         self.ask_for(method, &path, body).await;
     }
 
