@@ -104,10 +104,7 @@ impl Client {
 
     /// Sends a call again that must have no further effect. It is not recorded.
     pub async fn repeat(&mut self, call: &Call) {
-        let (method, path, mut body) = request(call);
-        if self.knows_later_fields && method == Method::PUT {
-            body.insert_str(1, r#""overdue_after":null,"#);
-        }
+        let (method, path, body) = request(call);
         self.ask_for(method, &path, body).await;
     }
 
@@ -183,7 +180,10 @@ impl Client {
     }
 
     async fn ask(&mut self, call: &Call) -> Option<Value> {
-        let (method, path, body) = request(call);
+        let (method, path, mut body) = request(call);
+        if self.knows_later_fields && method == Method::PUT {
+            body.insert_str(1, r#""overdue_after":null,"#);
+        }
         let replaces = match call {
             Call::Update { replaces, .. } | Call::Patch { replaces, .. } => *replaces,
             _ => None,
