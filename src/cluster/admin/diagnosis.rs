@@ -27,7 +27,7 @@ const CPU_SHORT_MS: u64 = 75;
 /// From this average delay on, the lack of CPU time is reported even without another symptom.
 const CPU_STARVED_MS: u64 = 250;
 
-/// What this node knows of a peer's condition.
+/// A peer's condition, as far as this node knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerReading {
     /// The peer has not responded recently.

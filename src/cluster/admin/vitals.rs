@@ -37,7 +37,7 @@ pub(super) struct Vitals {
     pub cpu_delay_ms: u64,
     /// Leases lost in the last minute, per thousand groups led.
     pub lost_leases: u64,
-    /// What slows the node down, or did so when it became unfit to lead.
+    /// The resource that slows the node down, or did so when the node became unfit to lead.
     pub bottleneck: Option<Bottleneck>,
 }
 

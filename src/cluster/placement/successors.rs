@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::gossip::{ClusterView, Health};
 use xcron_types::id::NodeId;
 
-/// What placement must know beyond gossip, to move leaderships off this node while it is unfit to lead.
+/// The facts beyond gossip that placement needs, to move leaderships off this node while it is unfit to lead.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct HandOver {

@@ -52,7 +52,7 @@ struct CohortState {
     probes: Probes,
 }
 
-/// What this node knows of one route's parked runs.
+/// The state of this node's probes and sweeps for one route's parked runs.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// The position of the first untried run.

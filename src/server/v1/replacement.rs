@@ -41,7 +41,7 @@ impl Input for Replacement {
     }
 }
 
-/// What a request's headers and parameters say about its client.
+/// The kind of client that sent a request, judged by its headers and parameters.
 ///
 /// The deploy tools of releases 0.3.0 and 0.4.0 remove a field by omitting it, and send neither their fields nor their
 /// version. Other programs with the SDKs of those releases can send requests that look the same.

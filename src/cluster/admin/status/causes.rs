@@ -6,7 +6,7 @@ use crate::admin::vitals::Bottleneck;
 use crate::gossip::Health;
 use xcron_types::cluster::{ClusterStatus, NodeStatus};
 
-/// What slows each node down, by node id. A node without an entry may have a bottleneck that is not known.
+/// Each node's bottleneck, by node id. A node without an entry may have a bottleneck that is not known.
 pub(in crate::admin) type Bottlenecks = BTreeMap<String, Bottleneck>;
 
 const CPU_ADVICE: &str = "Check its CPU limit, other processes and swapping";
