@@ -251,8 +251,12 @@ fn no_two_public_types_have_one_name() {
         "src/bench",
         "src/cli",
     ];
-    for roots in [&engine[..], &["src/types", "src/client"], &["sim/src"]] {
-        let texts = texts(roots, "rs");
+    // A type of `v1` has the name of the released type that it succeeds.
+    let mut released = texts(&["src/types", "src/client"], "rs");
+    released.retain(|(path, _)| !path.starts_with("src/types/v1/"));
+    let current = texts(&["src/types/v1", "src/client"], "rs");
+
+    for texts in [texts(&engine, "rs"), released, current, texts(&["sim/src"], "rs")] {
         let same = same_names(texts.iter().map(|(path, text)| (path.as_str(), text.as_str())));
         assert!(same.is_empty(), "\n{}\n", same.join("\n"));
     }
@@ -264,6 +268,25 @@ fn no_two_public_types_have_one_name() {
         same_names([("src/a.rs", a), ("src/b.rs", b)].into_iter()),
         ["Parts: src/a.rs, src/b.rs"]
     );
+}
+
+/// The types that `client.tasks()` takes and returns must be able to gain members.
+#[test]
+fn the_types_of_tasks_are_non_exhaustive() {
+    for (path, text) in texts(&["src/types/v1"], "rs") {
+        let mut is_open = false;
+        for line in text.lines() {
+            let item = line.trim_start();
+            is_open |= item == "#[non_exhaustive]";
+
+            // `object!` adds the attribute to the structs that it declares, which are indented.
+            let has_members = item.starts_with("pub enum ") || line.starts_with("pub struct ");
+            if has_members && item.ends_with('{') {
+                assert!(is_open, "{path}: {item}");
+            }
+            is_open &= !item.starts_with("pub ");
+        }
+    }
 }
 
 #[test]

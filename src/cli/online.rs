@@ -71,7 +71,7 @@ pub(super) struct Api {
     builder: Builder,
     has_token: bool,
     /// From the flag or the environment.
-    namespace: Option<Namespace>,
+    pub(crate) namespace: Option<Namespace>,
     /// From the flag alone.
     flagged_namespace: Option<Namespace>,
     is_only_printed: bool,

@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::request::Request;
 use crate::stream::Stream;
-use xcron_types::explain::{Preview, PreviewRequest};
+use xcron_types::explain::{Explanation, Preview, PreviewRequest};
 use xcron_types::imports::{UndeleteQuery, Undeleted};
 use xcron_types::periods::PeriodFields;
 use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask, TaskSpec};
@@ -90,10 +90,14 @@ impl Client {
         self.tasks()
             .preview_schedule(&v1::PreviewRequest::default())
             .body(preview)
+            .decode_as()
     }
 
     pub fn test_callback(&self, test: &TestCallRequest) -> Request<TestCallResult> {
-        self.tasks().test_callback(&v1::TestCallRequest::default()).body(test)
+        self.tasks()
+            .test_callback(&v1::TestCallRequest::default())
+            .body(test)
+            .decode_as()
     }
 
     pub fn list_task_infos(&self, filter: &Filter) -> Request<TaskInfoPage> {
@@ -122,6 +126,10 @@ impl Client {
 
 #[doc(hidden)]
 impl Request<TaskRevision> {
+    pub fn dry_run(self) -> Request<Explanation> {
+        self.decode_as::<v1::TaskRevision>().dry_run().decode_as()
+    }
+
     /// Adds the settings `period` and `needs` to a request that creates, replaces or updates a task. A [`TaskSpec`] has
     /// them already. When replacing a task, `fields` without a `period` removes the stored one.
     pub fn with_period(self, fields: &PeriodFields) -> Self {

@@ -10,14 +10,12 @@ use crate::error::{Error, Result};
 use crate::request::Request;
 use crate::sender::Repeat;
 use crate::stream::Stream;
-use xcron_types::explain::{Explanation, Preview};
 use xcron_types::imports::{UndeleteQuery, Undeleted};
 use xcron_types::json::Duration;
-use xcron_types::tasks::{Health, StatusFilter};
-use xcron_types::test_call::TestCallResult;
 use xcron_types::v1::{
-    BatchItem, BatchResponse, BatchResult, KNOWN_FIELDS_HEADER, LATER_FIELDS, PauseRequest, PreviewRequest, TaskCounts,
-    TaskDeleted, TaskInfo, TaskPage, TaskPatch, TaskRevision, TaskSpec, TestCallRequest, TouchRequest,
+    BatchItem, BatchResponse, BatchResult, Explanation, Health, KNOWN_FIELDS_HEADER, LATER_FIELDS, PauseRequest,
+    Preview, PreviewRequest, StatusFilter, TaskCounts, TaskDeleted, TaskInfo, TaskPage, TaskPatch, TaskRevision,
+    TaskSpec, TestCallRequest, TestCallResult, TouchRequest,
 };
 
 /// The calls on the tasks of a client's namespace. Their types are in [`xcron_types::v1`].
@@ -107,6 +105,11 @@ impl Tasks<'_> {
         self.client.task(Method::POST, id, "/touch").body(touch)
     }
 
+    /// Says in plain language when a task runs, what it is waiting for, and how its latest runs ended.
+    pub fn explain(self, id: &str) -> Request<Explanation> {
+        self.client.task(Method::GET, id, "/explain").repeat(Repeat::Always)
+    }
+
     /// Shows the next runs of a schedule, without creating a task.
     pub fn preview_schedule(self, preview: &PreviewRequest) -> Request<Preview> {
         (self.client.scoped(Method::POST, "/v1/schedules:preview").body(preview)).read_only()
@@ -162,13 +165,15 @@ impl Tasks<'_> {
     }
 }
 
-/// The options of a write to a task.
-impl<T: Into<TaskRevision>> Request<T> {
+impl Request<TaskRevision> {
     /// Validates a create, replace or update, and explains its result without applying it. Nodes reject it on other actions.
     pub fn dry_run(self) -> Request<Explanation> {
         self.param("dry_run", true).read_only().decode_as()
     }
+}
 
+/// The options of a write to a task.
+impl<T: Into<TaskRevision>> Request<T> {
     /// Allows a replace to reuse the id of a deleted task. Nodes reject this option on other actions.
     pub fn revive(self) -> Self {
         self.param("revive", true)

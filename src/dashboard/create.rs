@@ -13,12 +13,10 @@ use crate::frame::redirect;
 use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
 use crate::{list, task_form};
-use xcron_types::explain::{Explanation, Preview};
 use xcron_types::json::Timestamp;
 use xcron_types::tasks::Filter;
-use xcron_types::test_call::TestCallResult;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{PreviewRequest, TaskInfo, TaskSpec, TestCallRequest};
+use xcron_types::v1::{Explanation, Preview, PreviewRequest, TaskInfo, TaskSpec, TestCallRequest, TestCallResult};
 
 /// The preview warns if this many tasks are due in the same second as the schedule's first run, because the last of so
 /// many tasks starts some milliseconds late.

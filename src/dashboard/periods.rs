@@ -62,7 +62,7 @@ impl Periods {
         let rows = pipeline(v, task)
             .await?
             .into_iter()
-            .filter_map(|task| Some((task.id, task.definition.period?.unit)))
+            .filter_map(|task| Some((task.id, task.definition.period?.unit.into())))
             .map(async |(task, unit)| {
                 let request = v
                     .scoped(v.api.list_periods(&task, &PeriodQuery::default()))

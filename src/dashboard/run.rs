@@ -191,7 +191,7 @@ impl RunPage<'_> {
         self.task
             .queued
             .iter()
-            .any(|queued| queued.trigger == Trigger::Redrive && is_own(queued.due_at))
+            .any(|queued| queued.trigger == Trigger::Redrive.into() && is_own(queued.due_at))
     }
 
     /// The run's final outcome. `None` while the run is in progress or queued for a retry.

@@ -4,9 +4,7 @@ use crate::arg::Arg;
 use crate::format::grouped;
 use crate::visit::Visit;
 use xcron_types::runs::{Run, RunStatus};
-use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::tasks::Health;
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{Health, Outcome, TaskInfo, Trigger, Verdict};
 
 pub(crate) struct Badge {
     /// The CSS class and icon name: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
@@ -37,11 +35,7 @@ pub(crate) fn is_run(outcome: &Outcome) -> bool {
 }
 
 pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
-    task.outcomes
-        .iter()
-        .filter(|outcome| is_run(outcome))
-        .map(|run| &run.outcome)
-        .collect()
+    task.outcomes.iter().filter(|outcome| is_run(outcome)).collect()
 }
 
 impl Visit {
@@ -56,13 +50,13 @@ impl Visit {
             Health::Scheduled if is_proven && task.definition.schedule.is_recurring() => {
                 Badge::new("good", self.t("Healthy"))
             }
-            Health::Scheduled | Health::Unknown => Badge::new("idle", self.t("Scheduled")),
             Health::Running => Badge::new("busy", self.t("Running")),
             Health::Retrying => Badge::new("warn", self.t("Retrying")),
             Health::Paused => Badge::new("paused", self.t("Paused")),
             Health::Succeeded => Badge::new("good", self.t("Succeeded")),
             Health::Failed => Badge::new("bad", self.t("Failed")),
             Health::Skipped => Badge::new("off", self.t("Skipped")),
+            _ => Badge::new("idle", self.t("Scheduled")),
         }
     }
 
@@ -90,11 +84,11 @@ impl Visit {
     /// The label for what started a run. `None` for an ordinary scheduled run, which needs no label.
     pub(crate) fn trigger(&self, trigger: impl Arg<Trigger>) -> Option<String> {
         let text = match trigger.value() {
-            Trigger::Schedule | Trigger::Unknown => return None,
             Trigger::Manual => self.t("manual"),
             Trigger::Backfill => self.t("backfill"),
             Trigger::Redrive => self.t("manual retry"),
             Trigger::Result => self.t("result notification"),
+            _ => return None,
         };
         Some(text.into())
     }

@@ -25,9 +25,8 @@ use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::json::Timestamp;
 use xcron_types::periods::RunPeriod;
 use xcron_types::task::{Trigger, Verdict};
-use xcron_types::tasks::{Fired, TaskStatus};
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{PauseRequest, RunCounts, TaskInfo};
+use xcron_types::v1::{Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
 
 type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 
@@ -55,7 +54,11 @@ struct TaskDetails<'a> {
 impl TaskDetails<'_> {
     /// The latest run and its last attempt, if that run has failed.
     fn failure(&self) -> Option<(&Fire, &Attempt)> {
-        let latest = self.fires.entries.iter().find(|fire| is_run(&fire.outcome))?;
+        let latest = self
+            .fires
+            .entries
+            .iter()
+            .find(|fire| is_run(&fire.outcome.clone().into()))?;
         let is_shown = latest.outcome.verdict == Verdict::Failed && self.v.fields.given("page_token").is_none();
         is_shown.then_some(latest).zip(latest.log.last())
     }

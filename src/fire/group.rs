@@ -171,6 +171,9 @@ impl GroupFiring {
             // For the first round, and for the first one after another window was replaced.
             self.windows.of(self.group.id()).with(|window| {
                 window.note_earlier_leaders(|| self.trusted_clock.latest_anywhere_ms());
+                if self.trusted_clock.is_frozen() {
+                    window.ignore_standstills();
+                }
                 window.note_firing(now_ms);
             });
             match self

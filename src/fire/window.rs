@@ -99,6 +99,7 @@ pub struct Window {
     generation: u64,
     /// Since when this node could fire without interruption. Earlier due times are misfires. `None` until it can fire.
     firing_since_ms: Option<u64>,
+    ignores_standstills: bool,
     /// When this node has last looked for work, in milliseconds since the Unix epoch.
     looked_ms: u64,
     /// The end of the window.
@@ -164,6 +165,7 @@ impl Window {
         Self {
             generation,
             firing_since_ms: None,
+            ignores_standstills: false,
             looked_ms: 0,
             end: (low_water_ms, LOWEST_KEY),
             read_to_ms: None,
@@ -450,10 +452,15 @@ impl Window {
         self.firing_since_ms = Some(now_ms);
     }
 
+    /// Stops taking jumps of the clock for standstills, because a test clock jumps while the node could fire.
+    pub(crate) fn ignore_standstills(&mut self) {
+        self.ignores_standstills = true;
+    }
+
     /// This node can fire at `now_ms`. Returns since when it could without interruption: if it has not looked for work for some
     /// seconds, it stood still.
     pub fn note_firing(&mut self, now_ms: u64) -> u64 {
-        let stood_still = now_ms > self.looked_ms.saturating_add(STANDSTILL_MS);
+        let stood_still = !self.ignores_standstills && now_ms > self.looked_ms.saturating_add(STANDSTILL_MS);
         self.looked_ms = now_ms;
         let since_ms = self.firing_since_ms.filter(|_| !stood_still).unwrap_or(now_ms);
         self.firing_since_ms = Some(since_ms);

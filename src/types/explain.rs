@@ -9,6 +9,7 @@ use crate::json::Timestamp;
 use crate::json::diff::FieldChange;
 use crate::language::Language;
 use crate::named_enum;
+use crate::v1::{self, same_schema};
 
 pub use crate::task::compat::PreviewRequest;
 
@@ -62,68 +63,79 @@ impl From<Language> for TextLanguage {
     }
 }
 
-/// When a task runs, what it is waiting for, and how its latest runs ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::Explanation`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// The task's id. Null only in a dry run of a task without one.
     pub id: Option<String>,
-    /// The explanation, sentence by sentence. The wording may change.
     pub text: Vec<String>,
-    /// The next runs.
     pub next: Vec<ScheduledRun>,
-    /// Warnings about clock changes that affect the schedule, and about settings that are often misunderstood.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// In a dry run of a task with placeholders: the request of its next run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<RenderedRequest>,
-    /// In a dry run of a write to a task that exists: what would change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<TaskDiff>,
 }
 
-/// How a write would change a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::TaskDiff`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskDiff {
-    /// The task's current revision. Send it as `If-Match` to apply exactly the previewed change.
     pub revision: u32,
-    /// The fields that would change, including secrets. Empty if the write would change nothing.
     pub changes: Vec<FieldChange>,
 }
 
-/// A callback with its placeholders replaced. Secret values are hidden.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::RenderedRequest`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenderedRequest {
-    /// The URL.
     pub url: String,
-    /// The task's own headers.
     pub headers: BTreeMap<String, String>,
-    /// The body as text; absent if the task has `body_base64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
 }
 
-/// A schedule in plain language, with its next runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::Preview`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preview {
-    /// The description. The wording may change.
     pub text: String,
-    /// The next runs.
     pub next: Vec<ScheduledRun>,
-    /// Warnings about clock changes that affect the schedule, and about settings that are often misunderstood.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
-/// An upcoming run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::ScheduledRun`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRun {
-    /// The scheduled time.
     pub at: Timestamp,
-    /// The scheduled time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub local: Option<String>,
-    /// When the run starts, if jitter delays it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub starts_at: Option<Timestamp>,
+}
+
+same_schema! {
+    Explanation => v1::Explanation,
+    TaskDiff => v1::TaskDiff,
+    RenderedRequest => v1::RenderedRequest,
+    Preview => v1::Preview,
+    ScheduledRun => v1::ScheduledRun,
+}
+
+impl From<FieldChange> for v1::FieldChange {
+    fn from(value: FieldChange) -> Self {
+        Self {
+            field: value.field,
+            from: value.from,
+            to: value.to,
+        }
+    }
+}
+
+impl From<v1::FieldChange> for FieldChange {
+    fn from(value: v1::FieldChange) -> Self {
+        Self {
+            field: value.field,
+            from: value.from,
+            to: value.to,
+        }
+    }
 }

@@ -11,36 +11,30 @@ use crate::json::{Bounded, Timestamp};
 use crate::limits::{NOTE_CHARS_MAX, REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::Outcome;
+use crate::v1::{self, same_schema};
 
 mod retry;
 
+pub use crate::task::stored::ResolvedBy;
 pub use retry::{OmissionCause, OmittedRun, RetriedRun, RetryRunsRequest, RetryRunsResponse};
 
-/// How a run ended, and whether its failure has since been retried or resolved.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::Outcome`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-#[schemars(rename = "Outcome")]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent fields of the API")]
 pub struct TrackedOutcome {
-    /// How the run ended.
     #[serde(flatten)]
     pub outcome: Outcome,
-    /// Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// Whether the run is being redriven (sent again), with no new outcome yet. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redriving: bool,
-    /// Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
-    /// Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,
-    /// How the failure was closed. A task keeps its latest 32 resolutions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolution: Option<FailureResolution>,
-    /// The label of the run's period, if the task has `period`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period: Option<String>,
 }
@@ -59,6 +53,42 @@ impl From<Outcome> for TrackedOutcome {
     }
 }
 
+impl From<TrackedOutcome> for v1::Outcome {
+    fn from(tracked: TrackedOutcome) -> Self {
+        let outcome = tracked.outcome;
+        Self {
+            fire_id: outcome.fire_id,
+            due_at: outcome.due_at,
+            trigger: outcome.trigger.into(),
+            dues: outcome.dues,
+            verdict: outcome.verdict,
+            reason: outcome.reason,
+            cause: outcome.cause,
+            attempts: outcome.attempts,
+            http_status: outcome.http_status,
+            sent: outcome.sent,
+            at: outcome.at,
+            revision: outcome.revision,
+            open: tracked.open,
+            redriving: tracked.redriving,
+            in_doubt: tracked.in_doubt,
+            stopping: tracked.stopping,
+            resolution: tracked.resolution.map(Into::into),
+            period: tracked.period,
+        }
+    }
+}
+
+impl From<FailureResolution> for v1::FailureResolution {
+    fn from(value: FailureResolution) -> Self {
+        Self {
+            by: value.by.into(),
+            at: value.at,
+            note: value.note,
+        }
+    }
+}
+
 impl std::ops::Deref for TrackedOutcome {
     type Target = Outcome;
 
@@ -67,15 +97,12 @@ impl std::ops::Deref for TrackedOutcome {
     }
 }
 
-/// How and when an open failure was closed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::FailureResolution`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FailureResolution {
-    /// The kind of run that did the missing work, or `person` if someone resolved the failure by hand.
     pub by: ResolvedBy,
-    /// When the failure was closed.
     pub at: Timestamp,
-    /// The note of the person who resolved the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -88,25 +115,6 @@ impl FailureResolution {
             at,
             note: Some(note).filter(|note| !note.is_empty()),
         }
-    }
-}
-
-// Variants are stored by position, so add new ones only at the end.
-named_enum! {
-    /// The way in which an open failure was closed.
-    pub enum ResolvedBy {
-        /// Someone retried the failed run (a redrive), and the retry succeeded.
-        Redrive = "redrive",
-        /// A backfill (a requested run for a past due time) succeeded for the same due time.
-        Backfill = "backfill",
-        /// A later run did the work: it processed everything since `last_success`, which includes the failed run's
-        /// share, or a one-shot was rescheduled and then succeeded.
-        LaterRun = "later_run",
-        /// The run's job reported success after the run had already been recorded as ended.
-        LateSuccess = "late_success",
-        /// Someone resolved the failure by hand.
-        Person = "person",
-        _ => Unknown,
     }
 }
 
@@ -289,4 +297,9 @@ pub struct RequestQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("examples" = []))]
     pub fire_id: Option<String>,
+}
+
+same_schema! {
+    FailureResolution => v1::FailureResolution,
+    TrackedOutcome => v1::Outcome,
 }

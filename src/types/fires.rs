@@ -10,6 +10,7 @@ use crate::named_enum;
 use crate::problem::Code;
 use crate::runs::RunStatus;
 use crate::task::{Outcome, Trigger};
+use crate::v1::{self, same_schema};
 
 /// A page of a task's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -92,32 +93,24 @@ pub struct Attempt {
     pub late_report: Option<AttemptReport>,
 }
 
-/// A target's response, with secrets replaced by `***`. The body is shown only to a token with the scope `write`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::AttemptResponse`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptResponse {
-    /// The HTTP status.
     pub status: u16,
-    /// The `content-type` header, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
-    /// The first 1 KiB of the body, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
-    /// The first 1 KiB of the body in base64, if the body is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body_base64: Option<String>,
-    /// Whether the body was longer than what is kept. Nothing is kept of a compressed body.
     pub truncated: bool,
 }
 
-/// Why an attempt got no response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::AttemptError`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptError {
-    /// The error message. Shown only with the scope `write`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name
-    /// did not resolve.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }
@@ -323,4 +316,30 @@ impl<O> Page for FailedPage<O> {
     fn into_items(self) -> Vec<FailedFire<O>> {
         self.fires
     }
+}
+
+impl From<AttemptResponse> for v1::AttemptResponse {
+    fn from(value: AttemptResponse) -> Self {
+        Self {
+            status: value.status,
+            content_type: value.content_type,
+            body: value.body,
+            body_base64: value.body_base64,
+            truncated: value.truncated,
+        }
+    }
+}
+
+impl From<AttemptError> for v1::AttemptError {
+    fn from(value: AttemptError) -> Self {
+        Self {
+            message: value.message,
+            address: value.address,
+        }
+    }
+}
+
+same_schema! {
+    AttemptResponse => v1::AttemptResponse,
+    AttemptError => v1::AttemptError,
 }

@@ -14,7 +14,8 @@ use crate::widened::Widened;
 
 mod fields;
 
-pub use fields::{ExportedLedger, Needs, PeriodPolicy, PeriodUnit};
+pub use crate::task::stored::PeriodUnit;
+pub use fields::{ExportedLedger, Needs, PeriodPolicy};
 
 /// The fields `period`, `needs` and `ledger` of a task. They are kept out of [`crate::task::Definition`], because
 /// adding fields to that released struct would break programs that use it.

@@ -4,7 +4,7 @@
 
 pub(crate) mod compat;
 mod outcome;
-mod stored;
+pub(crate) mod stored;
 
 pub use crate::v1::{ID_PATTERN, NAMESPACE_PATTERN, StatusPattern};
 pub use compat::{
@@ -13,5 +13,5 @@ pub use compat::{
     OnResultPatch, Progress, Retry, RetryPatch, RetryPreset, RetryRule, Schedule, ScheduleEntry, SuccessIf,
     SuccessIfPatch, TaskSpec,
 };
-pub use outcome::{Outcome, ResultNotification, Trigger, Verdict};
-pub use stored::{Capture, Delivery, Dialect, Method, MisfirePolicy, NotifyOn, OnHoliday, Overlap};
+pub use outcome::{Outcome, ResultNotification, Verdict};
+pub use stored::{Capture, Delivery, Dialect, Method, MisfirePolicy, NotifyOn, OnHoliday, Overlap, Trigger};

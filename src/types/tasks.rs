@@ -15,6 +15,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+pub use crate::task::stored::{Health, StatusFilter, TaskStatus};
 pub use crate::v1::UnfinishedWork;
 pub use actions::compat::{PauseRequest, TouchRequest};
 pub use actions::{BackfillRequest, BackfillResponse, EmptyRequest, RunTaskRequest, RunTaskResponse, StartedRun};
@@ -22,8 +23,8 @@ pub use compat::{
     BatchResponse, BatchResult, ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskCounts, TaskDeleted,
     TaskInfo, TaskInfoPage, TaskPage, TaskRevision,
 };
-pub use list::{CountQuery, Filter, Health, KindFilter, ListDetails, ListOrder, StatusFilter};
-pub use status::{Fired, TaskStatus};
+pub use list::{CountQuery, Filter, KindFilter, ListDetails, ListOrder};
+pub use status::Fired;
 
 /// The parameters of a read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -66,30 +67,21 @@ pub struct ReplaceQuery {
     pub max_wait: Option<Duration>,
 }
 
-/// The response to a create, a replace or an update. A dry run has `text` and `next` instead of `revision`.
-///
-/// A client that knows which of the two it requested can read it as a `TaskRevision` or an `Explanation`.
+/// The response to a create, a replace or an update, as release 0.4.0 knew it. New code reads a
+/// [`crate::v1::TaskRevision`], or a [`crate::v1::Explanation`] after a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WriteResponse {
-    /// The task's id. Null only in a dry run of a task without one.
     pub id: Option<String>,
-    /// The task's revision. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u32>,
-    /// Dry run only: what the task would do, sentence by sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<Vec<String>>,
-    /// Dry run only: the next runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<ScheduledRun>>,
-    /// Remarks on the write. If the task is due in a burst that takes a second or more to send, a note says when the
-    /// burst will end. A dry run also notes how upcoming clock changes affect the schedule.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// In a dry run of a task with placeholders: the request of its next run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<RenderedRequest>,
-    /// In a dry run of a write to a task that exists: what would change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<TaskDiff>,
 }

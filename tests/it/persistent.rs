@@ -253,3 +253,34 @@ async fn an_explanation_says_that_the_run_resumes_by_itself() {
         .node
         .types("task explain t", 0, "within a minute once its receiver works again");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_to_the_policy_says_how_to_send_a_run_that_already_waits() {
+    let slow = json!({"retry": {"persistent": null, "initial_delay": "9h", "max_delay": "9h"}});
+    let outage = Outage::of_task(slow).await;
+    outage.node.advance("1m");
+
+    let switch = "task update t --retry persistent";
+    outage.node.types(switch, 0, "To send it now, use `xcron task retry t`");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_health_report_says_that_a_run_resumes_by_itself() {
+    let outage = Outage::of_task(json!({})).await;
+    outage.node.advance("20m");
+
+    outage.node.types("check --details", 0, "resumes by itself");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn due_times_behind_a_retry_are_skipped_as_overlaps_on_the_test_clock() {
+    let outage = Outage::of_task(json!({"schedule": {"after": null, "every": "1m"}})).await;
+    outage.node.advance("10m");
+    outage.repair();
+
+    let task = outage.node.get("/v1/tasks/t").await;
+    assert!(
+        task.contains(r#""reason":"overlap""#) && !task.contains("misfire"),
+        "{task}"
+    );
+}

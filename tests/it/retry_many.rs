@@ -289,3 +289,14 @@ async fn the_health_report_and_alerts_suggest_one_command_for_many_runs() {
     assert!(report.contains(COMMAND), "{report}");
     setup.is_told(COMMAND).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_names_the_paused_flow_that_holds_its_runs() {
+    let setup = Setup::new().await;
+    add(&setup, "waiting", json!({"flow": "shop"})).await;
+    setup.types("flow pause shop", 0, "");
+
+    for command in ["task retry --all --dry-run", "task retry waiting"] {
+        setup.types(command, 0, "xcron flow resume shop");
+    }
+}

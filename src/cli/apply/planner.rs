@@ -13,11 +13,10 @@ use crate::resource::{self, NO_LIMITS, Stored, found};
 use xcron_client::{Client, Error, Request};
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::AlertRuleDefinition;
-use xcron_types::explain::{Explanation, TaskDiff};
 use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::problem::Code;
-use xcron_types::v1::{PauseRequest, TaskInfo, TaskRevision, TaskSpec};
+use xcron_types::v1::{Explanation, PauseRequest, TaskDiff, TaskInfo, TaskRevision, TaskSpec};
 
 /// Maximum number of concurrent requests while planning or applying.
 pub(super) const AT_ONCE: usize = 32;
@@ -355,7 +354,8 @@ impl Planner<'_> {
             Err(error) if has_ended(&error) && has_begun(task, self.options.now) => return self.skip_past(id).await,
             Err(error) => return Err(error.into()),
         };
-        let (revision, changes) = diff.map(|diff| (diff.revision, diff.changes)).unzip();
+        let revision = diff.as_ref().map(|diff| diff.revision);
+        let changes: Option<Vec<FieldChange>> = diff.map(|diff| diff.changes.into_iter().map(Into::into).collect());
         let other = changes
             .iter()
             .flatten()
@@ -466,11 +466,12 @@ impl Planner<'_> {
                 .extract_if(.., |change| change.field.starts_with("needs"))
                 .last()
                 .and_then(|old| old.from);
-            diff.changes.push(FieldChange {
+            let change = FieldChange {
                 field: "needs".to_owned(),
                 from,
                 to: Some(RawJson::of(&needs)?),
-            });
+            };
+            diff.changes.push(change.into());
         }
         Ok(second)
     }
@@ -514,12 +515,13 @@ impl Planner<'_> {
         let mut listed = changes(&stored, &wanted)?;
         if let Some(diff) = put.dry_run().await.ok().and_then(|explanation| explanation.diff) {
             listed.retain(|change| change.field.starts_with("schedule.calendar"));
-            listed.extend(diff.changes);
+            listed.extend(diff.changes.into_iter().map(Into::into));
         }
-        Ok(Some(TaskDiff {
-            revision: old.revision,
-            changes: listed,
-        }))
+
+        let mut diff = TaskDiff::default();
+        diff.revision = old.revision;
+        diff.changes = listed.into_iter().map(Into::into).collect();
+        Ok(Some(diff))
     }
 }
 

@@ -9,9 +9,8 @@ use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
 use xcron_schedule::period::Unit;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
-use xcron_types::explain::{ExplainQuery, Explanation};
 use xcron_types::json::Timestamp;
-use xcron_types::v1::{OnHoliday, PreviewRequest, Schedule, TaskInfo, TaskSpec};
+use xcron_types::v1::{Explanation, OnHoliday, PreviewRequest, Schedule, TaskInfo, TaskSpec};
 
 const DAY_MS: u64 = 86_400_000;
 const HORIZON_MS: u64 = 30 * DAY_MS;
@@ -114,7 +113,7 @@ pub(super) async fn of_task(
         .filter_map(|runs| runs.get(COUNT - 1).copied())
         .min();
     if let Some(task) = pending {
-        keep_openings(&mut old_runs, task, client.explain_task(id, &ExplainQuery::default())).await?;
+        keep_openings(&mut old_runs, task, client.tasks().explain(id)).await?;
     }
     if let Some(mut task) = new.cloned() {
         // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.

@@ -20,11 +20,10 @@ use crate::import::{crontab, dkron, plan};
 use crate::online::{Api, is_only_printed};
 use crate::{complain, print};
 use xcron_runtime::clock::Clock;
-use xcron_types::explain::Preview;
 use xcron_types::limits::LABEL_CHARS_MAX;
 use xcron_types::tasks::{Filter, KindFilter};
 use xcron_types::text_file::{self, Comments};
-use xcron_types::v1::{PreviewRequest, TaskSpec};
+use xcron_types::v1::{Preview, PreviewRequest, TaskSpec};
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]

@@ -5,9 +5,9 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 
 use crate::import::found::{Found, Job};
 use crate::import::reimport::Updates;
-use xcron_types::explain::Preview;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::text::escaped;
+use xcron_types::v1::Preview;
 
 /// Formats the table of tasks to create, update or keep, followed by notes and by the jobs that cannot be imported.
 pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> String {

@@ -7,7 +7,7 @@ use crate::task::paging::Items;
 use crate::task::schedule;
 use xcron_types::common::Label;
 use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter};
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{self, TaskInfo};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
@@ -126,8 +126,8 @@ fn status(task: &TaskInfo) -> String {
 
 fn health(task: &TaskInfo) -> String {
     match task.health {
-        Health::Unknown => status(task),
-        Health::Failing if task.consecutive_failures > 1 => format!("failing ({}x)", task.consecutive_failures),
+        v1::Health::Unknown => status(task),
+        v1::Health::Failing if task.consecutive_failures > 1 => format!("failing ({}x)", task.consecutive_failures),
         health => health.to_string(),
     }
 }

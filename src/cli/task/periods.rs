@@ -10,8 +10,8 @@ use crate::values::period_label;
 use xcron_types::json::{Duration, Patch};
 use xcron_types::language::Language;
 use xcron_types::ledgers::RetiredLedger;
-use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus, PeriodUnit, RunPeriod};
-use xcron_types::v1::{NeedsPatch, PeriodPolicyPatch};
+use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus, RunPeriod};
+use xcron_types::v1::{NeedsPatch, PeriodPolicyPatch, PeriodUnit};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PeriodFlags {

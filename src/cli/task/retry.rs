@@ -7,14 +7,17 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::checked;
 use crate::task::wait;
+use xcron_core::features::overdue::item::command;
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest};
+use xcron_types::id::{DEFAULT, Namespace};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::{PeriodQuery, PeriodState};
 use xcron_types::problem::Code;
 use xcron_types::task::Trigger;
 use xcron_types::tasks::StartedRun;
+use xcron_types::text::escaped;
 
 pub(super) mod many;
 
@@ -113,6 +116,7 @@ impl Retry {
         let message = period.map_or(format!("{verb} the run of {id} due at {due_at}"), |label| {
             format!("{verb} period {label} of {id}")
         });
+        warn_of_paused_flows(api).await;
         if !self.wait {
             return show.done(id, &response.body, &message);
         }
@@ -124,6 +128,23 @@ impl Retry {
             (&StartedRun { fire_id, due_at }, trigger),
         )
         .await
+    }
+}
+
+/// Names the namespace's paused flows, because a retry is accepted but not sent while the run's flow is paused.
+async fn warn_of_paused_flows(api: &Api) {
+    const NAMED_MAX: usize = 10;
+    let Ok(list) = api.lookup().list_flows().await else {
+        return;
+    };
+
+    let namespace = api.namespace.as_ref().map_or(DEFAULT, Namespace::as_str);
+    for flow in list.flows.iter().filter(|flow| flow.paused.is_some()).take(NAMED_MAX) {
+        let resume = command(namespace, "flow resume", &flow.name, "");
+        complain(&escaped(&format!(
+            "note: the flow {} is paused, so any runs of that flow wait for: {resume}",
+            flow.name
+        )));
     }
 }
 

@@ -127,7 +127,7 @@ async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
         .flatten()
         .filter(|run| run.verdict == Verdict::Cancelled);
     let count = cancelled
-        .filter_map(|run| run.outcome.fire_id)
+        .filter_map(|run| run.fire_id)
         .filter(|run| jobs.contains(run))
         .count();
     if count > 0 {

@@ -135,12 +135,11 @@ async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -
         }
     }
     let state = state(&task, (started, trigger)).filter(|_| !has_period);
-    let is_own = |outcome: &Outcome| {
-        (has_period || outcome.trigger == trigger) && outcome.fire_id.as_ref() == Some(&started.fire_id)
+    let is_own = |run_trigger: Trigger, fire_id: Option<&String>| {
+        (has_period || run_trigger == trigger) && fire_id == Some(&started.fire_id)
     };
-    if let Some(state) =
-        state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(|run| is_own(&run.outcome)))
-    {
+    let has_outcome = (task.outcomes.iter()).any(|run| is_own(run.trigger.into(), run.fire_id.as_ref()));
+    if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !has_outcome) {
         return Ok(RunProgress::Open(state));
     }
     // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run
@@ -148,7 +147,7 @@ async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -
     let is_alike = |outcome: &Outcome| outcome.trigger == trigger && outcome.due_at == started.due_at;
     let (mut history, mut alike) = (client.list_fires(id).items(), None);
     while let Some(run) = history.try_next().await? {
-        if is_own(&run.outcome) {
+        if is_own(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
             return Ok(RunProgress::Ended(Box::new(run)));
         } else if is_alike(&run.outcome) {
             alike = Some(Box::new(run));
@@ -184,7 +183,7 @@ fn state(task: &TaskInfo, (started, trigger): Followed<'_>) -> Option<String> {
         ));
     }
     let is_claimed = task.claimed.iter().any(|run| is_own(run.due_at, run.run));
-    let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == trigger);
+    let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == trigger.into());
     (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
 }
 

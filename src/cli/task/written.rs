@@ -3,10 +3,9 @@
 use crate::output::Show;
 use crate::{complain, print};
 use xcron_client::Request;
-use xcron_types::explain::RenderedRequest;
 use xcron_types::tasks::WriteResponse;
 use xcron_types::text::escaped;
-use xcron_types::v1::TaskRevision;
+use xcron_types::v1::{RenderedRequest, TaskRevision};
 
 pub(super) fn report_notes(body: &[u8]) {
     let notes = serde_json::from_slice(body).map(|written: WriteResponse| written.notes);
@@ -27,7 +26,7 @@ pub(super) async fn dry_run(show: Show, write: Request<TaskRevision>) -> anyhow:
         .into_iter()
         .map(|run| run.local.unwrap_or_else(|| run.at.to_string()));
     lines.extend(runs.map(|run| format!("run: {run}")));
-    if let Some(RenderedRequest { url, headers, body }) = found.request {
+    if let Some(RenderedRequest { url, headers, body, .. }) = found.request {
         lines.push(format!("url: {url}"));
         lines.extend(headers.iter().map(|(name, value)| format!("header: {name}: {value}")));
         lines.extend(body.map(|body| format!("body: {body}")));

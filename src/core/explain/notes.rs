@@ -1,8 +1,10 @@
 //! Warnings for schedules and callbacks that are valid, but often do not do what their author intended.
 
+use crate::retry::RetryPolicy;
 use crate::task::{BodyForm, Bounds, Callback, Definition, Schedule};
 use crate::template::{formats_year_with, has_placeholder};
 use xcron_schedule::{LocalClock, Seed, Series, other_meanings};
+use xcron_types::instant::duration;
 use xcron_types::language::Language;
 use xcron_types::task::Dialect;
 use xcron_types::text::plain;
@@ -87,6 +89,7 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
     notes.extend(of_callback(callback, language));
+    notes.extend(task.retry.and_then(|policy| unreached_age(policy, language)));
     notes.extend(crate::features::periods::notes::of_definition(task, language));
     notes.extend(
         task.flow
@@ -95,6 +98,28 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
             .map(|flow| unlimited_flow(flow, language)),
     );
     notes
+}
+
+/// Points out a `max_age` far beyond the default number of attempts, whose author probably meant a persistent policy.
+fn unreached_age(policy: RetryPolicy, language: Language) -> Option<String> {
+    if policy.age_max_ms == 0 || policy.attempts_max != RetryPolicy::default().attempts_max {
+        return None;
+    }
+
+    let mut total_ms = 0;
+    let mut delay_ms = policy.first_delay_ms;
+    for _ in 1..policy.attempts_max {
+        total_ms += delay_ms;
+        delay_ms = policy
+            .delay_max_ms
+            .min(delay_ms * u64::from(policy.factor_percent) / 100);
+    }
+    if policy.age_max_ms < 2 * total_ms {
+        return None;
+    }
+
+    let note = language.t("A run ends after {} attempts, within about {}, long before `retry.max_age`. To retry until that age, set `retry.persistent`.");
+    Some(note.with(policy.attempts_max).with(duration(total_ms)).into())
 }
 
 /// Points out a callback that is valid, but probably not what its receiver expects.
@@ -159,6 +184,26 @@ mod tests {
         ] {
             let notes = notes_of(json!({field: "a=1", "content_type": content_type}));
             assert_eq!(notes.contains("body_text"), has_note, "{field} as {content_type}");
+        }
+    }
+
+    #[test]
+    fn only_an_age_that_the_default_attempts_cannot_reach_has_a_note() {
+        for (retry, has_note) in [
+            (json!({"max_age": "7d"}), true),
+            (json!({"max_age": "5m"}), false),
+            (json!({"max_age": "7d", "persistent": true}), false),
+            (json!({"max_age": "7d", "max_attempts": 3}), false),
+            (json!("patient"), false),
+        ] {
+            let task = json!({"schedule": {"every": "1d"}, "callback": {"url": "http://h/"}, "retry": retry});
+            let task = crate::form::read::whole(task.to_string().as_bytes(), "default", 0).expect("valid");
+            let notes = without_effect(&task, |_| true, Language::English).concat();
+            assert_eq!(
+                notes.contains("6 attempts, within about 10m"),
+                has_note,
+                "{retry}: {notes}"
+            );
         }
     }
 

@@ -237,7 +237,7 @@ pub fn add_options(bytes: &[u8], definition: &mut Definition) -> Result<(), Inva
 }
 
 fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
-    let mut fields = PeriodFields::new(given.period.take(), given.needs.take());
+    let mut fields = PeriodFields::new(given.period.take().map(Into::into), given.needs.take());
     fields.ledger = given.ledger.take();
     let overdue_after_ms = duration_within("overdue_after", given.overdue_after, 1_000..=RETENTION_MS_MAX)
         .map_err(|_| must_be("overdue_after", r#"a duration from 1s to 365d, such as "15m""#))?;

@@ -63,7 +63,7 @@ pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     shown.overdue_after = overdue_after_ms.map(Duration::from_millis);
 
     let periods = period_fields(stored);
-    shown.period = periods.period;
+    shown.period = periods.period.map(Into::into);
     shown.needs = periods.needs;
     Ok(shown)
 }

@@ -67,6 +67,12 @@ pub struct Origin {
     pub beside: Option<(u8, u32)>,
 }
 
+impl From<Trigger> for xcron_types::v1::Trigger {
+    fn from(trigger: Trigger) -> Self {
+        api::Trigger::from(trigger).into()
+    }
+}
+
 impl From<Trigger> for api::Trigger {
     fn from(trigger: Trigger) -> Self {
         match trigger {

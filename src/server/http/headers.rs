@@ -105,7 +105,7 @@ fn condition(headers: &HeaderMap) -> Result<Condition, ApiError> {
 }
 
 /// Parses the revision in `If-Match`. Returns `None` if the header is absent or `*`, both of which accept any revision.
-fn if_match(headers: &HeaderMap) -> Result<Option<u32>, ApiError> {
+pub(crate) fn if_match(headers: &HeaderMap) -> Result<Option<u32>, ApiError> {
     let mut all = headers.get_all(IF_MATCH).iter();
     let (first, second) = (all.next(), all.next());
     let Some(value) = first else { return Ok(None) };

@@ -24,14 +24,14 @@ use xcron_core::task::{
     AttemptRecord, Bounds, Definition, Life, LiveFire, Outcome, Phase, Schedule, TaskView, Trigger,
 };
 use xcron_schedule::{Cron, CronError, Seed, Timetable, steps};
-use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, ScheduledRun};
+use xcron_types::explain::{ExplainQuery, PreviewQuery};
 use xcron_types::id::{Namespace, NodeHex, TaskId};
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::limits::{LIST_TASKS_MAX, REQUEST_STEPS_MAX};
 use xcron_types::problem::Code;
-use xcron_types::v1::PreviewRequest;
+use xcron_types::v1::{Explanation, Preview, PreviewRequest, ScheduledRun};
 
 /// The number of runs in an explanation, and by default in a preview.
 const DUES_SHOWN: usize = 5;
@@ -180,15 +180,13 @@ pub(super) async fn explanation(
         &view.task.definition,
         language,
     ));
-    let id = id.map(|id| id.id().to_owned());
-    Ok(Explanation {
-        id,
-        text,
-        next,
-        notes,
-        request: None,
-        diff: None,
-    })
+
+    let mut explanation = Explanation::default();
+    explanation.id = id.map(|id| id.id().to_owned());
+    explanation.text = text;
+    explanation.next = next;
+    explanation.notes = notes;
+    Ok(explanation)
 }
 
 /// Explains a hold on all runs, or the limits of the task's flow and namespace.
@@ -326,12 +324,12 @@ async fn preview(
         })?
     };
     let dues_ms = run_search(&api, namespace.as_str(), search).await?;
-    let next = shown(timetable.as_ref(), &dues_ms, delay_ms);
-    Ok(Json(Preview {
-        text: text.join(" "),
-        notes: notes((&when, &bounds), timetable.as_ref(), &next, now_ms, language),
-        next,
-    }))
+
+    let mut preview = Preview::default();
+    preview.text = text.join(" ");
+    preview.next = shown(timetable.as_ref(), &dues_ms, delay_ms);
+    preview.notes = notes((&when, &bounds), timetable.as_ref(), &preview.next, now_ms, language);
+    Ok(Json(preview))
 }
 
 /// `first` and the due times after it, `count` in all.
@@ -346,10 +344,12 @@ fn dues(timetable: Option<&Timetable>, first: Option<u64>, count: usize) -> impl
 }
 
 fn shown(timetable: Option<&Timetable>, dues_ms: &[u64], delay_ms: u64) -> Vec<ScheduledRun> {
-    let show = |due_ms: u64| ScheduledRun {
-        at: Timestamp::from_millis(due_ms),
-        local: timetable.and_then(|timetable| timetable.local_text(due_ms)),
-        starts_at: (delay_ms != 0).then(|| Timestamp::from_millis(due_ms + delay_ms)),
+    let show = |due_ms: u64| {
+        let mut run = ScheduledRun::default();
+        run.at = Timestamp::from_millis(due_ms);
+        run.local = timetable.and_then(|timetable| timetable.local_text(due_ms));
+        run.starts_at = (delay_ms != 0).then(|| Timestamp::from_millis(due_ms + delay_ms));
+        run
     };
     dues_ms.iter().copied().map(show).collect()
 }

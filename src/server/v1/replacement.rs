@@ -2,21 +2,31 @@
 //!
 //! The node that receives the request decides this, with one read of the task. So it works whichever release the leader
 //! of the task's Raft group runs.
+//!
+//! A write by an older `xcron apply` can look exactly like that of a program which has read the task and lost a field.
+//! But `apply` first plans with a dry run, and sends that run's `diff.revision` as `If-Match`. So if such a plan shows
+//! the removal of a field, the node marks the revision, and a write with the mark removes the field. Any node can read
+//! the mark, which matters behind a load balancer.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use axum::http::header::{IF_MATCH, USER_AGENT};
 
 use crate::ApiState;
+use crate::http::headers::if_match;
 use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
 use crate::v1::writes::words;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
 use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping};
+use xcron_core::intent::Condition;
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
-use xcron_types::json::JsonMembers;
-use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER};
+use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER, TaskDiff};
+
+/// The bit that marks the revision in a plan. It is far above any real revision.
+const PLAN_MARK: u32 = 1 << 31;
 
 type Body = JsonBytes<DefinitionSchema>;
 
@@ -48,10 +58,11 @@ impl Input for Replacement {
 enum Writer {
     /// The value of `xcron-known-fields`.
     Declared(String),
-    /// Looks like `xcron apply` of release 0.3.0.
+    /// Looks like a write by `xcron apply` of release 0.3.0.
     ThirdApply,
-    /// Looks like `xcron apply` of release 0.4.0.
-    FourthApply,
+    /// The plan of an `xcron apply` of release 0.3.0 or 0.4.0, or the write that a marked plan has announced. The value
+    /// is the field that the release removes by omitting it.
+    Planned(&'static str),
     /// Looks like the Java class `Schedules` of either release.
     JavaSchedules,
     Unknown,
@@ -67,11 +78,14 @@ impl Writer {
         let has = |parameter| request.query().split('&').any(|pair| pair.starts_with(parameter));
         let is_conditional = headers.contains_key(IF_MATCH);
         let is_plan = has("revive=true") && has("dry_run=true");
-        let is_apply = headers.contains_key("idempotency-key") && has("namespace=") && (is_conditional || is_plan);
+        let is_marked = matches!(if_match(headers), Ok(Some(PLAN_MARK..)));
+        let is_planned = is_plan || is_marked;
+        let may_be_apply = headers.contains_key("idempotency-key") && has("namespace=");
 
         match headers.get(USER_AGENT) {
-            None if is_apply => Self::ThirdApply,
-            Some(agent) if agent == "xcron-rust" && is_apply => Self::FourthApply,
+            None if may_be_apply && is_planned => Self::Planned("period"),
+            None if may_be_apply && is_conditional => Self::ThirdApply,
+            Some(agent) if agent == "xcron-rust" && may_be_apply && is_planned => Self::Planned("overdue_after"),
             Some(agent) if agent == "xcron-java" && is_conditional && has("revive=true") => Self::JavaSchedules,
             _ => Self::Unknown,
         }
@@ -83,23 +97,40 @@ impl Writer {
             (Self::Declared(fields), _) => fields.split(',').any(|known| ["*", field].contains(&known.trim())),
             (Self::ThirdApply | Self::JavaSchedules, "period") => !is_written_back(body),
             (Self::JavaSchedules, "overdue_after") => true,
-            // This release states `period` for every recurring task, while its `replace_task` has no such field.
-            (Self::FourthApply, "overdue_after") => {
-                JsonMembers::parse(body.as_bytes()).is_ok_and(|members| members.get("period").is_some())
-            }
+            (Self::Planned(known), _) => field == *known,
             _ => false,
         }
     }
 }
 
 impl Replacement {
+    /// The request's precondition, without the mark of a plan.
+    pub(super) fn unmarked(&self, condition: Condition) -> Condition {
+        match (&self.writer, condition) {
+            (Writer::Planned(_), Condition::Revision(revision)) => Condition::Revision(revision & !PLAN_MARK),
+            _ => condition,
+        }
+    }
+
+    /// If this request is a plan, returns the field that its write could remove only with a mark.
+    pub(super) fn planned_removal(&self) -> Option<PlannedRemoval> {
+        match self.writer {
+            Writer::Planned(field) if is_written_back(&self.text()) => Some(PlannedRemoval { field }),
+            _ => None,
+        }
+    }
+
+    fn text(&self) -> Cow<'_, str> {
+        let bytes: &[u8] = &self.json.bytes;
+        String::from_utf8_lossy(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
+    }
+
     /// Parses the new definition. If the task keeps fields that the body omits, also returns a note that says so.
     pub(super) async fn read(self, api: &ApiState, id: &TaskId) -> Result<(Definition, Option<String>), ApiError> {
         let now_ms = api.clock.wall_ms();
         let given = read::whole(&self.json.bytes, id.namespace(), now_ms);
 
-        let body = String::from_utf8_lossy(&self.json.bytes);
-        let body = body.trim_start_matches('\u{feff}');
+        let body = &*self.text();
         let fields = fields_to_keep(body, &given, |field| self.writer.knows(field, body));
         if fields.is_empty() {
             return Ok((given?, None));
@@ -111,6 +142,21 @@ impl Replacement {
             Err(Failed::Rejected(_)) => Ok((given?, None)),
             // Word the failed read as a failed update, which is what the client asked for.
             Err(failed) => Err(words("updated").error(failed)),
+        }
+    }
+}
+
+/// A field that an older `xcron apply` may be about to remove.
+pub(super) struct PlannedRemoval {
+    field: &'static str,
+}
+
+impl PlannedRemoval {
+    /// Marks the revision of the plan's `diff`, if the diff removes the field.
+    pub(super) fn mark(&self, diff: &mut TaskDiff) {
+        let mut changes = diff.changes.iter();
+        if changes.any(|change| change.field.starts_with(self.field) && change.to.is_none()) {
+            diff.revision |= PLAN_MARK;
         }
     }
 }

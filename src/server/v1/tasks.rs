@@ -17,7 +17,7 @@ use crate::v1::bursts::Note;
 use crate::v1::explain::attach_calendar;
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
-    id_from_key, key_reused, location, no_effect_notes, request_key, words, words_with, write_notes,
+    distant_retry_note, id_from_key, key_reused, location, no_effect_notes, request_key, words, words_with, write_notes,
 };
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
@@ -29,7 +29,7 @@ use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{ReadQuery, TaskRevision, WriteQuery};
+use xcron_types::tasks::{ReadQuery, WriteQuery};
 use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
 
 mod arming;
@@ -145,6 +145,9 @@ async fn replace(
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, &arming.name(), condition, &body.json.bytes);
+    let condition = body.unmarked(condition);
+    let planned_removal = body.planned_removal();
+
     let (definition, kept) = body.read(&api, &id).await?;
     api.jobs.check(&definition)?;
     sizes
@@ -159,7 +162,12 @@ async fn replace(
         condition
     };
     let mut response = change(&api, options, open_runs, id, arming.intent(definition, condition)).await?;
-    response.1.body.task.notes.extend(kept);
+
+    let written = &mut response.1.body;
+    written.notes.extend(kept);
+    if let (Some(removal), Some(diff)) = (planned_removal, &mut written.diff) {
+        removal.mark(diff);
+    }
     Ok(response)
 }
 
@@ -345,6 +353,7 @@ async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u
             [
                 no_effect_notes(api, id, &task.definition, Language::English),
                 state.tracking.notes.clone(),
+                Vec::from_iter(distant_retry_note(&task, &state, api.clock.wall_ms())),
                 ledger_notes(api, limit, TaskView { task, state }).await,
             ]
             .concat()
@@ -362,11 +371,11 @@ fn response(
     notes: Vec<String>,
 ) -> Tagged<Upserted<WriteResponse>> {
     let location = is_new.then(|| location("tasks", id.id(), id.namespace()));
-    let id = id.id().to_owned();
-    let task = xcron_types::tasks::WriteResponse {
+    let body = WriteResponse {
+        id: Some(id.id().to_owned()),
+        revision: Some(revision),
         notes,
-        ..TaskRevision { id, revision }.into()
+        ..WriteResponse::default()
     };
-    let body = WriteResponse { task, periods: None };
     Tagged(revision, Upserted { body, location })
 }

@@ -34,8 +34,7 @@ use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAM
 use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::Capture;
-use xcron_types::test_call::TestCallResult;
-use xcron_types::v1::{Schedule, TaskSpec, TestCallRequest};
+use xcron_types::v1::{Schedule, TaskSpec, TestCallRequest, TestCallResult};
 use xcron_types::webhook;
 
 /// How long a test call waits for the receiver. Shorter than the default timeout of API clients.
@@ -191,15 +190,16 @@ async fn test(
         answer = answer.rejected();
     }
     let (response, error, fault) = details::captured(captured.as_deref(), UrlVisibility::Whole);
-    let result = TestCallResult {
-        delivered: is_success && rejection.is_none(),
-        reason: answer.reason().name().into_owned(),
-        cause: (rejection.or(fault).map(BodyFault::name).or(answer.reason().cause())).map(str::to_owned),
-        sent,
-        took_ms: (api.clock.monotonic().saturating_sub(began).as_millis().try_into()).unwrap_or(u64::MAX),
-        response,
-        error,
-    };
+
+    let mut result = TestCallResult::default();
+    result.delivered = is_success && rejection.is_none();
+    result.reason = answer.reason().name().into_owned();
+    result.cause = (rejection.or(fault).map(BodyFault::name).or(answer.reason().cause())).map(str::to_owned);
+    result.sent = sent;
+    result.took_ms = (api.clock.monotonic().saturating_sub(began).as_millis().try_into()).unwrap_or(u64::MAX);
+    result.response = response.map(Into::into);
+    result.error = error.map(Into::into);
+
     let change = Change::of(
         &format!("test call to {}", origin_text(&callback.url).unwrap_or_default()),
         &result.reason,

@@ -6,9 +6,10 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::error::Words;
 use crate::http::headers::key_of;
+use xcron_core::features::overdue::item::command;
 use xcron_core::flow::flow_key_of;
 use xcron_core::intent::{Condition, Intent};
-use xcron_core::task::Definition;
+use xcron_core::task::{Definition, LiveFire, Task, TaskState};
 use xcron_core::{explain, form};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::instant::rfc3339_ms;
@@ -100,6 +101,28 @@ pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<S
         Intent::Patch(patch, _) => of_patch(patch).unwrap_or_default(),
         _ => Vec::new(),
     }
+}
+
+/// Warns after an edit of a persistent task that one of its runs will not resume within a minute, for example because
+/// the run last failed under another policy. The edit cannot send that run, whose receiver may have asked for the delay.
+pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) -> Option<String> {
+    const MINUTE_MS: u64 = 60_000;
+    if !task.definition.retry.is_some_and(|policy| policy.is_persistent()) {
+        return None;
+    }
+
+    let is_parked = |live: &LiveFire| state.tracking.parked.iter().any(|run| run.fire == live.fire);
+    let unparked = state.retrying().filter(|live| !is_parked(live));
+    let retry_ms = unparked.map(LiveFire::at_ms).max()?;
+    if retry_ms <= now_ms + MINUTE_MS {
+        return None;
+    }
+
+    Some(format!(
+        "A waiting run keeps its next attempt at {}, even if the receiver works before then. To send it now, use `{}`.",
+        rfc3339_ms(retry_ms),
+        command(task.id.namespace(), "task retry", task.id.id(), "")
+    ))
 }
 
 /// Parses a task id within a namespace. `name` is the field or parameter to mention in the error.

@@ -2,22 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::json::merge::canonical;
 use crate::json::{JsonMembers, RawJson};
+use crate::v1::{self, same_schema};
 
-/// One value that a write would change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A type of earlier releases. [`v1::FieldChange`] is its successor, and describes the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldChange {
-    /// The field's path, such as `schedule.cron`.
     pub field: String,
-    /// The stored value; absent if there is none. A secret is `***`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<RawJson>,
-    /// The new value; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<RawJson>,
 }
@@ -66,6 +63,10 @@ fn compare(path: &str, values: [Option<&RawValue>; 2], found: &mut Vec<FieldChan
             to,
         });
     }
+}
+
+same_schema! {
+    FieldChange => v1::FieldChange,
 }
 
 #[cfg(test)]

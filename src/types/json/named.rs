@@ -15,13 +15,24 @@ pub fn one_of(names: &[&str]) -> String {
 ///
 /// An enum that appears in responses may end with `_ => Unknown,`. Any name that a later release adds is deserialized
 /// as that variant, which is not in `ALL` or the schema.
+///
+/// After the enum, `schema = Other;` gives it the JSON schema of another enum with the same variants.
 #[macro_export]
 macro_rules! named_enum {
+    (@schema $generator:ident, $docs:tt, $names:tt, $other:ty) => {
+        <$other as schemars::JsonSchema>::json_schema($generator)
+    };
+    (@schema $generator:ident, [$($doc:literal)*], [$($name:literal)*]) => {{
+        let _ = $generator;
+        let description = concat!($($doc),*).trim();
+        schemars::json_schema!({"type": "string", "enum": [$($name),*], "description": description})
+    }};
     (
         $(#[doc = $doc:literal])*
         $(#[derive($($derive:path),*)])?
         $(#[non_exhaustive $($non_exhaustive:tt)?])?
         pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* $(_ => $unknown:ident,)? }
+        $(schema = $other:ty;)?
     ) => {
         $(#[doc = $doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize $($(, $derive)*)?)]
@@ -67,9 +78,8 @@ macro_rules! named_enum {
                 stringify!($type).into()
             }
 
-            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-                let description = concat!($($doc),*).trim();
-                schemars::json_schema!({"type": "string", "enum": [$($name),*], "description": description})
+            fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                $crate::named_enum!(@schema generator, [$($doc)*], [$($name)*] $(, $other)?)
             }
         }
     };

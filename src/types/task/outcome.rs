@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::Timestamp;
 use crate::named_enum;
+use crate::task::stored::Trigger;
 
 // Variants are stored by position, so add new ones only at the end.
 named_enum! {
@@ -18,25 +19,6 @@ named_enum! {
         Skipped = "skipped",
         /// The run was still unfinished when its task was deleted, replaced, or ended at the receiver's request.
         Cancelled = "cancelled",
-    }
-}
-
-named_enum! {
-    /// How a run was started.
-    #[derive(Default)]
-    pub enum Trigger {
-        /// The task's schedule.
-        #[default]
-        Schedule = "schedule",
-        /// A request to run the task now.
-        Manual = "manual",
-        /// A request to repeat due times of the past.
-        Backfill = "backfill",
-        /// A request to send a failed run again.
-        Redrive = "redrive",
-        /// Another run has ended, and this run sends its outcome to `on_result`.
-        Result = "result",
-        _ => Unknown,
     }
 }
 

@@ -5,22 +5,23 @@
 use crate::{named_enum, v1};
 
 macro_rules! closed_enums {
-    ($($(#[derive($derive:path)])? pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* })*) => {$(
+    ($($(#[derive($derive:path)])? pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* $(_ => $unknown:ident,)? })*) => {$(
         named_enum! {
             /// The closed form of the enum with this name in the module `v1`.
             $(#[derive($derive)])?
-            pub enum $type { $($(#[$meta])* $variant = $name,)* }
+            pub enum $type { $($(#[$meta])* $variant = $name,)* $(_ => $unknown,)? }
+            schema = v1::$type;
         }
 
         impl From<v1::$type> for $type {
             fn from(value: v1::$type) -> Self {
-                match value { $(v1::$type::$variant => Self::$variant,)* }
+                match value { $(v1::$type::$variant => Self::$variant,)* $(v1::$type::$unknown => Self::$unknown,)? }
             }
         }
 
         impl From<$type> for v1::$type {
             fn from(value: $type) -> Self {
-                match value { $($type::$variant => Self::$variant,)* }
+                match value { $($type::$variant => Self::$variant,)* $($type::$unknown => Self::$unknown,)? }
             }
         }
     )*};
@@ -90,6 +91,61 @@ closed_enums! {
         Delete = "DELETE",
         Get = "GET",
         Head = "HEAD",
+    }
+
+    #[derive(Default)]
+    pub enum Health {
+        #[default]
+        Scheduled = "scheduled",
+        Running = "running",
+        Retrying = "retrying",
+        Failing = "failing",
+        Paused = "paused",
+        Succeeded = "succeeded",
+        Failed = "failed",
+        Skipped = "skipped",
+        _ => Unknown,
+    }
+
+    #[derive(Default)]
+    pub enum TaskStatus {
+        #[default]
+        Pending = "pending",
+        Finished = "finished",
+        _ => Unknown,
+    }
+
+    pub enum StatusFilter {
+        Pending = "pending",
+        Paused = "paused",
+        Finished = "finished",
+    }
+
+    #[derive(Default)]
+    pub enum Trigger {
+        #[default]
+        Schedule = "schedule",
+        Manual = "manual",
+        Backfill = "backfill",
+        Redrive = "redrive",
+        Result = "result",
+        _ => Unknown,
+    }
+
+    pub enum ResolvedBy {
+        Redrive = "redrive",
+        Backfill = "backfill",
+        LaterRun = "later_run",
+        LateSuccess = "late_success",
+        Person = "person",
+        _ => Unknown,
+    }
+
+    pub enum PeriodUnit {
+        Day = "day",
+        BusinessDay = "business_day",
+        Week = "week",
+        Month = "month",
     }
 }
 

@@ -12,9 +12,9 @@ use crate::failures::TrackedOutcome;
 use crate::flattened;
 use crate::json::Timestamp;
 use crate::problem::Problem;
+use crate::task::stored::{Health, TaskStatus};
 use crate::task::{Callback, Definition, Outcome, Schedule, TaskSpec, Trigger};
-use crate::tasks::list::Health;
-use crate::tasks::status::{Fired, TaskStatus};
+use crate::tasks::status::Fired;
 use crate::v1::{self, UnfinishedWork, records, same_schema};
 
 /// A task with its definition, its state and its latest outcomes.

@@ -9,6 +9,7 @@ use crate::json::{Bounded, Timestamp};
 use crate::limits::{LISTED_OUTCOMES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX, TASK_ID_BYTES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::ID_PATTERN;
+use crate::task::stored::{Health, StatusFilter};
 
 /// Selects tasks, for a list or a bulk operation. A task must match every field. An empty filter matches the whole namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -70,45 +71,6 @@ pub struct Filter {
 /// Returns the schema of `label`: an array of labels, or a single label, which a bulk request also accepts.
 fn one_or_more_labels(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"anyOf": [generator.subschema_for::<Vec<Label>>(), generator.subschema_for::<Label>()]})
-}
-
-named_enum! {
-    /// The status that a listed task must have.
-    pub enum StatusFilter {
-        /// The task has runs left. It may be paused.
-        Pending = "pending",
-        /// The task is pending and paused.
-        Paused = "paused",
-        /// Every run has an outcome.
-        Finished = "finished",
-    }
-}
-
-named_enum! {
-    /// How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing` (it is recurring
-    /// and its last finished run failed), `retrying` and `scheduled`. A finished task is `succeeded`, `failed` or `skipped`, by its
-    /// last run.
-    #[derive(Default)]
-    pub enum Health {
-        /// The task is waiting for its next run.
-        #[default]
-        Scheduled = "scheduled",
-        /// A long job of the task is running.
-        Running = "running",
-        /// An attempt has failed, and its run is waiting for the next one.
-        Retrying = "retrying",
-        /// The task is recurring, and its last finished run failed.
-        Failing = "failing",
-        /// The task is paused.
-        Paused = "paused",
-        /// The task has finished, and its last run was delivered.
-        Succeeded = "succeeded",
-        /// The task has finished, and its last run failed.
-        Failed = "failed",
-        /// The task has finished, and its last run was skipped or cancelled.
-        Skipped = "skipped",
-        _ => Unknown,
-    }
 }
 
 impl Health {

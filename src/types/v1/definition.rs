@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::json::{Duration, Patch, RawJson, Timestamp, last_key_wins};
 use crate::limits::{HISTORY_FIRES_MAX, LABELS_MAX, NAME_CHARS_MAX};
 use crate::named_enum;
-use crate::periods::{ExportedLedger, Needs, PeriodPolicy, PeriodUnit};
+use crate::periods::{ExportedLedger, Needs};
 use crate::v1::actions::PauseRequest;
 use crate::v1::callback::{Callback, CallbackPatch};
 use crate::v1::declare::{ID_PATTERN, NAMESPACE_PATTERN, object, setters};
+use crate::v1::period::{PeriodPolicy, PeriodUnit};
 use crate::v1::retry::{RetryPatch, RetryRule, flatten_union};
 use crate::v1::schedule::Schedule;
 

@@ -7,11 +7,10 @@ use serde::de::Error;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{MissingGroup, Page};
-use crate::failures::TrackedOutcome;
 use crate::json::{Timestamp, is_default};
-use crate::task::Trigger;
-use crate::tasks::{Health, TaskStatus};
 use crate::v1::definition::{DefinitionSchema, TaskSpec};
+use crate::v1::outcome::{Outcome, Trigger};
+use crate::v1::status::{Health, TaskStatus};
 
 /// A task with its definition, its state and its latest outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -61,7 +60,7 @@ pub struct TaskInfo {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub running: Vec<RunningJob>,
     /// The latest outcomes, oldest first.
-    pub outcomes: Vec<TrackedOutcome>,
+    pub outcomes: Vec<Outcome>,
     /// With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedule_text: Vec<String>,

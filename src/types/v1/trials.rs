@@ -1,4 +1,4 @@
-//! The requests that try a schedule or a callback without a task.
+//! The requests that try a schedule or a callback without a task, and the result of a test call.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,4 +57,59 @@ pub struct TestCallRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(pattern(ID_PATTERN))]
     pub flow: Option<String>,
+}
+
+/// The result of a test call.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TestCallResult {
+    /// Whether the receiver's response would count as a success in a real run, or as accepting a long job.
+    pub delivered: bool,
+    /// How the attempt ended, such as `http_200` or `timeout`.
+    pub reason: String,
+    /// The details of a TLS, proxy or OAuth failure, or of a rejected response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Whether any part of the request may have left the node.
+    pub sent: bool,
+    /// How long the attempt took, in milliseconds.
+    pub took_ms: u64,
+    /// The target's response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response: Option<AttemptResponse>,
+    /// Why there was no response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<AttemptError>,
+}
+
+/// A target's response, with secrets replaced by `***`. The body is shown only to a token with the scope `write`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AttemptResponse {
+    /// The HTTP status.
+    pub status: u16,
+    /// The `content-type` header, if there was one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The first 1 KiB of the body, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
+    /// The first 1 KiB of the body in base64, if the body is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body_base64: Option<String>,
+    /// Whether the body was longer than what is kept. Nothing is kept of a compressed body.
+    pub truncated: bool,
+}
+
+/// Why an attempt got no response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AttemptError {
+    /// The error message. Shown only with the scope `write`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name
+    /// did not resolve.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }

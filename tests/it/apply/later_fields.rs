@@ -4,6 +4,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use xcron_client::{Client, Request};
 use xcron_types::json::merge::merge;
+use xcron_types::problem::Code;
 use xcron_types::v1::{Retry, RetryPreset, TaskRevision, TaskSpec};
 
 use super::Setup;
@@ -153,7 +154,9 @@ async fn a_replace_keeps_and_names_the_fields_that_its_client_does_not_know() {
         if let Some(known) = known {
             request = request.header("xcron-known-fields", known);
         }
-        let notes = request.await.expect("valid").notes.concat();
+        let mut notes = request.await.expect("valid").notes;
+        notes.retain(|note| note.starts_with("The task keeps"));
+        let notes = notes.concat();
 
         let task = stored(&client).await;
         assert_eq!(
@@ -187,7 +190,6 @@ async fn the_deploy_tools_of_0_4_0_remove_a_deadline_by_omitting_it() {
     let daily = json!({"delivery": "at_least_once", "schedule": {"at": null, "cron": "0 1 * * *"}});
     for (agent, request) in [
         ("xcron-rust", put(&client, &json!({}))),
-        ("xcron-rust", put(&client, &daily).with_fields(&json!({"period": null}))),
         ("xcron-java", put(&client, &daily).revive()),
     ] {
         let revision = put(&client, &later_fields()).await.expect("valid").revision;
@@ -195,6 +197,40 @@ async fn the_deploy_tools_of_0_4_0_remove_a_deadline_by_omitting_it() {
         request.if_match(revision).await.expect("valid");
         assert_eq!(stored(&client).await.overdue_after, None, "{agent}");
     }
+}
+
+/// A write with the headers and parameters of release 0.4.0's Rust SDK, which its `xcron apply` uses too.
+fn put_as_fourth_release(client: &Client, fields: &Value) -> Request<TaskRevision> {
+    let request = put(client, fields).header("user-agent", "xcron-rust");
+    request.param("namespace", "default")
+}
+
+#[tokio::test]
+async fn the_apply_of_0_4_0_removes_the_deadline_that_its_plan_shows() {
+    let (_setup, client) = with_later_fields().await;
+    let declared = json!({"delivery": "at_most_once"});
+
+    let plan = put_as_fourth_release(&client, &declared).revive().dry_run().await;
+    let diff = plan.expect("valid").diff.expect("the task exists");
+    assert!(diff.changes.iter().any(|change| change.field == "overdue_after"));
+
+    let write = || put_as_fourth_release(&client, &declared).if_match(diff.revision);
+    write().await.expect("valid");
+    assert_eq!(stored(&client).await.overdue_after, None);
+
+    put(&client, &later_fields()).await.expect("valid");
+    let error = write().await.expect_err("the plan is outdated");
+    assert_eq!(error.code(), Some(&Code::Outdated));
+}
+
+#[tokio::test]
+async fn a_program_with_the_sdk_of_0_4_0_keeps_a_deadline_that_it_cannot_read() {
+    let (_setup, client) = with_later_fields().await;
+    let written_back = json!({"delivery": "at_least_once", "schedule": {"at": null, "cron": "0 1 * * *"}});
+
+    let request = put_as_fourth_release(&client, &written_back).with_fields(&json!({"period": {"unit": "day"}}));
+    request.if_match(1).await.expect("valid");
+    assert!(stored(&client).await.overdue_after.is_some());
 }
 
 #[tokio::test]

@@ -81,6 +81,7 @@ pub(in crate::task) async fn follow(
         return show.table(&[], &RUNS);
     }
     tally.print(show, verb)?;
+    super::warn_of_paused_flows(api).await;
 
     if tally.refused > 0 {
         let message = format!("{} could not be retried", counted(tally.refused as u64, "run"));

@@ -100,10 +100,16 @@ impl<'a> Assessment<'a> {
         };
         let is_shrinking = context.is_shrinking(state.lane(Trigger::Schedule), flow.map(|(_, limits)| limits));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
+        let policy = task.and_then(|task| task.definition.retry);
+        let is_persistent = policy.is_some_and(|policy| policy.is_persistent());
         let with_deadline = |mut item: Owed| {
             if let (Some(obstacle), Cause::Queued | Cause::Retrying(_)) = (&obstacle, &item.cause) {
                 item.cause = obstacle.clone();
             }
+            if is_persistent && let Cause::Retrying(reason) = item.cause {
+                item.cause = Cause::Recovering(reason);
+            }
+
             let since_ms = item.due_ms.max(earliest_ms);
             let deadline_ms = match task.and_then(|task| task.definition.overdue_after_ms) {
                 Some(explicit_ms) => since_ms.saturating_add(explicit_ms),

@@ -19,7 +19,7 @@ impl Assessment<'_> {
         let owed = self.owed.iter().map(|(item, _)| item);
         let retrying: Vec<&Owed> = owed
             .clone()
-            .filter(|item| overdue.is_empty() && matches!(item.cause, Cause::Retrying(_)))
+            .filter(|item| overdue.is_empty() && matches!(item.cause, Cause::Retrying(_) | Cause::Recovering(_)))
             .collect();
         let plain = || {
             self.state

@@ -25,6 +25,8 @@ pub(crate) enum Cause {
     Queued,
     Running,
     Retrying(Reason),
+    /// Like `Retrying`, but with the persistent policy, so nobody needs to retry the run after a repair.
+    Recovering(Reason),
     Paused,
     FlowPaused(String),
     Held,
@@ -60,9 +62,10 @@ impl Cause {
     /// How the last attempt ended, for a failed or retrying item. `None` for other causes.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
-            Self::Retrying(reason) | Self::Failed(Outcome { reason, .. }) | Self::Redriving(Outcome { reason, .. }) => {
-                Some(*reason)
-            }
+            Self::Retrying(reason)
+            | Self::Recovering(reason)
+            | Self::Failed(Outcome { reason, .. })
+            | Self::Redriving(Outcome { reason, .. }) => Some(*reason),
             _ => None,
         }
     }
@@ -125,6 +128,14 @@ impl Owed {
             Cause::Retrying(reason) => (
                 "retrying",
                 format!("being retried after {}", reason.with_cause()),
+                retry(),
+            ),
+            Cause::Recovering(reason) => (
+                "retrying",
+                format!(
+                    "being retried after {}, and resumes by itself once the receiver works",
+                    reason.with_cause()
+                ),
                 retry(),
             ),
             Cause::Paused => ("paused", "the task is paused".into(), on_task("task resume")),

@@ -365,10 +365,15 @@ async fn a_batch_of_lines_is_answered_while_it_is_sent() {
         ..LIMITS
     };
     let server = start(limits, FakeTasks::default()).await;
-    let mut stream = server.connect().await;
     let head = "POST /v1/tasks:batch HTTP/1.1\r\nhost: x\r\ncontent-type: application/x-ndjson\r\n\
                 transfer-encoding: chunked\r\n\r\n";
-    stream.write_all(head.as_bytes()).await.expect("sent");
+
+    // Blocking calls keep the server from running, so the head is there before its timeout starts.
+    let mut stream = std::net::TcpStream::connect(server.address).expect("a connection");
+    std::io::Write::write_all(&mut stream, head.as_bytes()).expect("sent");
+    stream.set_nonblocking(true).expect("a socket");
+    let mut stream = TcpStream::from_std(stream).expect("a runtime");
+
     // The connection is neither idle nor closed for another one between two items.
     let _other = server.connect().await;
     for id in 0..3 {

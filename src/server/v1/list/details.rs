@@ -56,7 +56,7 @@ pub(super) fn task(
     if let Some(outcomes) = outcomes {
         task.outcomes = outcomes
             .iter()
-            .map(|outcome| show::tracked_outcome(outcome, key, &stored.state))
+            .map(|outcome| show::tracked_outcome(outcome, key, &stored.state).into())
             .collect();
     }
     let surplus = wanted(details).map_or(0, |wanted| task.outcomes.len().saturating_sub(wanted));

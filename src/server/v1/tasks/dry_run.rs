@@ -12,8 +12,8 @@ use crate::http::{ApiError, Tagged, Upserted};
 use crate::v1::directory::fresh;
 use crate::v1::explain::explanation;
 use crate::v1::tasks::inspect::rendered;
-use crate::v1::tasks::responses;
-use crate::v1::writes::words;
+use crate::v1::tasks::responses::WriteResponse;
+use crate::v1::writes::{distant_retry_note, words};
 use xcron_cluster::router::NotDone;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::features::periods::effect;
@@ -22,12 +22,11 @@ use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_over};
 use xcron_core::quota::Exceeded;
 use xcron_core::release::Feature;
 use xcron_core::task::{Definition, FireKey, Task, TaskView};
-use xcron_types::explain::TaskDiff;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::ledgers::LedgerPreview;
 use xcron_types::problem::Code;
-use xcron_types::tasks::WriteResponse;
+use xcron_types::v1::TaskDiff;
 
 /// Simulates a write, and describes the task that it would produce. `id` is `None` if the node would generate one.
 /// `done` is the verb for error messages, such as "created".
@@ -38,7 +37,7 @@ pub(super) async fn explain(
     id: Option<TaskId>,
     intent: Intent,
     done: &'static str,
-) -> Result<Tagged<Upserted<responses::WriteResponse>>, ApiError> {
+) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     let stored = match &id {
         Some(id) => match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
             Err(error) if error.code == Code::TaskNotFound => None,
@@ -111,9 +110,17 @@ async fn describe(
     view: TaskView,
     id: Option<&TaskId>,
     old: Option<Task>,
-) -> Result<Tagged<Upserted<responses::WriteResponse>>, ApiError> {
+) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     let now_ms = api.clock.wall_ms();
-    let mut body = WriteResponse::from(explanation(api, &view, id, Vec::new(), Language::English).await?);
+    let explained = explanation(api, &view, id, Vec::new(), Language::English).await?;
+    let mut body = WriteResponse {
+        id: explained.id,
+        text: Some(explained.text),
+        next: Some(explained.next),
+        notes: explained.notes,
+        ..WriteResponse::default()
+    };
+
     let preview = ledger_effect(
         api,
         &view,
@@ -123,13 +130,14 @@ async fn describe(
     body.notes.extend(preview.notes);
     if old.as_ref().is_some_and(|old| old.revision != view.state.revision) {
         body.notes.extend(edit_notes(api, &view));
+        body.notes.extend(distant_retry_note(&view.task, &view.state, now_ms));
     }
     body.diff = old.and_then(|old| {
         let changes = form::show::changes(&old.definition, &view.task.definition).ok()?;
-        Some(TaskDiff {
-            revision: old.revision,
-            changes,
-        })
+        let mut diff = TaskDiff::default();
+        diff.revision = old.revision;
+        diff.changes = changes.into_iter().map(Into::into).collect();
+        Some(diff)
     });
     body.request = view
         .task
@@ -137,10 +145,7 @@ async fn describe(
         .callback
         .is_template()
         .then(|| rendered(&view, FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms))));
-    let body = responses::WriteResponse {
-        task: body,
-        periods: preview.periods,
-    };
+    body.periods = preview.periods;
     Ok(Tagged(0, Upserted { body, location: None }))
 }
 

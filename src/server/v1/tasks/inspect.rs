@@ -5,13 +5,13 @@ use axum::extract::State;
 use xcron_cluster::router::Consistency;
 use xcron_core::task::{BodyForm, FireKey, HIDDEN, TaskView, Trigger, secret};
 use xcron_core::template;
-use xcron_types::explain::RenderedRequest;
 use xcron_types::failures::RequestQuery;
 use xcron_types::id::FireId;
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::LIST_TASKS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskDeletion;
+use xcron_types::v1::RenderedRequest;
 
 use crate::Shared;
 use crate::http::call::{show, timed_out, within};
@@ -83,11 +83,12 @@ pub(super) fn rendered(TaskView { task, state }: &TaskView, fire: FireKey) -> Re
             if callback.is_secret(name) { HIDDEN } else { value }.to_owned(),
         )
     };
-    RenderedRequest {
-        url: secret::masked(&callback.url),
-        headers: callback.headers.iter().map(shown).collect(),
-        body: (callback.form != BodyForm::Bytes).then(|| String::from_utf8_lossy(&callback.body).into_owned()),
-    }
+
+    let mut request = RenderedRequest::default();
+    request.url = secret::masked(&callback.url);
+    request.headers = callback.headers.iter().map(shown).collect();
+    request.body = (callback.form != BodyForm::Bytes).then(|| String::from_utf8_lossy(&callback.body).into_owned());
+    request
 }
 
 pub(super) static DELETION: Operation = Operation {

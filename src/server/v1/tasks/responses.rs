@@ -1,19 +1,37 @@
-//! The responses to the writes of one task. They extend the response types of earlier releases with a dry run's preview
-//! of how the write would affect the task's periods (the days, weeks or months that its runs process).
+//! The responses to the writes of one task. Each describes either the write or its dry run.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use xcron_types::ledgers::{LedgerEffect, LedgerPreview};
-use xcron_types::tasks;
+use xcron_types::v1::{Fired, RenderedRequest, ScheduledRun, TaskDiff};
 
 /// The response to a create, a replace or an update. A dry run has `text` and `next` instead of `revision`.
 ///
 /// A client that knows which of the two it requested can read it as a `TaskRevision` or an `Explanation`.
-#[derive(Serialize, JsonSchema)]
+#[derive(Default, Serialize, JsonSchema)]
 pub(super) struct WriteResponse {
-    #[serde(flatten)]
-    pub(super) task: tasks::WriteResponse,
+    /// The task's id. Null only in a dry run of a task without one.
+    pub(super) id: Option<String>,
+    /// The task's revision. Absent in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) revision: Option<u32>,
+    /// Dry run only: what the task would do, sentence by sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) text: Option<Vec<String>>,
+    /// Dry run only: the next runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next: Option<Vec<ScheduledRun>>,
+    /// Remarks on the write. If the task is due in a burst that takes a second or more to send, a note says when the
+    /// burst will end. A dry run also notes how upcoming clock changes affect the schedule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) notes: Vec<String>,
+    /// In a dry run of a task with placeholders: the request of its next run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) request: Option<RenderedRequest>,
+    /// In a dry run of a write to a task that exists: what would change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) diff: Option<TaskDiff>,
     /// How the write would affect the task's periods. Present only in a dry run for a task with a ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) periods: Option<LedgerEffect>,
@@ -27,7 +45,7 @@ pub(super) struct TaskDeleted {
     /// Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
     /// compatible with release 0.1.0: treat that as `maybe`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) fired: Option<tasks::Fired>,
+    pub(super) fired: Option<Fired>,
     #[serde(flatten)]
     pub(super) preview: LedgerPreview,
 }

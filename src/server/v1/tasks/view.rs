@@ -13,8 +13,7 @@ use xcron_schedule::Seed;
 use xcron_types::explain::TextLanguage;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
-use xcron_types::tasks::TaskStatus;
-use xcron_types::v1::{ClaimedRun, Pause, QueuedRun, RetryingRun, TaskInfo};
+use xcron_types::v1::{ClaimedRun, Pause, QueuedRun, RetryingRun, TaskInfo, TaskStatus};
 
 pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibility) -> Result<TaskInfo, ApiError> {
     let definition = show::public_spec(&task.definition, |url| visibility.url(url)).map_err(|error| {
@@ -34,7 +33,7 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
         // `Deleted` is listed only for completeness: reads never return a deleted task, which has no definition.
         Life::Finished | Life::Deleted => TaskStatus::Finished,
     };
-    info.health = state.health();
+    info.health = state.health().into();
     info.consecutive_failures = state.consecutive_failures();
     info.definition = definition;
     info.created_at = at(task.created_ms);
@@ -47,7 +46,7 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, visibility: UrlVisibilit
     info.outcomes = state
         .outcomes
         .iter()
-        .map(|ended| show::tracked_outcome(ended, key, state))
+        .map(|ended| show::tracked_outcome(ended, key, state).into())
         .collect();
 
     info.counts.delivered = state.counts.delivered;

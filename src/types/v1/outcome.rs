@@ -1,0 +1,110 @@
+//! How a run ended.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::Timestamp;
+use crate::named_enum;
+use crate::task::Verdict;
+
+/// How a run ended, and whether its failure has since been retried or resolved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent fields of the API")]
+pub struct Outcome {
+    /// The `webhook-id` of the run's callbacks, or `null` if there was no attempt.
+    pub fire_id: Option<String>,
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// How the run was started. `result` is an `on_result` notification.
+    pub trigger: Trigger,
+    /// How many consecutive due times this outcome covers. More than 1 only for skipped runs.
+    pub dues: u64,
+    /// The final result.
+    pub verdict: Verdict,
+    /// The reason for the verdict, such as `http_200`, `timeout` or `misfire`.
+    pub reason: String,
+    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// The number of attempts.
+    pub attempts: u16,
+    /// The status of the last response, or `null` if there was none.
+    pub http_status: Option<u16>,
+    /// Whether any byte of the last attempt may have left the node.
+    pub sent: bool,
+    /// When the outcome became final.
+    pub at: Timestamp,
+    /// The revision of the task that ran.
+    pub revision: u32,
+    /// Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
+    /// Whether the run is being redriven (sent again), with no new outcome yet. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub redriving: bool,
+    /// Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_doubt: bool,
+    /// Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
+    /// How the failure was closed. A task keeps its latest 32 resolutions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolution: Option<FailureResolution>,
+    /// The label of the run's period, if the task has `period`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period: Option<String>,
+}
+
+named_enum! {
+    /// How a run was started.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub enum Trigger {
+        /// The task's schedule.
+        #[default]
+        Schedule = "schedule",
+        /// A request to run the task now.
+        Manual = "manual",
+        /// A request to repeat due times of the past.
+        Backfill = "backfill",
+        /// A request to send a failed run again.
+        Redrive = "redrive",
+        /// Another run has ended, and this run sends its outcome to `on_result`.
+        Result = "result",
+        _ => Unknown,
+    }
+}
+
+/// How and when an open failure was closed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FailureResolution {
+    /// The kind of run that did the missing work, or `person` if someone resolved the failure by hand.
+    pub by: ResolvedBy,
+    /// When the failure was closed.
+    pub at: Timestamp,
+    /// The note of the person who resolved the failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+named_enum! {
+    /// The way in which an open failure was closed.
+    #[non_exhaustive]
+    pub enum ResolvedBy {
+        /// Someone retried the failed run (a redrive), and the retry succeeded.
+        Redrive = "redrive",
+        /// A backfill (a requested run for a past due time) succeeded for the same due time.
+        Backfill = "backfill",
+        /// A later run did the work: it processed everything since `last_success`, which includes the failed run's
+        /// share, or a one-shot was rescheduled and then succeeded.
+        LaterRun = "later_run",
+        /// The run's job reported success after the run had already been recorded as ended.
+        LateSuccess = "late_success",
+        /// Someone resolved the failure by hand.
+        Person = "person",
+        _ => Unknown,
+    }
+}
