@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode, Output};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -72,10 +73,14 @@ pub const SOMETIMES: &[&str] = &[
 ];
 /// Failures that are printed with their full output. Of the others only the seed is printed.
 const PRINTED_MAX: usize = 3;
-/// A run that takes longer, in real time, hangs.
-const RUN_SECS_MAX: u64 = 300;
+/// A run that needs more CPU time loops. Unlike real time, that does not depend on how busy the machine is.
+const RUN_CPU_SECS_MAX: u64 = 300;
+/// A run that takes longer in real time is blocked.
+const RUN_SECS_MAX: u64 = 3_600;
 /// Exit code of `timeout` when it has ended a run.
 const TIMED_OUT: i32 = 124;
+/// The signal that ends a process at its limit of CPU time.
+const SIGXCPU: i32 = 24;
 
 /// A range of seeds, with both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,14 +188,18 @@ fn judge(name: &str, seed: u64, twice: bool) -> Result<String, String> {
     }
     let mut text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.code() == Some(TIMED_OUT) {
-        text = format!("{text}ended after {RUN_SECS_MAX} s of real time: it hangs, or the machine was too busy\n");
+        text = format!("{text}ended after {RUN_SECS_MAX} s of real time: it is blocked\n");
+    }
+    if output.status.signal() == Some(SIGXCPU) {
+        text = format!("{text}ended after {RUN_CPU_SECS_MAX} s of CPU time: it loops\n");
     }
     Err(text)
 }
 
 fn child(name: &str, seed: u64, twice: bool) -> io::Result<Output> {
-    let mut command = Command::new("timeout");
-    command.arg(RUN_SECS_MAX.to_string()).arg(std::env::current_exe()?);
+    let limited = format!(r#"ulimit -c 0 && ulimit -S -t {RUN_CPU_SECS_MAX} && exec timeout {RUN_SECS_MAX} "$0" "$@""#);
+    let mut command = Command::new("sh");
+    command.args(["-c", &limited]).arg(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--scenario", name]);
     if twice {
         command.args(["--trace", "debug"]);
