@@ -75,7 +75,13 @@ impl Handle for Both {
     }
 }
 
-fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
+/// The deadline of a call that is expected to succeed. It is long enough for a busy machine.
+const PATIENT: Duration = Duration::from_mins(1);
+
+/// The deadline of a call that is expected to run out of time.
+const IMPATIENT: Duration = Duration::from_secs(2);
+
+fn replicas(groups: &Groups, hints: &Arc<Hints>, deadline: Duration) -> Replicas {
     Replicas::new(ReplicaParts {
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
@@ -83,7 +89,7 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
         jobs: Arc::new(xcron_core::features::jobs::JobDefaults::default()),
         searches: xcron_runtime::searches::Searches::new(groups.blocking().clone()),
         groups: groups.clone(),
-        deadline: Duration::from_secs(2),
+        deadline,
         hints: Arc::new(hints.clone()),
         clock: Arc::new(SystemClock::default()),
         space: Space::default(),
@@ -95,10 +101,14 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
 fn router(cluster: &Cluster, node: NodeId) -> (Router, Arc<Hints>) {
     let hints = Arc::<Hints>::default();
     for (node, groups) in &cluster.groups {
-        let both = Both(groups.clone(), replicas(groups, &hints));
+        let both = Both(groups.clone(), replicas(groups, &hints, PATIENT));
         cluster.net.serve(*node, Arc::new(both));
     }
-    let router = Router::new(RouterParts {
+    (router_with(cluster, node, &hints, PATIENT), hints)
+}
+
+fn router_with(cluster: &Cluster, node: NodeId, hints: &Arc<Hints>, deadline: Duration) -> Router {
+    Router::new(RouterParts {
         forwarded: xcron_runtime::metrics::Counters::register(
             &mut xcron_runtime::metrics::Registry::default(),
             "calls",
@@ -106,12 +116,11 @@ fn router(cluster: &Cluster, node: NodeId) -> (Router, Arc<Hints>) {
             "result",
         ),
         node,
-        replicas: replicas(&cluster.groups[&node], &hints),
+        replicas: replicas(&cluster.groups[&node], hints, deadline),
         call: Arc::new(Endpoint(cluster.net.clone(), node)),
         hints: Arc::new(hints.clone()),
         clock: Arc::new(SystemClock::default()),
-    });
-    (router, hints)
+    })
 }
 
 fn id(text: &str) -> TaskId {
@@ -151,6 +160,7 @@ async fn a_stale_read_needs_a_replica_and_no_leader() {
     let cluster = Cluster::start(4, 3).await;
     let (with_copy, _) = router(&cluster, 3);
     let (without, _) = router(&cluster, 4);
+    let impatient = |node| router_with(&cluster, node, &Arc::default(), IMPATIENT);
     assert!(create(&cluster.copy(1), "t").await);
     eventually("every replica has it", || {
         let has = |node| has(&cluster.copy(node), "t");
@@ -159,7 +169,7 @@ async fn a_stale_read_needs_a_replica_and_no_leader() {
     .await;
     // The replicas cannot reach each other, so none of them leads for long.
     cluster.net.only(|_, _, request| request.is_none());
-    let gone = async || read(&with_copy, Consistency::Linearizable).await.is_err();
+    let gone = async || read(&impatient(3), Consistency::Linearizable).await.is_err();
     while !gone().await {}
     for router in [&with_copy, &without] {
         let found = read(router, Consistency::Stale).await;
@@ -167,13 +177,13 @@ async fn a_stale_read_needs_a_replica_and_no_leader() {
         let none = Tasks::read(router, id("other"), Consistency::Stale).await;
         assert_eq!(none, Err(Failed::Rejected(Rejection::NotFound)));
     }
-    let refused = Tasks::page(&with_copy, Cursor::default(), Consistency::Linearizable).await;
+    let refused = Tasks::page(&impatient(3), Cursor::default(), Consistency::Linearizable).await;
     assert!(
         matches!(&refused, Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("group 0")),
         "it names the group: {refused:?}"
     );
     cluster.net.only(|_, _, _| false);
-    let refused = read(&without, Consistency::Stale).await;
+    let refused = read(&impatient(4), Consistency::Stale).await;
     assert!(
         matches!(refused, Err(Failed::NotDone(NotDone::Unavailable(_)))),
         "{refused:?}"

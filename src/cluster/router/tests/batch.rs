@@ -123,7 +123,8 @@ async fn a_batch_finds_the_new_leader_and_says_what_it_does_not_know() {
     assert_eq!(write_all(&router, both()).await, [NEW, Ok(gone(1))]);
     // Without a majority nothing can be committed: the writes may be done later.
     cluster.net.only(|_, _, request| request.is_none());
-    let lost = write_all(&router, vec![created("c", "http://y/")]).await;
+    let impatient = router_with(&cluster, next, &hints, IMPATIENT);
+    let lost = write_all(&impatient, vec![created("c", "http://y/")]).await;
     let is_honest = |result: &CallResult<Written>| {
         matches!(result, Err(Failed::Unknown | Failed::NotDone(NotDone::Unavailable(_))))
     };
