@@ -66,6 +66,15 @@ impl Retry {
             .await?
             .into_iter()
             .find(|run| run.fire_id == *name || run.period == self.fire_id);
+        if named.is_none() && name.contains('-') && !name.starts_with(|first: char| first.is_ascii_digit()) {
+            let error = CliError::new(
+                Exit::Conflict,
+                format!("{name} is neither a webhook-id nor a period of {id}"),
+            );
+            return Err(error
+                .next("to retry several tasks, select them with --label, --target or --all")
+                .into());
+        }
         if named.is_none() && name.contains('-') {
             let error = CliError::new(
                 Exit::Conflict,
@@ -238,7 +247,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::
             failure.reason
         ));
     }
-    let error = CliError::new(Exit::Conflict, format!("{id} has {} open failures", all.len()));
+    let error = CliError::new(Exit::Conflict, format!("{id} has {} unfinished runs", all.len()));
     Err(error
         .next(format!("name one: xcron task {verb} {id} WEBHOOK-ID"))
         .into())

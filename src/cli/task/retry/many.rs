@@ -78,7 +78,12 @@ pub(in crate::task) async fn follow(
     }
 
     if tally.is_empty() {
-        return show.table(&[], &RUNS);
+        show.table(&[], &RUNS)?;
+        let namespace = api.told_namespace().unwrap_or("the token's namespace, or `default`,");
+        complain(&format!(
+            "note: only {namespace} was searched; --namespace selects another"
+        ));
+        return Ok(());
     }
     tally.print(show, verb)?;
     super::warn_of_paused_flows(api).await;
