@@ -34,6 +34,14 @@ groups:
         annotations:
           summary: A run is more than 5 s overdue
           runbook_url: doc/runbooks/overdue.md
+      - alert: XcronWorkOverdue
+        expr: xcron_work_overdue > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Runs or periods are unfinished after their deadline
+          runbook_url: doc/runbooks/work-overdue.md
       - alert: XcronMissed
         expr: increase(xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"}[10m]) > 0
         labels:

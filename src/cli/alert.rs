@@ -85,6 +85,12 @@ pub(super) struct Fields {
     /// Report recurring tasks without a successful run for this long
     #[arg(long, value_name = "DURATION")]
     no_success_for: Option<Duration>,
+    /// Also report the problems of the cluster [default: true for an operator's rule over all tasks of 'default']
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    cluster: Option<bool>,
+    /// Send a few messages for each incident, instead of all events [default: true for chats and mail, false for webhooks]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    incidents: Option<bool>,
     /// Shortest time between two messages; events in between go into one digest [default: 1m]
     #[arg(long, value_name = "DURATION")]
     digest: Option<Duration>,
@@ -113,6 +119,8 @@ impl Fields {
             (when.failed, when.lost) = (Some(WhenFailed::default()), true);
         }
         when.overdue = self.overdue;
+        when.cluster = self.cluster;
+        when.incidents = self.incidents;
         let tasks = Some(self.task).filter(|tasks| !tasks.is_empty());
         Ok(AlertRuleDefinition {
             matches: AlertMatch { labels, tasks },

@@ -124,7 +124,11 @@ impl Fields {
 }
 
 /// Reads a secret from whichever is given: the flag's own value, a file or an environment variable. `None` if none is.
-fn secret(given: Option<String>, file: Option<PathBuf>, variable: Option<String>) -> anyhow::Result<Option<String>> {
+pub(super) fn secret(
+    given: Option<String>,
+    file: Option<PathBuf>,
+    variable: Option<String>,
+) -> anyhow::Result<Option<String>> {
     let (source, text) = match (file, variable) {
         (Some(path), _) => (path.display().to_string(), read(&path)),
         (_, Some(name)) => {

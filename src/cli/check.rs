@@ -16,9 +16,10 @@ const TASKS_NAMED: usize = 5;
 
 const CODES: &str = "\
 Exit codes:
-  0 OK
+  0 OK        nothing needs attention
+  0 ATTENTION work is unfinished or at risk; a monitor should use --strict
   1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is about to expire,
-              or lateness exceeds --late-p99; with --strict, also overdue work, open failures, and a slow disk or CPU
+              or lateness exceeds --late-p99; with --strict, also unfinished work, risks to work, and a slow disk or CPU
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
   3 UNKNOWN   the request was rejected, for example for lack of a token; with --strict, also if a part could not be read";
 
@@ -28,7 +29,7 @@ pub(super) struct Args {
     /// Warn if the last minute's p99 lateness exceeds this; includes waiting for a flow's rate limit
     #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     late_p99: Option<u64>,
-    /// Also warn if work is overdue or a failure is open
+    /// Also warn if work is overdue, has failed or is at risk; use this in monitors
     #[arg(long, conflicts_with = "ready")]
     strict: bool,
     /// After the first line, list each finding with the command that fixes it
@@ -46,10 +47,23 @@ pub(super) struct Args {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Level {
-    Ok = 0,
-    Warning = 1,
-    Critical = 2,
-    Unknown = 3,
+    Ok,
+    /// Work is unfinished or at risk, which fails only a strict check.
+    Attention,
+    Warning,
+    Critical,
+    Unknown,
+}
+
+impl Level {
+    pub(super) fn exit_code(self) -> u8 {
+        match self {
+            Self::Ok | Self::Attention => 0,
+            Self::Warning => 1,
+            Self::Critical => 2,
+            Self::Unknown => 3,
+        }
+    }
 }
 
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
@@ -60,7 +74,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Err(error) => (Level::Unknown, format!("{error:#}")),
     };
     print(&format!("{}: {text}\n", format!("{level:?}").to_uppercase()))?;
-    Ok(ExitCode::from(level as u8))
+    Ok(ExitCode::from(level.exit_code()))
 }
 
 async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
@@ -99,8 +113,9 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
         Some(FindingSeverity::Critical) => Level::Critical,
         Some(FindingSeverity::Warning) => Level::Warning,
         Some(FindingSeverity::Unfinished) if args.strict => Level::Warning,
-        _ if args.strict && report.findings.iter().any(is_slow_machine) => Level::Warning,
+        _ if args.strict && report.findings.iter().any(HealthFinding::is_slow_machine) => Level::Warning,
         Some(FindingSeverity::Unknown) if args.strict => Level::Unknown,
+        Some(FindingSeverity::Unfinished) => Level::Attention,
         _ => Level::Ok,
     };
     let mut lines = vec![format!(
@@ -152,17 +167,16 @@ async fn report_of_older_node(api: &Api) -> anyhow::Result<HealthReport> {
     Ok(HealthReport::new(None, findings))
 }
 
-/// Whether the finding is the note about a node's slow disk or lack of CPU time.
-fn is_slow_machine(finding: &HealthFinding) -> bool {
-    finding.kind == FindingKind::Node && matches!(finding.cause.as_deref(), Some("disk" | "cpu"))
-}
-
 /// The problems in full, then a few names for each kind of unfinished work, then the notes.
 fn summary(report: &HealthReport) -> String {
     let is_problem = |finding: &&HealthFinding| {
-        finding.kind == FindingKind::Calendar
-            || is_slow_machine(finding)
-            || !matches!(finding.severity, FindingSeverity::Unfinished | FindingSeverity::Note)
+        let is_listed_by_name = matches!(
+            finding.kind,
+            FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::ExpiredFailures
+        );
+        (finding.needs_attention() && !is_listed_by_name)
+            || finding.kind == FindingKind::Calendar
+            || finding.cause.as_deref() == Some("settings")
     };
     let mut parts: Vec<String> = report.findings.iter().filter(is_problem).map(sentence).collect();
     let work = [
@@ -179,7 +193,18 @@ fn summary(report: &HealthReport) -> String {
     if parts.is_empty() {
         parts.push("no problems".to_owned());
     }
-    parts.extend(names(report, FindingKind::NoAlertRule, "no alert rule in namespace"));
+
+    // A finding with a `cause` is about a gap between the rules, not about a namespace without any.
+    let mut without_rules = report.clone();
+    without_rules.findings.retain(|finding| finding.cause.is_none());
+    parts.extend(names(
+        &without_rules,
+        FindingKind::NoAlertRule,
+        "no alert rule in namespace",
+    ));
+    let gaps =
+        (report.findings.iter()).filter(|finding| finding.kind == FindingKind::NoAlertRule && finding.cause.is_some());
+    parts.extend(gaps.map(sentence));
     parts.join("; ")
 }
 

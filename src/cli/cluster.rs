@@ -5,6 +5,7 @@ mod init;
 mod nodes;
 mod tables;
 mod verify;
+mod wait;
 
 use std::process::ExitCode;
 
@@ -36,6 +37,7 @@ Examples:
   xcron cluster status
   xcron cluster status --api http://10.0.0.1:8000 --groups
   xcron cluster init --from-backup s3://bucket/xcron --until latest
+  xcron cluster wait
   xcron cluster verify
   xcron cluster drain xcron-2 --wait
   xcron cluster remove 5c01d2e7 --wait
@@ -52,6 +54,8 @@ enum Command {
         #[arg(long)]
         groups: bool,
     },
+    /// Wait until it is safe to stop the next node, as in a rolling restart
+    Wait(wait::Args),
     /// Check and compare all replicas, and repair damaged ones
     Verify,
     /// Move a node's replicas to the other nodes, then stop it
@@ -105,6 +109,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         match args.command {
             Command::Init(args) => init::run(&api, &args).await,
             Command::Status { groups } => status(&api, show, groups).await,
+            Command::Wait(args) => wait::run(&api, &args).await,
             Command::Verify => verify::run(&api, show).await,
             Command::Drain { node, wait } => nodes::drain(&api, show, &node, wait).await,
             Command::Remove { node, wait } => nodes::remove(&api, show, &node, wait).await,

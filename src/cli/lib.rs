@@ -303,7 +303,7 @@ fn usage(mut error: clap::Error, arguments: &[OsString]) -> anyhow::Result<ExitC
     }
     // For a monitor, 2 would mean that the cluster is down.
     if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "check") {
-        return Ok(ExitCode::from(check::Level::Unknown as u8));
+        return Ok(ExitCode::from(check::Level::Unknown.exit_code()));
     }
     Ok(ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(EXIT_USAGE)))
 }

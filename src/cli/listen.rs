@@ -29,6 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   xcron listen                              print every callback sent to http://127.0.0.1:9000
   xcron listen --headers                    include the headers
+  xcron listen --reply '{\"ok\":true}'        confirm runs as --success-if /ok=true expects
   xcron listen --answer 503                 watch failed callbacks being retried
   xcron listen --after 15s                  simulate a target that times out";
 
@@ -46,8 +47,16 @@ pub(super) struct Args {
     #[arg(long, value_name = "SECRET", value_parser = signing_secret)]
     secret: Option<SigningSecret>,
     /// HTTP status of every response
-    #[arg(long, value_name = "STATUS", default_value = "204")]
+    #[arg(
+        long,
+        value_name = "STATUS",
+        default_value = "204",
+        default_value_if("reply", clap::builder::ArgPredicate::IsPresent, "200")
+    )]
     answer: StatusCode,
+    /// JSON body of every response, for tasks with --success-if; the status then defaults to 200
+    #[arg(long, value_name = "JSON")]
+    reply: Option<String>,
     /// Delay before every response, such as 500ms or 15s
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = |text: &str| read_duration(text).map(Duration::from_millis))]
     after: Duration,
@@ -142,7 +151,7 @@ impl<C: Clock> Receive for Listener<C> {
         // The output may be closed: callbacks still get a response.
         drop(print(&self.text(&head, &body, now_ms)));
         tokio::time::sleep(self.args.after).await;
-        let mut response = Response::new(Full::default());
+        let mut response = Response::new(Full::from(self.args.reply.clone().unwrap_or_default()));
         *response.status_mut() = self.args.answer;
         Ok(response)
     }
@@ -176,6 +185,7 @@ mod tests {
             headers,
             secret: None,
             answer: StatusCode::NO_CONTENT,
+            reply: None,
             after: Duration::ZERO,
         };
         let clock = SystemClock::default();

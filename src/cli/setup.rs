@@ -1,5 +1,6 @@
 //! `xcron setup` and `xcron join`: make a machine a node of a cluster with TLS, tokens and a backup.
 
+mod alerting;
 mod certificates;
 mod current;
 mod files;
@@ -24,6 +25,7 @@ use xcron_runtime::secret::ClusterSecret;
 const EXAMPLES: &str = "\
 Examples:
   xcron setup 10.0.0.1 10.0.0.2 10.0.0.3 --allow-targets 10.0.5.0/24 --backup s3://bucket/xcron
+  xcron setup 10.0.0.1 10.0.0.2 10.0.0.3 --chat slack --chat-url-env SLACK_URL --watchdog-url-env PING_URL
   ssh 10.0.0.1 cat /etc/xcron/join.json | xcron join -      on each other machine
   ssh 10.0.0.2 xcron setup --print-join-file | xcron join - --host 10.0.0.4 --replace 10.0.0.1
   xcron join join.json --hosts 10.1.0.1,10.1.0.2,10.1.0.3   on each new machine, before a restore
@@ -53,6 +55,8 @@ pub(super) struct SetupArgs {
     /// Only print a join file with the current machines, settings and keys; works on any running node
     #[arg(long, conflicts_with_all = ["hosts", "backup", "allow_targets", "zone", "renew"])]
     print_join_file: bool,
+    #[command(flatten)]
+    alerting: alerting::Flags,
     #[command(flatten)]
     machine: Machine,
 }
@@ -110,13 +114,15 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
                 return Err(usage(format!("{host} must be among the hosts exactly once")));
             }
         }
+        let alerting = args.alerting.read()?;
+        alerting.add_watchdog(&mut cluster);
         let own = cluster.find_self(args.machine.host.as_ref())?;
         let files = NewFiles::begin(&args.machine.directory, &args.machine.data)?;
         let mut node = NewNode::write(&args.machine, &cluster, &own, files)?;
         if let Some(location) = &args.backup {
             prepare_backup(location, &node, &mut cluster).await?;
         }
-        node.initialise_cluster(&mut cluster).await?;
+        node.initialise_cluster(&mut cluster, &alerting).await?;
         let file = node
             .files
             .write("join.json", Readers::Operator, &cluster.sealed_text()?)?;
@@ -129,6 +135,7 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         if args.backup.is_none() {
             complain("warning: this cluster has no backup: see doc/backup.md");
         }
+        alerting.warn_of_gaps();
         if args.allow_targets.is_none() {
             complain(&format!(
                 "warning: callbacks go only to public addresses, until you set fire.allow_targets in each {SETTINGS}"

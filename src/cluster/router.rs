@@ -202,6 +202,11 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// Whether a task is recurring, according to this node's replica of its group. `None` if the node has no replica.
+    fn is_recurring_here(&self, _id: &TaskId) -> Option<bool> {
+        Some(false)
+    }
+
     /// The state of a deleted task that has left a ledger.
     fn deleted_with_ledger(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
         Box::pin(std::future::ready(Ok(None)))

@@ -47,7 +47,8 @@ pub enum AuxKind {
     /// The latest messages that a rule has sent.
     AlertHistory,
     /// A marker that is written once every node can read [`crate::task::tracking`]. From then on, operations maintain
-    /// that state. The index of parked runs (`features/recovery.rs`) has this kind too, under other sort keys.
+    /// that state. The index of parked runs (`features/recovery.rs`) and the incident logs
+    /// (`features/alerts/incidents.rs`) have this kind too, under other sort keys.
     Tracking,
     /// An outbox shared by several rules: alert events that the Raft group which sends the namespace's alerts has not
     /// acknowledged yet.

@@ -123,6 +123,7 @@ impl Edit {
             Self::HoldFiring(_) => Feature::FiringHold,
             Self::RemoveNode(_) => Feature::RemovedNodes,
             Self::SetQuota(..) => Feature::CallbackQuotas,
+            Self::PutRule(_, rule) if rule.has_options() => Feature::Incidents,
             Self::PutRule(_, rule) if rule.when.overdue.is_some() => Feature::Overdue,
             Self::PutRule(_, rule) if rule.when.lost => Feature::Tracking,
             Self::PutChannel(..) | Self::RemoveChannel(_) | Self::PutRule(..) | Self::RemoveRule(_) => Feature::Alerts,

@@ -99,6 +99,8 @@ features! {
     AdaptiveLimit since FOURTH,
     /// The persistent retry policy, bulk retries of waiting runs, and nodes that stand down for a slow disk.
     Recovery since FIFTH,
+    /// Incidents, the options of alert rules that concern them, and findings that name their alert rules.
+    Incidents since FIFTH,
 }
 
 impl Feature {

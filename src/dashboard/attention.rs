@@ -45,7 +45,7 @@ pub(crate) fn of_report(v: &Visit, report: &HealthReport, runs: &[Run]) -> Vec<F
     let mut rows = Vec::new();
     for ((is_one_shot, ..), findings) in groups {
         // One-shot tasks usually fail in large numbers for one reason, so all with the same cause share one row.
-        let last = if is_one_shot && findings[0].count > 0 {
+        let last = if is_one_shot && findings[0].count > 0 && findings[0].kind != FindingKind::Channel {
             0
         } else {
             ROWS_MAX - 1
@@ -169,18 +169,25 @@ fn wording(
                 page(&format!("/flows?search={}", encoded(name))),
             )
         }
-        FindingKind::NoAlertRule => (
-            v.t("There is no alert rule, so nobody is told about failed or overdue work.")
-                .into(),
-            v.t("Set one up"),
-            page("/alerts"),
-        ),
+        FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
+            (v.times.in_text(&finding.message), v.t("See why"), page(&task_page))
+        }
+        FindingKind::NoAlertRule => (about_rules(v, finding), v.t("Set one up"), page("/alerts")),
         _ => (
             v.times.in_text(&v.locale.problem(&finding.message)),
             v.t("Refresh"),
             Remedy::Page(v.to("/")),
         ),
     }
+}
+
+fn about_rules(v: &Visit, finding: &HealthFinding) -> String {
+    let text = match finding.cause.as_deref() {
+        Some("cluster") => v.t("No alert rule covers the cluster, so nobody is told about a dead node or a full disk."),
+        Some(_) => v.t("No alert rule reports some overdue work, so nobody is told."),
+        None => v.t("There is no alert rule, so nobody is told about failed or overdue work."),
+    };
+    text.into()
 }
 
 fn about_work(v: &Visit, finding: &HealthFinding, further: u64) -> String {

@@ -71,6 +71,7 @@ mod count;
 mod enqueue;
 mod fired;
 mod jobs;
+mod late;
 mod outcomes;
 mod pacing;
 mod persistent;
@@ -200,6 +201,7 @@ struct Inner {
     connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
     recovery: Recovery,
+    late_runs: late::LateRuns,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
     failed: Throttle<Target>,
     not_tried: Throttle<LocalLimit>,
@@ -250,6 +252,7 @@ impl Dispatcher {
             pace: Arc::default(),
             searches: Searches::new(parts.groups.blocking().clone()),
             recovery: Recovery::new(parts.groups.clone(), parts.entropy.clone()),
+            late_runs: late::LateRuns::default(),
             parts,
             started_ms,
             queues,

@@ -121,6 +121,12 @@ impl TestClock {
         }
     }
 
+    /// Runs `work` while no advance is under way, so that it sees no run that is due but not attempted yet.
+    pub async fn between_advances<T>(&self, work: impl Future<Output = T>) -> T {
+        let _no_advance = self.stuck.lock().await;
+        work.await
+    }
+
     /// Waits until due times reflect all calendar changes, which may add runs that are not in the due index yet.
     async fn finish_moves(&self, events: &mpsc::Sender<AdvanceEvent>) -> Result<(), StoreError> {
         for group in self.groups.with_tasks() {

@@ -1,5 +1,5 @@
 //! Warns of failures before they happen: tasks whose callbacks go to a host that this node's settings block, and a TLS
-//! certificate that expires soon.
+//! certificate that expires soon. `foresight/clients.rs` watches the clients' tokens and creates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use xcron_storage::store::StoreError;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
+
+mod clients;
 
 /// Pause between rounds of the scan for tasks whose callback host is blocked. In every Raft group, each round reads the
 /// next `DUE_ROWS` entries of the index of due times, and the next `RECURRING_ROWS` recurring tasks.
@@ -38,6 +40,7 @@ pub struct Foresight {
     is_set_up: bool,
     /// For each blocked callback target (scheme, host and port), one task that uses it and the target's host name.
     blocked: Mutex<BTreeMap<Target, (TaskId, String)>>,
+    pub(crate) clients: clients::ClientTroubles,
 }
 
 /// The positions at which the scan for blocked callback hosts continues in one Raft group.
@@ -77,6 +80,7 @@ impl Foresight {
             deliver: Some(deliver),
             is_set_up,
             blocked: Mutex::default(),
+            clients: clients::ClientTroubles::default(),
         }
     }
 

@@ -33,6 +33,7 @@ pub mod config;
 mod dashboard;
 pub mod foresight;
 mod http;
+mod incidents;
 pub mod node;
 mod openapi;
 mod operations;
@@ -114,7 +115,12 @@ type Shared = State<Arc<ApiState>>;
 
 #[inline]
 pub fn app(state: ApiState) -> App {
-    let state = Arc::new(state);
+    shared_app(Arc::new(state))
+}
+
+/// Like [`app`], for a state that background loops use too.
+#[inline]
+fn shared_app(state: Arc<ApiState>) -> App {
     let calls = routes()
         .router
         .fallback(fallback::unknown_path)

@@ -131,8 +131,10 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     node.identity_store.note_sound()?;
     node.check_downgrade()?;
     let verdicts = Verdicts::new(Readiness::Starting);
+    let api = Arc::new(node.api(&verdicts, &basics, secret));
+    front.note_tokens_in(node.foresight.clone());
     front.show(
-        node.api(&verdicts, &basics, secret),
+        crate::shared_app(api.clone()),
         node.directory.clone(),
         node.dispatcher.report_urls(),
     );
@@ -145,12 +147,14 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         () = &mut shutdown => Ok(Reason::Told),
         never = serving => match never {},
         error = newcomer::follow(&node, &awaited) => Err(error.into()),
-        never = watchdog::run(&node, &verdicts, monitor) => match never {},
+        never = watchdog::run(&node, &api, &verdicts, monitor) => match never {},
+        never = Box::pin(crate::incidents::run(&api, node.groups.node(), node.directory.watch())) => match never {},
         () = node.cluster.drained() => {
             tracing::info!("this node is drained; shutting down");
             mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
         }
     };
+    drop(api);
     let why = result
         .as_ref()
         .err()
@@ -397,10 +401,10 @@ impl Node {
 
     /// The API of a node that serves.
     #[inline]
-    fn api(&self, verdicts: &Verdicts, basics: &Basics, secret: ClusterSecret) -> crate::App {
+    fn api(&self, verdicts: &Verdicts, basics: &Basics, secret: ClusterSecret) -> crate::ApiState {
         let known = basics.secret.clone();
         let signing_secrets = move |namespace: &str, name: &str| Some(known.get()?.signing_texts(namespace, name));
-        crate::app(crate::ApiState {
+        crate::ApiState {
             secret,
             tasks: self.router.clone(),
             continuity: self.router.clone(),
@@ -430,7 +434,7 @@ impl Node {
             pace: self.dispatcher.pace().clone(),
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
-        })
+        }
     }
 
     fn test_clock(&self) -> Option<Arc<TestClock>> {

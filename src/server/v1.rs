@@ -27,7 +27,7 @@ mod fires;
 mod flows;
 mod forecast;
 mod generations;
-mod health;
+pub(crate) mod health;
 mod holds;
 mod jobs;
 mod limits;

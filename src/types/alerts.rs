@@ -255,6 +255,14 @@ pub struct AlertConditions {
     /// `failed`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overdue: Option<bool>,
+    /// Also report the problems of the cluster and its nodes. Needs a token for all namespaces. Default: `true` if the
+    /// rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cluster: Option<bool>,
+    /// Send a few messages for each incident, including the health report's findings, instead of a digest of all
+    /// events. Default: `true` for chats and mail, and `false` for webhooks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub incidents: Option<bool>,
 }
 
 impl AlertConditions {
@@ -275,6 +283,8 @@ impl AlertConditions {
             no_success_for,
             lost,
             overdue: None,
+            cluster: None,
+            incidents: None,
         }
     }
 }

@@ -63,8 +63,8 @@ named_enum! {
 }
 
 named_enum! {
-    /// `critical` and `warning` are faults of the cluster or its settings. `unfinished` is overdue or failed work.
-    /// `unknown` is a part that could not be read. A `note` does not affect the status.
+    /// `critical` and `warning` are faults of the cluster or its settings. `unfinished` is work that is overdue, has
+    /// failed, or is at risk. `unknown` is a part that could not be read. A `note` does not affect the status.
     #[derive(PartialOrd, Ord)]
     #[non_exhaustive]
     pub enum FindingSeverity {
@@ -72,7 +72,7 @@ named_enum! {
         Critical = "critical",
         /// Tasks run, but the cluster or its settings need attention.
         Warning = "warning",
-        /// Work is overdue or has failed.
+        /// Work is overdue, has failed, or is at risk.
         Unfinished = "unfinished",
         /// A part of the report could not be read.
         Unknown = "unknown",
@@ -108,8 +108,16 @@ named_enum! {
         BlockedTarget = "blocked_target",
         /// A flow that is paused or whose target does not respond.
         Flow = "flow",
-        /// A namespace with tasks, but no alert rule.
+        /// No alert rule covers a namespace with tasks, an overdue task, or the cluster.
         NoAlertRule = "no_alert_rule",
+        /// Runs that finished after their deadline, without having been reported as overdue.
+        FinishedLate = "finished_late",
+        /// A task that needs a parent which is gone, or whose schedule has become coarser than its period.
+        Task = "task",
+        /// Creates that keep being refused.
+        RefusedCreates = "refused_creates",
+        /// A token that is in use, and expires soon or has expired.
+        Token = "token",
         /// A part of the report that could not be read.
         #[serde(other)]
         Unknown = "unknown",
@@ -150,7 +158,8 @@ pub struct HealthFinding {
     /// The `webhook-id` of the oldest affected run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fire_id: Option<String>,
-    /// When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC.
+    /// When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs
+    /// that finished late, when the latest one finished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<Timestamp>,
     /// Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`.
@@ -159,6 +168,18 @@ pub struct HealthFinding {
     /// How the last attempt ended, such as `http_503`. For a channel, its latest error.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reason: Option<String>,
+    /// The scheme, host and port of the affected runs' callback.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub target: Option<String>,
+    /// The names of the alert rules that match the affected tasks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub alert_rules: Vec<String>,
+    /// Whether an affected task sets its own `overdue_after`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_deadline: bool,
+    /// Whether an affected task is delivered at most once, so that a retry needs care.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub at_most_once: bool,
 }
 
 impl HealthFinding {
@@ -167,10 +188,15 @@ impl HealthFinding {
         Self {
             kind,
             severity: match kind {
-                FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::ExpiredFailures => {
-                    FindingSeverity::Unfinished
+                FindingKind::Overdue
+                | FindingKind::OpenFailures
+                | FindingKind::ExpiredFailures
+                | FindingKind::Task
+                | FindingKind::RefusedCreates
+                | FindingKind::Token => FindingSeverity::Unfinished,
+                FindingKind::Retrying | FindingKind::Flow | FindingKind::NoAlertRule | FindingKind::FinishedLate => {
+                    FindingSeverity::Note
                 }
-                FindingKind::Retrying | FindingKind::Flow | FindingKind::NoAlertRule => FindingSeverity::Note,
                 FindingKind::Unknown => FindingSeverity::Unknown,
                 _ => FindingSeverity::Warning,
             },
@@ -186,7 +212,21 @@ impl HealthFinding {
             since: None,
             cause: None,
             reason: None,
+            target: None,
+            alert_rules: Vec::new(),
+            has_deadline: false,
+            at_most_once: false,
         }
+    }
+
+    /// Whether the finding is the note about a node's slow disk or lack of CPU time.
+    pub fn is_slow_machine(&self) -> bool {
+        self.kind == FindingKind::Node && matches!(self.cause.as_deref(), Some("disk" | "cpu"))
+    }
+
+    /// Whether a person should hear of the finding. `xcron check --strict` fails on exactly these findings.
+    pub fn needs_attention(&self) -> bool {
+        self.severity != FindingSeverity::Note || self.is_slow_machine()
     }
 }
 

@@ -127,7 +127,7 @@ async fn a_channel_shows_that_it_fails_until_it_is_corrected_and_gets_the_alert(
     let text = services.received().await[0]["text"].to_string();
     let link = format!("https://a.test/tasks/t/runs/{}?namespace=default", sink.of("t")[0].fire);
     assert!(
-        text.contains("xcron: t failed") && text.contains("http_500") && text.contains(&link),
+        text.contains("Task t has unfinished work") && text.contains("http_500") && text.contains(&link),
         "{text}"
     );
 }

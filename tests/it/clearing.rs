@@ -94,7 +94,9 @@ async fn the_clearing_outlives_its_leader_and_its_failure_and_recovery_are_each_
     let mut cluster = Cluster::start(3).await;
     let worker = start_worker(&cluster, &place);
     let channel = json!({"kind": "slack", "url": format!("{}/services/T0/B0/key", chat.url)});
-    let rule = json!({"match": {"labels": {"team": "billing"}}, "channels": ["chat"], "digest": DIGEST.0});
+    // Events are used, because the all-clear of an incident would take five real minutes.
+    let rule = json!({"match": {"labels": {"team": "billing"}}, "channels": ["chat"], "digest": DIGEST.0,
+        "when": {"incidents": false}});
     let task = json!({
         "schedule": {"cron": "0 1 1 1 *", "timezone": "Asia/Shanghai"},
         "labels": {"team": "billing"},

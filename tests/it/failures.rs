@@ -12,7 +12,7 @@ use crate::harness::sink::Sink;
 use crate::test_clock::start;
 
 pub struct Setup {
-    node: TestNode,
+    pub node: TestNode,
     pub sink: Sink,
 }
 

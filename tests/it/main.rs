@@ -35,6 +35,7 @@ mod gate;
 mod golden;
 mod harness;
 mod header_keys;
+mod incidents;
 mod input;
 mod jobs;
 mod judge;

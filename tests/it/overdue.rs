@@ -102,7 +102,7 @@ async fn the_command_in_the_alert_finishes_the_work() {
 async fn the_overview_the_badge_and_check_show_the_same_overdue_run() {
     let setup = Setup::watching("/fail/", json!({})).await;
     setup.advance("2h");
-    setup.types("check", 0, "OK: overdue: t |");
+    setup.types("check", 0, "ATTENTION: overdue: t;");
     setup.types("check --strict --details", 1, "xcron task retry t");
     assert!(setup.get("/").await.contains("t is overdue"));
     assert!(setup.get("/schedules").await.contains("Overdue"));
@@ -155,7 +155,7 @@ async fn a_failed_period_below_the_rules_threshold_is_reported_as_overdue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_job_is_overdue_only_under_an_explicit_limit() {
+async fn before_the_next_due_time_a_running_job_is_overdue_only_under_an_explicit_limit() {
     let setup = Setup::watching("/accept/", json!({"callback": {"completion": {"timeout": "5h"}}})).await;
     assert_eq!(setup.overdue_after("3h").await, 0);
     setup.types("task update t --overdue-after 1h", 0, "");

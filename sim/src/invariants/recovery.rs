@@ -72,6 +72,6 @@ fn has_exact_index(view: &GroupView) -> bool {
     let stored = view
         .auxiliary
         .keys()
-        .filter(|key| key.kind == AuxKind::Tracking && !key.order.is_empty());
+        .filter(|key| key.kind == AuxKind::Tracking && key.order.starts_with(b"parked"));
     expected.iter().eq(stored)
 }

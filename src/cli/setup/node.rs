@@ -12,6 +12,7 @@ use crate::exit::{Exit, usage};
 use crate::installed::{DIRECTORY, SETTINGS, variables};
 use crate::online::{Api, Online, operator_token};
 use crate::profile::{Profile, Profiles};
+use crate::setup::alerting::Alerting;
 use crate::setup::files::{NewFiles, Readers};
 use crate::setup::join_file::{HEADER_KEYS_FILE, JoinFile, LOCATION, OwnNode, PEER_PORT_OFFSET, parse_host};
 use crate::setup::{certificates, zone};
@@ -185,7 +186,11 @@ impl NewNode {
     }
 
     /// Runs the node just long enough to initialise the cluster and create its first tokens.
-    pub(super) async fn initialise_cluster(&mut self, cluster: &mut JoinFile) -> anyhow::Result<()> {
+    pub(super) async fn initialise_cluster(
+        &mut self,
+        cluster: &mut JoinFile,
+        alerting: &Alerting,
+    ) -> anyhow::Result<()> {
         let (api, mut log, (user, group)) = (self.api()?, tempfile::tempfile()?, self.files.owner);
         let mut node = Command::new(std::env::current_exe()?)
             .args(["serve", "--until-stdin-ends", "--log-filter", "error", "--config"])
@@ -202,6 +207,7 @@ impl NewNode {
             until_available(async || Ok(api.sdk().init_cluster().await?)).await?;
             until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
             cluster.token = new_admin_token(&api, "admin").await?;
+            until_available(async || alerting.add_chat(&api).await).await?;
             if cluster.backup_key.is_some() {
                 cluster
                     .backup

@@ -11,8 +11,10 @@ use crate::router::rpc::{Route, requests};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow};
 use xcron_core::directory::Directory;
+use xcron_core::features::alerts::incidents::IncidentLog;
 use xcron_core::features::alerts::rows::{Delivery, KeptMessage, Mailbox, MailboxId, SentMessages};
 use xcron_core::features::alerts::rules::{RuleSet, home_of};
+use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::op::{Op, Reply};
 use xcron_core::release::Feature;
@@ -35,6 +37,21 @@ pub trait AlertCalls: Send + Sync + 'static {
 
     /// The unsent messages of a rule, and the latest ones that it has sent.
     fn messages<'a>(&'a self, namespace: &'a str, rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>>;
+
+    /// The number of the group that sends a namespace's alerts.
+    fn home_group(&self, _namespace: &str) -> Option<GroupId> {
+        None
+    }
+
+    /// Reads a mailbox and its incidents. `None` unless this node leads the group that holds them.
+    fn led_mailbox(&self, _id: &MailboxId) -> Option<(Mailbox, IncidentLog)> {
+        None
+    }
+
+    /// Proposes an operation on the incidents of a namespace, and returns whether it is known to have taken effect.
+    fn edit_incidents(&self, _namespace: &str, _op: SharedOp) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 /// Reads all auxiliary rows (replicated state outside any task) of type `R` whose keys begin with `prefix`. There is no
@@ -106,6 +123,28 @@ impl AlertCalls for Router {
 
     fn messages<'a>(&'a self, namespace: &'a str, rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>> {
         Box::pin(self.call(ReadMessages(namespace.to_owned(), rule.to_owned())))
+    }
+
+    fn home_group(&self, namespace: &str) -> Option<GroupId> {
+        Some(self.groups().group_of(home_of(namespace)))
+    }
+
+    fn led_mailbox(&self, id: &MailboxId) -> Option<(Mailbox, IncidentLog)> {
+        let group = self.groups().get(self.home_group(&id.namespace)?)?;
+        group.leads()?;
+
+        // A fault of the store stops the node by itself.
+        let mailbox = group.store().row(&id.row()).ok()?;
+        let log = group.store().row(&IncidentLog::row(id)).ok()?;
+        Some((
+            mailbox.unwrap_or_else(|| Mailbox::new(id.clone())),
+            log.unwrap_or_default(),
+        ))
+    }
+
+    fn edit_incidents(&self, namespace: &str, op: SharedOp) -> BoxFuture<'_, bool> {
+        let home = self.groups().group_of(home_of(namespace));
+        Box::pin(async move { self.propose_alert(home, AlertOp::Shared(op)).await == Ok(true) })
     }
 }
 

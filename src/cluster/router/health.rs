@@ -1,36 +1,39 @@
 //! The requests behind the health report: each group's leader says what work is unfinished there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
-use crate::router::CallResult;
 use crate::router::alerts::alert_rows;
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, unless_frozen};
 use crate::router::rpc::{Route, requests};
 use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkIndex};
+use crate::router::{CallResult, Tasks};
 use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::features::overdue::expired::ExpiredFailures;
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::release::Feature;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::{Facet, WITH_PERIOD};
+use xcron_core::task::Life;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::{FindingKind, HealthFinding};
-use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId};
+use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId, TaskKey};
 
 /// A health report reads an index of tasks with unfinished work (a `WorkIndex`) directly if it has up to about this
 /// many tasks in the whole cluster. For a larger index it uses the latest background scan.
 const FRESH_TASKS: usize = 2_048;
 /// Maximum number of namespaces per group that are checked for a missing alert rule.
 const NAMESPACES_MAX: usize = 128;
+const PARENTS_AT_ONCE: usize = 16;
 /// How long the health report waits for the groups. Groups that have not responded are reported as unknown.
 const DEADLINE: Duration = Duration::from_secs(3);
 
@@ -59,6 +62,10 @@ pub struct WorkReport {
     /// Number of groups that have not responded, or whose new leader has not finished its first background scan for
     /// unfinished work.
     pub unknown_groups: usize,
+    /// For each task that another one needs, its id and the finding to report if it is gone. Only in the report of one
+    /// group, because the parent may be in another.
+    #[serde(default)]
+    parents: Vec<(String, HealthFinding)>,
 }
 
 requests! { |replicas, group|
@@ -80,6 +87,26 @@ impl Router {
     pub fn surveys(&self) -> &Arc<Surveys> {
         &self.0.replicas.2
     }
+
+    /// Returns the findings of those `parents` that do not exist, or have no `period`. Reads each parent once.
+    async fn find_gone_parents(&self, parents: Vec<(String, HealthFinding)>) -> CallResult<Vec<HealthFinding>> {
+        let mut by_parent = BTreeMap::<TaskKey, (TaskId, Vec<HealthFinding>)>::new();
+        for (parent, finding) in parents {
+            let namespace = finding.namespace.as_deref().map(Namespace::parse);
+            if let (Ok(id), Some(Ok(namespace))) = (TaskId::parse(&parent), namespace) {
+                let id = id.within(&namespace);
+                by_parent.entry(id.key()).or_insert((id, Vec::new())).1.push(finding);
+            }
+        }
+
+        let reads = by_parent.into_values().map(async |(id, findings)| {
+            let state = Tasks::stored_state(self, id).await?;
+            let exists = state.is_some_and(|state| state.life != Life::Deleted && state.ledger.is_some());
+            Ok(if exists { Vec::new() } else { findings })
+        });
+        let reads: Vec<_> = reads.collect();
+        stream::iter(reads).buffered(PARENTS_AT_ONCE).try_concat().await
+    }
 }
 
 impl HealthCalls for Router {
@@ -97,13 +124,18 @@ impl HealthCalls for Router {
                 };
                 all.unknown_groups -= usize::from(part.unknown_groups == 0);
                 all.namespaces.extend(part.namespaces);
+                all.parents.extend(part.parents);
                 part.findings.into_iter().for_each(|finding| summary.add(finding));
             });
             drop(tokio::time::timeout(DEADLINE, asking).await);
-            WorkReport {
-                findings: summary.findings(only),
-                ..all
+
+            all.findings = summary.findings(only);
+            let parents = std::mem::take(&mut all.parents);
+            match tokio::time::timeout(DEADLINE, self.find_gone_parents(parents)).await {
+                Ok(Ok(gone)) => all.findings.extend(gone),
+                _ => all.unknown_groups = all.unknown_groups.max(1),
             }
+            all
         })
     }
 
@@ -133,6 +165,7 @@ impl Replicas {
             .ok_or(Refusal::Unknown)?;
         let (mut summary, mut is_counting) = (WorkSummary::default(), false);
         let (mut counted, mut sighted) = (Vec::new(), Vec::new());
+        let mut parents = Vec::new();
         for index in WorkIndex::ALL {
             // Read up to and including `now_ms`. While a failed run is being retried, its task may be found only
             // through the retry's entry in the due index, and that entry can be due right now.
@@ -155,7 +188,12 @@ impl Replicas {
                 if only.is_some() && task.namespace() != only {
                     continue;
                 }
-                let findings = task.assess(&context).findings();
+                let assessment = task.assess(&context);
+                if index == WorkIndex::Facet(Facet::Label(WITH_PERIOD)) {
+                    parents.extend(assessment.findings_if_parents_are_gone());
+                }
+
+                let findings = assessment.findings();
                 if next.is_none() && index.counts(candidate, &task) {
                     for finding in findings {
                         summary.add(finding);
@@ -180,16 +218,13 @@ impl Replicas {
             .await?
             .into_iter()
             .for_each(|finding| summary.add_sighting(finding));
-        for (row, expired) in alert_rows::<ExpiredFailures>(store, only.unwrap_or_default().as_bytes()).await? {
-            let mut finding = HealthFinding::new(FindingKind::ExpiredFailures, str::from_utf8(&row.order).ok(), "");
-            finding.count = expired.count;
-            summary.add(finding);
-        }
+        add_expired_failures(store, only, &mut summary).await?;
         tokio::task::yield_now().await;
         Ok(WorkReport {
             findings: summary.findings(only),
             namespaces: namespaces(store, only)?,
             unknown_groups: is_counting.into(),
+            parents,
         })
     }
 
@@ -207,6 +242,20 @@ impl Replicas {
         }
         Ok(total)
     }
+}
+
+/// Adds the open failures of tasks that have expired, which no index of tasks lists.
+async fn add_expired_failures(
+    store: &GroupStore,
+    only: Option<&str>,
+    summary: &mut WorkSummary,
+) -> Result<(), StoreError> {
+    for (row, expired) in alert_rows::<ExpiredFailures>(store, only.unwrap_or_default().as_bytes()).await? {
+        let mut finding = HealthFinding::new(FindingKind::ExpiredFailures, str::from_utf8(&row.order).ok(), "");
+        finding.count = expired.count;
+        summary.add(finding);
+    }
+    Ok(())
 }
 
 /// Updates the findings of a background scan by rereading up to `limit` of their tasks, so that a fix shows immediately

@@ -170,8 +170,6 @@ pub struct GroupSurvey {
     /// Findings for tasks that were noticed before the regular scans reached them: one summary for the current minute,
     /// and one for the previous minute.
     pub sighted: [WorkSummary; 2],
-    /// By how many runs each flow's backlog in this group has recently grown. Feeds [`OverdueContext::backlog_growth`].
-    pub backlog_growth: BTreeMap<Target, i64>,
 }
 
 /// The results of the background scans for overdue work, for each group that this node leads.
@@ -199,11 +197,7 @@ impl Surveys {
     /// Returns the cluster state that is needed to decide whether a task is overdue, or `None` until this node has
     /// loaded the directory (the replicated cluster settings).
     pub fn overdue_context(&self, now_ms: u64) -> Option<OverdueContext> {
-        let mut context = OverdueContext::new(now_ms, self.directory.get()?.borrow().clone()?);
-        for (flow, growth) in self.groups.lock().values().flat_map(|survey| &survey.backlog_growth) {
-            *context.backlog_growth.entry(*flow).or_default() += growth;
-        }
-        Some(context)
+        Some(OverdueContext::new(now_ms, self.directory.get()?.borrow().clone()?))
     }
 
     /// Returns the findings in the summary that `part` selects from a group's survey, limited to the namespace `only`

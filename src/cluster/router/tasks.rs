@@ -16,6 +16,7 @@ use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
 };
+use xcron_core::apply::View;
 use xcron_core::intent::{Request, Written};
 use xcron_core::reason::Reason;
 use xcron_core::release::{FIRST, Feature};
@@ -166,6 +167,12 @@ impl Tasks for Router {
 
     fn stored_state(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
         Box::pin(self.stored_state(id))
+    }
+
+    fn is_recurring_here(&self, id: &TaskId) -> Option<bool> {
+        let group = self.groups().get(self.group_of(id))?;
+        let state = group.store().state(id.key()).ok()?;
+        Some(state.is_some_and(|state| state.is_recurring()))
     }
 
     fn deleted_with_ledger(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {

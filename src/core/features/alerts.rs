@@ -9,13 +9,14 @@
 //! acknowledged, the next leader sends the batch again, and the home group ignores the duplicate.
 //!
 //! `rules.rs` is a group's copy of the rules, `conditions.rs` decides what they report, and `event.rs` builds the
-//! events. `rows.rs` defines outboxes and mailboxes, and `sending.rs` decides when to send. See
-//! doc/design/alerts.md#alerts.
+//! events. `rows.rs` defines outboxes and mailboxes, and `sending.rs` decides when to send. For people,
+//! `incidents.rs` composes the messages instead. See doc/design/alerts.md#alerts.
 
 pub(crate) mod apply;
 pub mod channel;
 pub mod conditions;
 pub mod event;
+pub mod incidents;
 pub mod message;
 pub mod rows;
 pub mod rule;

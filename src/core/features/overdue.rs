@@ -11,13 +11,14 @@
 //! 01:15 on the next day.
 //!
 //! `assess.rs` decides what is overdue. Alerts (`notice.rs`), the health report (`findings.rs`) and the health shown
-//! for a task all use that one result.
+//! for a task all use that one result. `late.rs` covers the work that finished before any scan saw it.
 
 mod apply;
 pub mod assess;
 pub mod expired;
 pub mod findings;
 pub mod item;
+pub mod late;
 pub mod notice;
 #[cfg(test)]
 mod tests;

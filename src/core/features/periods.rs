@@ -29,6 +29,7 @@
 
 mod advance;
 pub(crate) mod apply;
+pub mod coarse;
 pub mod dates;
 mod define;
 pub mod due;

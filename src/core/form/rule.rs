@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::features::alerts::rule::{Conditions, Rule};
+use crate::features::alerts::rule::{Conditions, Rule, RuleOption};
 use crate::form::callback::check_name;
 use crate::form::range::duration_within;
 use crate::form::read::labels;
@@ -26,34 +26,50 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
         return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
     }
     let tasks = tasks.map(|ids| names("match.tasks", ids, RULE_TASKS_MAX));
-    let failed = AlertWhen {
-        failed: Some(WhenFailed::default()),
-        ..AlertWhen::default()
-    };
-    Ok(Rule {
+
+    let mut conditions = given.when.unwrap_or_default();
+    let options = [
+        (RuleOption::Cluster, conditions.cluster.take()),
+        (RuleOption::Incidents, conditions.incidents.take()),
+    ];
+    let has_only_options = conditions == AlertConditions::default() && options.iter().any(|(_, value)| value.is_some());
+    if given.when.is_none() || has_only_options {
+        conditions.failed = Some(WhenFailed::default());
+        conditions.lost = true;
+    }
+
+    let mut rule = Rule {
         labels: labels(wanted.into_iter().collect())?.into_iter().collect(),
         tasks: tasks.transpose()?.unwrap_or_default(),
         channels: names("channels", given.channels, RULE_CHANNELS_MAX)?,
-        when: when(given.when.unwrap_or(AlertConditions::new(failed, true)))?,
+        when: when(conditions)?,
         digest_ms: duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?.unwrap_or(DIGEST_MS),
         created_ms: now_ms,
         revision: 0,
-    })
+    };
+    for (option, value) in options {
+        if let Some(value) = value {
+            rule.set_option(option, value);
+        }
+    }
+    Ok(rule)
 }
 
 pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
     let mut shown: AlertRuleDefinition = show(rule).convert();
     let when = shown.when.get_or_insert_default();
     (when.lost, when.overdue) = (rule.when.lost, rule.when.overdue);
+    when.cluster = rule.option(RuleOption::Cluster);
+    when.incidents = rule.option(RuleOption::Incidents);
     shown
 }
 
-/// Converts a rule to the older API type, which lacks the conditions `lost` and `overdue`.
+/// Converts a rule to the older API type, which lacks the conditions that were added after release 0.2.0.
 pub fn show(rule: &Rule) -> AlertDefinition {
     let when = rule.when;
     AlertDefinition {
         matches: AlertMatch {
-            labels: rule.labels.clone(),
+            labels: (rule.task_labels().map(|(name, value)| (name.clone(), value.clone()))).collect(),
             tasks: Some(rule.tasks.clone()).filter(|tasks| !tasks.is_empty()),
         },
         channels: rule.channels.clone(),

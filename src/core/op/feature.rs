@@ -102,7 +102,8 @@ impl AlertOp {
             | Self::Sent { .. }
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
-            Self::Shared(_) | Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
+            Self::Shared(op) => op.feature(),
+            Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
             Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
         }
     }

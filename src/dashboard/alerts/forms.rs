@@ -64,6 +64,20 @@ fn named(v: &Visit, field: &'static str, mut fields: Vec<Field>) -> Vec<Field> {
     fields
 }
 
+/// A choice between always, never, and the default that `by_default` describes.
+fn switch(
+    v: &Visit,
+    name: &'static str,
+    path: &'static str,
+    label: Phrase<'static>,
+    by_default: Phrase<'static>,
+) -> Field {
+    Field::new(name, path, Kind::Choice, label)
+        .option("", by_default)
+        .option("true", v.t("Always"))
+        .option("false", v.t("Never"))
+}
+
 fn rule_sections(v: &Visit, channels: &[&str]) -> Vec<Section> {
     let tasks = Field::new("tasks", "match.tasks", Kind::List, v.t("Task IDs")).wide();
     let labels = Field::new(
@@ -95,12 +109,29 @@ fn rule_sections(v: &Visit, channels: &[&str]) -> Vec<Section> {
             v.t("There is no success for"),
         )
         .example("26h"),
-        Field::new("overdue", "when.overdue", Kind::Choice, v.t("Work is overdue"))
-            .option("", v.t("If failures are reported"))
-            .option("true", v.t("Always"))
-            .option("false", v.t("Never")),
+        switch(
+            v,
+            "overdue",
+            "when.overdue",
+            v.t("Work is overdue"),
+            v.t("If failures are reported"),
+        ),
         Field::new("lost", "when.lost", Kind::Flag, v.t("A run is lost")),
         Field::new("skipped", "when.skipped", Kind::Flag, v.t("A run is skipped")),
+        switch(
+            v,
+            "cluster",
+            "when.cluster",
+            v.t("The cluster has a problem"),
+            v.t("If this is an operator's rule for all tasks of default"),
+        ),
+        switch(
+            v,
+            "incidents",
+            "when.incidents",
+            v.t("Combine events into incidents"),
+            v.t("For chats and mail"),
+        ),
     ];
     let mut send = vec![Field::new("digest", "digest", Kind::Text, v.t("At most one message every")).example("1m")];
     if !channels.is_empty() {

@@ -26,6 +26,8 @@ pub(super) struct Fired {
     pub(super) id: TaskId,
     pub(super) rules: Rules,
     pub(super) created_ms: u64,
+    pub(super) labels: Vec<(String, String)>,
+    pub(super) overdue_after_ms: Option<u64>,
     /// How long the task is kept after its end, in milliseconds.
     pub(super) retention_ms: u64,
     pub(super) url: Arc<str>,

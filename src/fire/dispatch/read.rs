@@ -70,6 +70,8 @@ impl Dispatcher {
             retention_ms: definition.retention_ms.unwrap_or(parts.retention_ms),
             url: definition.callback.url.into(),
             flow: definition.flow,
+            labels: definition.labels,
+            overdue_after_ms: definition.overdue_after_ms,
             method: definition.callback.method,
             headers: definition.callback.headers.into_iter().chain(typed).collect(),
             body: Bytes::from(definition.callback.body),

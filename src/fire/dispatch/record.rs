@@ -95,7 +95,9 @@ impl Dispatcher {
             let expire_ms = at_ms.saturating_add(parts.failed_retention_ms);
             settle.expire_ms = settle.expire_ms.max(expire_ms);
         }
-        if !matches!(result, AttemptResult::Delivered | AttemptResult::DeliveredLast) {
+        if matches!(result, AttemptResult::Delivered | AttemptResult::DeliveredLast) {
+            self.note_if_late(task, attempt.fire, at_ms);
+        } else {
             parts.metrics.failures.inc(settle.reason.label());
         }
         if matches!(result, AttemptResult::Retry { .. }) {

@@ -18,6 +18,7 @@ use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
 
+use crate::foresight::Foresight;
 use crate::http::error::ApiError;
 use crate::http::operation::is_monitoring;
 use crate::http::rate::{RequestClient, RequestRate};
@@ -68,6 +69,8 @@ pub struct Access(Arc<Inner>);
 
 struct Inner {
     report_urls: OnceLock<ReportUrls>,
+    /// Learns which expiring tokens are in use.
+    foresight: OnceLock<Arc<Foresight>>,
     rules: AccessRules,
     clock: Arc<dyn Clock>,
     is_operator: IsOperator,
@@ -146,6 +149,7 @@ impl Access {
             is_operator,
             directory: OnceLock::new(),
             report_urls: OnceLock::new(),
+            foresight: OnceLock::new(),
             tokens: Mutex::default(),
         }))
     }
@@ -159,6 +163,10 @@ impl Access {
     /// From now on a report is charged to the namespace of its job.
     pub(crate) fn recognise_reports(&self, urls: ReportUrls) {
         self.0.report_urls.get_or_init(|| urls);
+    }
+
+    pub(crate) fn note_tokens_in(&self, foresight: Arc<Foresight>) {
+        self.0.foresight.get_or_init(|| foresight);
     }
 
     pub(crate) fn trusted_proxies(&self) -> &Networks {
@@ -176,7 +184,8 @@ impl Access {
             .strip_prefix(REPORTS_PATH)
             .and_then(|token| self.0.report_urls.get()?.namespace_of(token));
         let caller = match token {
-            Some(token) => self.owner(TokenDigest::of(token)),
+            // A browser that is left open keeps sending its cookie, which is no use worth reporting.
+            Some(token) => self.look_up(TokenDigest::of(token), bearer(headers).is_some()),
             None if headers.contains_key(CALLBACK) => self.callback_without_token(),
             None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
             None => self.without_token(path, client),
@@ -256,6 +265,11 @@ impl Access {
 
     /// Whose token this is.
     fn owner(&self, digest: TokenDigest) -> Result<Caller, Unidentified> {
+        self.look_up(digest, false)
+    }
+
+    /// Like [`Self::owner`]. With `is_use`, also records that a program depends on the token.
+    fn look_up(&self, digest: TokenDigest, is_use: bool) -> Result<Caller, Unidentified> {
         if (self.0.is_operator)(digest) {
             return Ok(Caller {
                 name: OPERATOR.into(),
@@ -266,6 +280,12 @@ impl Access {
         let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
         let callers = callers.ok_or(Unidentified::Unconfirmed)?;
         let (caller, expire_ms) = callers.get(&digest).ok_or(Unidentified::Unknown)?;
+        if is_use && let (Some(expire_ms), Some(foresight)) = (expire_ms, self.0.foresight.get()) {
+            foresight
+                .clients
+                .note_token(&caller.name, *expire_ms, self.0.clock.real_ms());
+        }
+
         match expire_ms.filter(|expire_ms| *expire_ms <= self.0.clock.real_ms()) {
             Some(expire_ms) => Err(Unidentified::Expired {
                 name: caller.name.to_string(),

@@ -22,6 +22,7 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 use xcron_types::limits::AUDIT_ENTRIES_KEPT;
 
+pub(crate) mod recurring;
 pub(crate) mod trail;
 
 /// Longest path and filter in an entry, in characters.

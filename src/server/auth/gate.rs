@@ -3,12 +3,15 @@
 use axum::RequestExt;
 use axum::extract::{Path, Request};
 use axum::response::Response;
+use http::{HeaderValue, Uri};
 use url::form_urlencoded;
 
 use crate::auth::access::party::Party;
 use crate::auth::access::{Identified, Unidentified, admit};
 use crate::auth::audit::Change;
 use crate::auth::audit::Note;
+use crate::auth::audit::PERSON;
+use crate::auth::audit::recurring;
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::{Context, Server};
 use crate::http::operation::Operation;
@@ -46,8 +49,18 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
         "importLedger",
     ]
     .contains(&operation.id);
-    if !has_entry && !may_override {
+    if !is_audited && !may_override {
         return next(request).await;
+    }
+    if !has_entry && !may_override {
+        let origin = Origin::of(&request);
+        let (response, recurring) = recurring::watch(next(request)).await;
+        let Some(task) = recurring else { return response };
+
+        let mut note = Box::pin(note(endpoint, context, &mut origin.into_request())).await;
+        note.task = Some(task.id().to_owned());
+        note.namespace = Namespace::parse(task.namespace()).ok();
+        return Box::pin(Trail::new(audit.clone(), clock.clone(), note).follow(trail::DONE, async { response })).await;
     }
     let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
         trail::DRY_RUN
@@ -62,14 +75,43 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     // times, small for all other requests.
     let note = Box::pin(note(endpoint, context, &mut request)).await;
     if !has_entry {
-        let response = Box::pin(next(request)).await;
-        if response.extensions().get::<Change>().is_none() {
+        let (response, recurring) = Box::pin(recurring::watch(next(request))).await;
+        if response.extensions().get::<Change>().is_none() && recurring.is_none() {
             return response;
         }
         return Box::pin(Trail::new(audit.clone(), clock.clone(), note).follow(trail::DONE, async { response })).await;
     }
     let trail = Trail::new(audit.clone(), clock.clone(), note);
     Box::pin(trail.follow(success, next(request))).await
+}
+
+/// The parts of a request that its audit entry needs. They are cheap to keep, while most requests get no entry.
+struct Origin {
+    uri: Uri,
+    caller: Option<Identified>,
+    person: Option<HeaderValue>,
+}
+
+impl Origin {
+    fn of(request: &Request) -> Self {
+        Self {
+            uri: request.uri().clone(),
+            caller: request.extensions().get().cloned(),
+            person: request.headers().get(PERSON).cloned(),
+        }
+    }
+
+    fn into_request(self) -> Request {
+        let mut request = Request::default();
+        *request.uri_mut() = self.uri;
+        if let Some(caller) = self.caller {
+            request.extensions_mut().insert(caller);
+        }
+        if let Some(person) = self.person {
+            request.headers_mut().insert(PERSON, person);
+        }
+        request
+    }
 }
 
 /// The decoded value of a query parameter.

@@ -1,9 +1,11 @@
 //! Reads and writes one task within the time limit of a request.
 
+use std::borrow::Cow;
 use std::pin::pin;
 use std::time::Duration;
 
 use crate::ApiState;
+use crate::auth::audit::recurring;
 use crate::auth::audit::trail::AuditedWrite;
 use crate::http::error::{ApiError, Words, read_error};
 use xcron_cluster::router::Consistency;
@@ -11,7 +13,7 @@ use xcron_core::intent::{self, Intent, Written};
 use xcron_core::task::TaskView;
 use xcron_fire::throttle::ITEMS_PER_CREATE;
 use xcron_runtime::entropy::Entropy;
-use xcron_types::id::{Namespace, TaskId};
+use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::problem::Code;
 
 pub(crate) use crate::http::context::within;
@@ -69,7 +71,15 @@ pub(crate) async fn write(
     intent: Intent,
     words: &Words,
 ) -> Result<Written, ApiError> {
+    if recurring::is_watched() && recurring::is_about_recurring_task(api, limit, &id, &intent).await {
+        recurring::note(&id);
+    }
+
     let begun = AuditedWrite::write(&id);
+    let created_in = is_create(&intent).then(|| match id.namespace() {
+        DEFAULT => Cow::Borrowed(DEFAULT),
+        other => Cow::Owned(other.to_owned()),
+    });
     let request = intent::Request {
         id,
         key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
@@ -89,7 +99,16 @@ pub(crate) async fn write(
         let what = format!("the task may or may not have been {}", words.done);
         timed_out(limit, &what, &words.if_unknown)
     })?;
-    begun.end(written.map_err(|failed| words.error(failed)))
+    let written = written.map_err(|failed| words.error(failed));
+    if let (Err(error), Some(namespace)) = (&written, created_in) {
+        let clients = &api.foresight.clients;
+        clients.note_refused_create(&namespace, &error.code, api.clock.wall_ms());
+    }
+    begun.end(written)
+}
+
+fn is_create(intent: &Intent) -> bool {
+    matches!(intent.bare(), Intent::Create(_) | Intent::Put(..) | Intent::Arm(..))
 }
 
 /// Reads a task. `id_field` is the name of the id in the error text.

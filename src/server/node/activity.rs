@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use crate::foresight::Foresight;
+use crate::foresight::{Foresight, certificate_warning};
 use crate::node::metrics::AllMetrics;
 use crate::node::shared::OwnSettings;
 use xcron_cluster::admin::{OwnActivity, SuspectTargets};
@@ -19,10 +19,11 @@ use xcron_fire::dispatch::Dispatcher;
 use xcron_outbound::channels::Messenger;
 use xcron_outbound::deliver::Deliver;
 use xcron_runtime::clock::Clock;
+use xcron_runtime::disk::Space;
 use xcron_runtime::metrics::Gauge;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::cluster::NodeSettings;
-use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::id::{GroupId, TaskKey};
 
 /// Most entries of the due index that are read for one answer, in all groups together. That takes some milliseconds.
@@ -31,6 +32,7 @@ pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
 pub(super) struct ActivitySources {
     pub(super) settings: OwnSettings,
     pub(super) groups: Groups,
+    pub(super) space: Space,
     pub(super) foresight: Arc<Foresight>,
     pub(super) trusted_clock: TrustedClock,
     pub(super) output_bytes_max: u64,
@@ -39,6 +41,37 @@ pub(super) struct ActivitySources {
     pub(super) metrics: Arc<AllMetrics>,
     pub(super) deliver: Arc<dyn Deliver>,
     pub(super) messenger: Arc<dyn Messenger>,
+}
+
+impl ActivitySources {
+    /// Warns of low space. Once only the reserve is left, the cluster's status has the problem instead.
+    fn filling_disk(&self) -> Option<HealthFinding> {
+        if !self.space.is_short() || !self.space.takes_more() {
+            return None;
+        }
+
+        let spare_mib = self.space.spare_bytes() >> 20;
+        let message = format!("The disk is filling. Creates are refused after {spare_mib} MiB more");
+        Some(risk("disk_space", message))
+    }
+
+    /// Warns in the last hour of a certificate that `xcron setup` has not made. Its own tools may renew it until then.
+    fn ending_certificate(&self, expiry_secs: u64) -> Option<HealthFinding> {
+        let now_ms = self.trusted_clock.real_ms();
+        let is_ending = expiry_secs > 0 && expiry_secs < now_ms / 1_000 + 3_600;
+        if !is_ending || self.foresight.certificate_problem(expiry_secs, now_ms).is_some() {
+            return None;
+        }
+        Some(risk("certificate", certificate_warning(expiry_secs, now_ms, false)?))
+    }
+}
+
+/// A finding about this node that puts work at risk. Its severity keeps the exit code of a plain `xcron check`.
+fn risk(cause: &str, message: String) -> HealthFinding {
+    let mut finding = HealthFinding::new(FindingKind::Node, None, message);
+    finding.severity = FindingSeverity::Unfinished;
+    finding.cause = Some(cause.to_owned());
+    finding
 }
 
 impl OwnActivity for ActivitySources {
@@ -56,10 +89,20 @@ impl OwnActivity for ActivitySources {
             .flatten()
             .map(|line| HealthFinding::new(FindingKind::Node, None, line));
         let blocked = self.foresight.problems().into_iter();
-        own.chain(
-            blocked.map(|(namespace, line)| HealthFinding::new(FindingKind::BlockedTarget, Some(&namespace), line)),
-        )
-        .collect()
+        let blocked =
+            blocked.map(|(namespace, line)| HealthFinding::new(FindingKind::BlockedTarget, Some(&namespace), line));
+        let mut findings: Vec<_> = own.chain(blocked).collect();
+
+        findings.extend(self.filling_disk());
+        findings.extend(self.ending_certificate(expiry_secs));
+        findings.extend(self.dispatcher.late_work());
+
+        let clients = &self.foresight.clients;
+        findings.extend(clients.refused_creates(self.trusted_clock.best_ms()));
+        if let Some(directory) = self.directory.borrow().clone() {
+            findings.extend(clients.expiring_tokens(&directory, self.trusted_clock.real_ms()));
+        }
+        findings
     }
 
     fn settings(&self) -> NodeSettings {

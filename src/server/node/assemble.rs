@@ -194,6 +194,7 @@ fn follow_directory<P>(
     let directory = Arc::new(DirectoryFollower::new(router.clone(), world.clock.clone()));
     watches.spawn(directory.clone().follow());
     watches.spawn(router.clone().keep_quotas(directory.watch()));
+    dispatcher.note_late_runs_for(directory.watch());
     let homes = Homes {
         node: world.identity.node,
         router: router.clone(),
@@ -334,6 +335,7 @@ fn part_in_cluster<P>(
         observing: Arc::new(admin::Observing::new(ActivitySources {
             settings: OwnSettings::new(config, dispatcher.report_urls().secret.clone(), &world.header_keys),
             foresight,
+            space: space.clone(),
             trusted_clock: trusted_clock.clone(),
             output_bytes_max: config.fire.output_bytes_max,
             groups: groups.clone(),

@@ -170,6 +170,10 @@ impl ApiServer {
         let _ = self.whole.set(app);
     }
 
+    pub(super) fn note_tokens_in(&self, foresight: Arc<crate::foresight::Foresight>) {
+        self.access.note_tokens_in(foresight);
+    }
+
     /// Accepts no more connections. Completes when the open requests have ended.
     pub(super) fn stop(self) -> impl Future<Output = ()> {
         drop(self.stop);

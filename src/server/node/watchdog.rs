@@ -1,34 +1,76 @@
-//! Calls `watchdog_url` regularly while every group can start runs. A cluster that cannot start runs cannot send alerts
-//! either, so an external monitor must alert when the calls stop.
+//! Calls `watchdog_url` regularly while every group can start runs, and the operator's alerts can be delivered.
+//! Otherwise xcron cannot reach a person, so an external monitor must alert when the calls stop.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::ApiState;
+use crate::auth::url_visibility::UrlVisibility;
 use crate::node::Node;
 use crate::node::readiness::Verdicts;
+use crate::v1::health::gather;
+use xcron_core::directory::Directory;
+use xcron_core::flow::parts_of;
 use xcron_outbound::deliver::HttpDeliver;
+use xcron_types::health::{FindingKind, HealthReport, HealthStatus};
 
 const INTERVAL: Duration = Duration::from_mins(1);
 /// How soon the cluster is checked again after a watchdog call was withheld, so that a brief election does not cost a
 /// whole interval.
 const RECHECK: Duration = Duration::from_secs(2);
+/// The further pause if the obstacle is in the health report, which costs more to read.
+const REPORT_PAUSE: Duration = Duration::from_secs(10);
 
 /// Calls `watchdog_url`, if it is set, once a minute while the cluster can start runs. Runs until the future is
 /// dropped.
-pub(super) async fn run(node: &Node, verdicts: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
+pub(super) async fn run(node: &Node, api: &ApiState, verdicts: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
     let (Some(client), Ok(Some(url))) = (client, node.config.watchdog_url.url()) else {
         return std::future::pending().await;
     };
     let obstacle = || async {
         let can_fire = node.cluster.can_leaders_fire().await;
-        verdicts
-            .obstacle
-            .lock()
-            .or((!can_fire).then_some("a group has no leader that responds and can start runs"))
+        let own = *verdicts.obstacle.lock();
+        if own.is_some() || !can_fire {
+            return own.or(Some("a group has no leader that responds and can start runs"));
+        }
+
+        let report = Box::pin(gather(api, None, true, UrlVisibility::Masked)).await;
+        let directory = api.directory.known().unwrap_or_default();
+        let obstacle = obstacle_in(&report, &directory);
+        if obstacle.is_some() {
+            sleep(REPORT_PAUSE).await;
+        }
+        obstacle
     };
     Box::pin(keep_calling(obstacle, || client.ping(url.clone()))).await
+}
+
+/// Why the health report forbids a call, if it does.
+fn obstacle_in(report: &HealthReport, directory: &Directory) -> Option<&'static str> {
+    if report.status == HealthStatus::Critical {
+        return Some("the health report is critical");
+    }
+
+    let mut channels = Vec::new();
+    for (key, rule) in &directory.rules {
+        let (namespace, _) = parts_of(key);
+        if rule.covers_cluster(namespace) {
+            channels.extend(rule.channels.iter().map(|channel| (namespace, channel.as_str())));
+        }
+    }
+
+    // A channel that fails but has nothing waiting has reached some of its recipients, or may have.
+    let is_stuck = |(namespace, channel): &(&str, &str)| {
+        report.findings.iter().any(|finding| {
+            finding.kind == FindingKind::Channel
+                && finding.count > 0
+                && finding.namespace.as_deref() == Some(namespace)
+                && finding.name.as_deref() == Some(channel)
+        })
+    };
+    (!channels.is_empty() && channels.iter().all(is_stuck)).then_some("the operator's alerts cannot be delivered")
 }
 
 async fn keep_calling<O, C>(obstacle: impl Fn() -> O, call: impl Fn() -> C) -> Infallible
@@ -58,6 +100,31 @@ mod tests {
     use std::cell::{Cell, RefCell};
 
     use super::*;
+
+    /// Whether the watchdog stops if these channels have an undelivered message. The operator has `chat` and `mail`.
+    fn stops_for(stuck: &[(&str, &str)]) -> bool {
+        let mut directory = Directory::default();
+        for (key, channels) in [("default/all", &["chat", "mail"][..]), ("team/all", &["chat"])] {
+            let rule = directory.rules.entry(key.to_owned()).or_default();
+            rule.when.failed_after = Some(1);
+            rule.channels = channels.iter().map(|name| (*name).to_owned()).collect();
+        }
+
+        let findings = stuck.iter().map(|(namespace, channel)| {
+            let mut finding = xcron_types::health::HealthFinding::new(FindingKind::Channel, Some(namespace), "");
+            finding.name = Some((*channel).to_owned());
+            finding.count = 1;
+            finding
+        });
+        obstacle_in(&HealthReport::new(None, findings.collect()), &directory).is_some()
+    }
+
+    #[test]
+    fn it_stops_only_if_every_channel_of_the_operator_is_stuck() {
+        assert!(stops_for(&[("default", "chat"), ("default", "mail")]));
+        assert!(!stops_for(&[("default", "chat")]));
+        assert!(!stops_for(&[("team", "chat"), ("default", "mail")]));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn it_calls_once_a_minute_except_during_an_obstacle() {

@@ -14,10 +14,10 @@ use crate::v1::resource::{self, Name, Served};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::notification;
 use xcron_core::features::alerts::rows::KeptMessage;
-use xcron_core::features::alerts::rule::Rule;
+use xcron_core::features::alerts::rule::{Rule, RuleOption};
 use xcron_core::release::Feature;
 use xcron_types::alerts::{AlertMessageList, AlertRule, AlertRuleDefinition, ListedMessage};
-use xcron_types::json::{Invalid, Timestamp};
+use xcron_types::json::{Invalid, Timestamp, malformed};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
@@ -75,7 +75,8 @@ async fn messages(
 ) -> Result<Json<AlertMessageList>, ApiError> {
     let (limit, visibility) = (editor.limit, editor.visibility);
     let call = editor.reading(api.clone(), name).await?;
-    call.find::<Rule>()?;
+    let covers_cluster = call.find::<Rule>()?.covers_cluster(call.editor.namespace.as_str());
+    let hides_notices = covers_cluster && call.editor.team.is_some();
     let kept = within(limit, api.alerts.messages(call.editor.namespace.as_str(), &call.name)).await;
     let kept = kept.ok_or_else(|| timed_out(limit, "could not read the messages", "retry"))?;
     let mut kept = kept.map_err(|failed| read_error(failed, "name"))?;
@@ -86,7 +87,7 @@ async fn messages(
             .events
             .samples
             .iter_mut()
-            .filter(|_| visibility == UrlVisibility::Masked)
+            .filter(|event| visibility == UrlVisibility::Masked || (hides_notices && event.task.is_empty()))
         {
             event.excerpt.clear();
         }
@@ -137,6 +138,15 @@ impl Served for Rule {
         let may_have_lost = given.when.is_some() || call.api.tasks.supports(Feature::Tracking);
         let mut rule = Self::read(given, call.api.clock.wall_ms())?;
         rule.when.lost &= may_have_lost;
+
+        if call.editor.team.is_some() {
+            if rule.option(RuleOption::Cluster) == Some(true) {
+                return Err(malformed("`when.cluster` needs a token for all namespaces"));
+            }
+            if rule.covers_cluster(call.editor.namespace.as_str()) && call.api.tasks.supports(Feature::Incidents) {
+                rule.set_option(RuleOption::OfTeam, true);
+            }
+        }
         Ok(rule)
     }
 

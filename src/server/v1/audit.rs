@@ -16,8 +16,8 @@ static LIST: Operation = Operation {
     id: "audit",
     summary: "List this node's audit log",
     description: "Returns the last 1,000 changes and the last 1,000 denied requests, newest first. The caller with the most entries \
-                  loses them first. `audit.log` and `refused.log` in the data directory hold more. Task writes are recorded only if \
-                  `audit_writes` is set.",
+                  loses them first. `audit.log` and `refused.log` in the data directory hold more. Writes to one-time tasks and the \
+                  items of batches are recorded only if `audit_writes` is set.",
     scope: Some(Scope::Admin),
     ..Operation::get("/v1/audit")
 };

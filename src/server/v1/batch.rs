@@ -373,6 +373,12 @@ impl Batch {
                 let named = |error| if is_named_by_key() { key_reused(error) } else { error };
                 (Some(request), written.map_err(|failed| named(error(request, failed))))
             };
+            if let (Some(request), Err(error)) = (id, &result)
+                && matches!(request.intent, Intent::Create(_))
+            {
+                let clients = &api.foresight.clients;
+                clients.note_refused_create(request.id.namespace(), &error.code, request.received_ms);
+            }
             let audited = trail::result(&result);
             let mut result = item_result(self.index, id, &result);
             if let Some(request) = id.filter(|_| result.problem.is_none()) {

@@ -86,6 +86,8 @@ async fn advance(
         if let Err(error) = clock.advance(goal, request.wait.map_or(WAIT, Into::into), sender).await {
             tracing::error!(%error, "cannot advance the test clock");
         }
+        // Incidents depend on the time, so a test finds the notices of an advance queued when its response ends.
+        Box::pin(crate::incidents::review(&api)).await;
     };
     let lines = stream::poll_fn(move |task| events.poll_recv(task));
     let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");

@@ -1,5 +1,6 @@
 //! `GET /v1/health`: the one report from which the dashboard and `xcron check` take their verdict.
 
+mod coverage;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,12 +24,15 @@ use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_core::release::Feature;
-use xcron_types::cluster::{ClusterStatus, GroupStatus};
+use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeSettings};
 use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
+
+/// For this long after a node has started, differing settings are taken for a rolling change that is under way.
+const SETTINGS_GRACE_SECS: u64 = 600;
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -51,7 +55,18 @@ async fn report(
     visibility: UrlVisibility,
     only: Option<Namespace>,
 ) -> Result<Json<HealthReport>, ApiError> {
-    let (only, sees_cluster) = (only.as_ref().map(Namespace::as_str), caller.namespace.is_none());
+    let only = only.as_ref().map(Namespace::as_str);
+    Ok(Json(gather(&api, only, caller.namespace.is_none(), visibility).await))
+}
+
+/// Builds the report for the namespace `only`, or for all. Without `sees_cluster`, the report has only those problems
+/// of the cluster that a team may see.
+pub(crate) async fn gather(
+    api: &ApiState,
+    only: Option<&str>,
+    sees_cluster: bool,
+    visibility: UrlVisibility,
+) -> HealthReport {
     let known = api.directory.known();
     let directory = known.clone().unwrap_or_default();
     let keys = directory.rules.keys().chain(directory.calendars.keys());
@@ -62,29 +77,30 @@ async fn report(
     let settings = join_all(
         configured
             .into_iter()
-            .map(|name| of_settings(&api, &directory, name, visibility)),
+            .map(|name| of_settings(api, &directory, name, visibility)),
     );
     // Callers with cluster-wide access get a fresh cluster status instead of the cached one. During a rolling restart,
     // an operator stops the next node as soon as this report is clean, so it must not be outdated.
     let fresh = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
-    let (work, fresh, observed, (nodes, differences), settings) = join5(
+    let (work, fresh, observed, (nodes, shared), settings) = join5(
         api.health.work(only),
         fresh,
         api.cluster.observe(),
-        ask_nodes(&api, sees_cluster),
+        ask_nodes(api, sees_cluster),
         settings,
     )
     .await;
 
     let status = fresh.as_ref().unwrap_or(&observed.status);
-    let mut findings = of_cluster(&api, &directory, status, sees_cluster);
+    let mut findings = of_cluster(api, &directory, status, sees_cluster);
     let mut unread = Vec::from_iter(
         known
             .is_none()
             .then(|| "the alert rules, calendars and flows".to_owned()),
     );
     findings.extend(of_nodes(status, nodes, sees_cluster, &mut unread));
-    findings.extend(differences);
+    let is_rolling = (status.nodes.iter()).any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS);
+    findings.extend(settings::findings(&shared, &api.cluster.names(), is_rolling));
     if work.unknown_groups > 0 {
         unread.push(format!(
             "all unfinished work in {} of {} groups",
@@ -103,28 +119,29 @@ async fn report(
             .chain(settings.into_iter().flatten())
             .chain(of_flows(&directory, &observed)),
     );
-    for name in work
-        .namespaces
-        .iter()
-        .filter(|name| known.is_some() && directory.rules_of(name).next().is_none())
-    {
-        let mut finding = HealthFinding::new(
-            FindingKind::NoAlertRule,
-            Some(name),
-            "There is no alert rule, so nobody is told about failed or overdue work",
-        );
-        finding.command = Some(command(name, "alert set", "all", " --channel NAME"));
-        findings.push(finding);
+    if known.is_some() {
+        let has_incidents = api.tasks.supports(Feature::Incidents);
+        findings.extend(coverage::of_namespaces(&directory, &work.namespaces));
+        if has_incidents {
+            findings.extend(coverage::of_overdue_work(&directory, &findings));
+        }
+        if has_incidents && sees_cluster {
+            findings.extend(coverage::of_cluster(&directory));
+        }
     }
+
     findings.retain(|finding| only.is_none() || finding.namespace.is_none() || finding.namespace.as_deref() == only);
-    Ok(Json(HealthReport::new(only.map(str::to_owned), findings)))
+    HealthReport::new(only.map(str::to_owned), findings)
 }
 
-/// Returns each node's findings about itself, by node id, and the findings from comparing the nodes' settings. Settings
-/// are compared only if `sees_cluster` is set.
-async fn ask_nodes(api: &ApiState, sees_cluster: bool) -> (BTreeMap<String, Vec<HealthFinding>>, Vec<HealthFinding>) {
+/// Returns each node's findings about itself, and its settings, both by node id. Settings are read only
+/// if `sees_cluster` is set.
+async fn ask_nodes(
+    api: &ApiState,
+    sees_cluster: bool,
+) -> (BTreeMap<String, Vec<HealthFinding>>, BTreeMap<String, NodeSettings>) {
     if !sees_cluster {
-        return (api.cluster.node_findings().await, Vec::new());
+        return (api.cluster.node_findings().await, BTreeMap::new());
     }
     let (mut nodes, shared) = join(api.cluster.node_findings(), api.cluster.node_settings()).await;
     for (_, findings) in nodes.iter_mut().filter(|(id, _)| !shared.contains_key(*id)) {
@@ -134,7 +151,7 @@ async fn ask_nodes(api: &ApiState, sees_cluster: bool) -> (BTreeMap<String, Vec<
             "Could not read the settings",
         ));
     }
-    (nodes, settings::findings(&shared, &api.cluster.names()))
+    (nodes, shared)
 }
 
 /// The findings from each node's report about itself. A live node that has not responded is added to `unread`.
@@ -246,6 +263,8 @@ async fn of_settings(
     match api.alerts.deliveries(namespace).await {
         Ok(deliveries) => findings.extend(redacted_for(deliveries, visibility).into_iter().filter_map(|delivery| {
             let mut finding = about_channels(&delivery.problem()?);
+            finding.count = delivery.waiting;
+            finding.alert_rules = vec![delivery.rule];
             finding.command = Some(command(namespace, "channel test", &delivery.channel, ""));
             (finding.name, finding.reason) = (Some(delivery.channel), Some(delivery.failure?.cause));
             Some(finding)

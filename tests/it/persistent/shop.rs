@@ -89,6 +89,6 @@ impl Receive for State {
         let response = Response::builder()
             .status(status)
             .header("retry-after", retry_after_secs);
-        Ok(response.body(Full::default()).expect("a valid response"))
+        Ok(response.body(Full::from(r#"{"ok":true}"#)).expect("a valid response"))
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::apply::{Batch, View};
-use crate::features::alerts::conditions::{self, Finding, Look};
+use crate::features::alerts::conditions::{self, Finding};
 use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
@@ -18,6 +18,7 @@ use crate::task::{Alerted, FireKey, GONE, Lasting, Life, Outcome, RuleId, Task, 
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
+mod incidents;
 mod relay;
 mod shared;
 #[cfg(test)]
@@ -27,7 +28,9 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
         let is_done = match op {
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
-            AlertOp::Inspect(key, look) => self.inspect(*key, *look)?,
+            AlertOp::Inspect(key, look) => self.inspect(*key, look.at_ms, |rule, state, created_ms| {
+                rule.overdue(*key, state, *look, created_ms)
+            })?,
             AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
             AlertOp::ResolveExpired(row, seen) => self.resolve_expired(row, *seen)?,
             AlertOp::Shared(op) => self.relay_shared(op)?,
@@ -291,10 +294,15 @@ impl<V: View> Batch<'_, V> {
         Ok(copy.version == base && self.set_rules(&new, None)?)
     }
 
-    fn inspect(&mut self, key: TaskKey, look: Look) -> Result<bool, V::Error> {
+    /// Raises an event for each time-based condition that `find` returns for a rule.
+    fn inspect(
+        &mut self,
+        key: TaskKey,
+        at_ms: u64,
+        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
+    ) -> Result<bool, V::Error> {
         self.touch(key)?;
         let rules = self.alert_rules()?;
-        let find = |rule: &GroupRule, state: &TaskState, created_ms| rule.overdue(key, state, look, created_ms);
         let Some((task, found)) = self.findings(key, &rules, find)? else {
             return Ok(false);
         };
@@ -302,7 +310,7 @@ impl<V: View> Batch<'_, V> {
         for (rule, (overdue, elapsed_ms)) in found {
             let Some(state) = self.state_mut(key) else { break };
             let run = overdue.fire().map(|fire| open_run(key, state, fire));
-            let event = event::describe(Finding::lasting(overdue, elapsed_ms), look.at_ms, &task, state, run);
+            let event = event::describe(Finding::lasting(overdue, elapsed_ms), at_ms, &task, state, run);
             // Forget the alerts recorded for runs that are no longer pending, for example because a client moved the
             // due time.
             let is_current = |mark: &Lasting| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));

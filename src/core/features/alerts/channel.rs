@@ -11,6 +11,7 @@ mod text;
 pub use notification::notification;
 pub use reply::ServiceReply;
 pub use text::{Rendered, render, text_bytes_max};
+pub(crate) use text::{headline, word};
 pub use xcron_types::alerts::ChannelKind;
 
 /// An alert channel (a chat, webhook or email address) as stored in the directory, the replicated cluster settings. The

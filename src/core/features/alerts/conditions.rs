@@ -133,6 +133,20 @@ pub fn overdue(
         .collect()
 }
 
+/// Like the condition `no_success_for` in [`overdue`], but without waiting for the task's next due time. Applies when an
+/// edit has made the schedule coarser than the task's period, so that the wait itself is the fault.
+pub(crate) fn without_success(
+    when: &Conditions,
+    reported: &[Lasting],
+    state: &TaskState,
+    at_ms: u64,
+    created_ms: u64,
+) -> Option<(Lasting, u64)> {
+    let since_ms = no_success_since_ms(state).max(created_ms);
+    let timing = (Lasting::NoSuccess, at_ms.saturating_sub(since_ms));
+    (state.life == Life::Pending && is_unreported_breach(when, reported, timing)).then_some(timing)
+}
+
 /// The time of the task's last success. If that is no longer in the state, the earliest time since which the task is
 /// known to have had none. 0 if the task has never succeeded.
 pub fn no_success_since_ms(state: &TaskState) -> u64 {

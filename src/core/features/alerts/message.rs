@@ -286,7 +286,38 @@ pub struct AlertMessage {
 impl AlertMessage {
     /// Whether this is a test message for a channel, which has no events and no rule.
     pub fn is_test(&self) -> bool {
-        self.events.is_empty()
+        self.events.is_empty() && self.notice().is_none()
+    }
+
+    /// Makes this message a notice about incidents, of which `open` are not over yet. The encoding of messages is frozen,
+    /// so the text is stored as a first sample without a task.
+    pub fn set_notice(&mut self, text: String, open: u64) {
+        let sample = AlertEvent {
+            kind: EventKind::StillOverdue,
+            at_ms: self.created_ms,
+            task: String::new(),
+            timezone: None,
+            target: String::new(),
+            run: None,
+            count: open,
+            consecutive_failures: 0,
+            elapsed_ms: None,
+            excerpt: text,
+            open_failures: 0,
+            is_prominent: true,
+        };
+        self.events.samples.insert(0, sample);
+    }
+
+    /// The text and the number of open incidents, if this message is a notice.
+    pub fn notice(&self) -> Option<(&str, u64)> {
+        let first = self.events.samples.first().filter(|sample| sample.task.is_empty())?;
+        Some((&first.excerpt, first.count))
+    }
+
+    /// The samples that are real events.
+    pub(crate) fn samples(&self) -> &[AlertEvent] {
+        &self.events.samples[usize::from(self.notice().is_some())..]
     }
 }
 

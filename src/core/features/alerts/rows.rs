@@ -151,9 +151,9 @@ impl Mailbox {
         }
     }
 
-    /// The number of events not yet delivered to the channel.
+    /// The number of events not yet delivered to the channel. A notice without events counts as one.
     pub fn waiting(&self) -> u64 {
-        let in_message = self.message.as_ref().map_or(0, |message| message.events.total());
+        let in_message = self.message.as_ref().map_or(0, |message| message.events.total().max(1));
         in_message.saturating_add(self.pending.total())
     }
 }

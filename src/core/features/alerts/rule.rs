@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use xcron_types::alerts::ChannelKind;
+use xcron_types::id::DEFAULT;
+
 /// An alert rule as stored in the directory. The encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
-    /// The rule matches only tasks that have all of these labels.
+    /// The rule matches only tasks that have all of these labels. Also stores the [`RuleOption`]s, so read the labels
+    /// with [`Self::task_labels`].
     pub labels: BTreeMap<String, String>,
     /// If not empty, the rule matches only these tasks. The ids are sorted and have no namespace prefix.
     pub tasks: Vec<String>,
@@ -78,11 +82,69 @@ impl From<Stored> for Conditions {
     }
 }
 
+/// A setting that rules have gained after their encoding was frozen. Each is stored among the rule's labels, under a
+/// name that no task's label can have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RuleOption {
+    Cluster,
+    Incidents,
+    /// The rule was written with a token that is confined to its namespace.
+    OfTeam,
+}
+
+const OPTION_PREFIX: char = '=';
+
+impl RuleOption {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Cluster => "=cluster",
+            Self::Incidents => "=incidents",
+            Self::OfTeam => "=team",
+        }
+    }
+}
+
 impl Rule {
+    /// The labels that a task must have.
+    pub fn task_labels(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.labels.iter().filter(|(name, _)| !name.starts_with(OPTION_PREFIX))
+    }
+
+    pub fn option(&self, option: RuleOption) -> Option<bool> {
+        self.labels.get(option.label()).map(|value| value == "true")
+    }
+
+    pub fn set_option(&mut self, option: RuleOption, value: bool) {
+        self.labels.insert(option.label().to_owned(), value.to_string());
+    }
+
+    pub(crate) fn has_options(&self) -> bool {
+        self.task_labels().count() < self.labels.len()
+    }
+
+    /// Whether the rule matches every task of its namespace.
+    pub fn matches_all(&self) -> bool {
+        self.tasks.is_empty() && self.task_labels().next().is_none()
+    }
+
+    /// Whether the rule, which is in `namespace`, reports the problems of the cluster and its nodes.
+    pub fn covers_cluster(&self, namespace: &str) -> bool {
+        let is_general = namespace == DEFAULT && self.matches_all() && self.when.failed_after.is_some();
+        let is_operators = self.option(RuleOption::OfTeam).is_none();
+        self.option(RuleOption::Cluster).unwrap_or(is_general && is_operators)
+    }
+
+    /// Whether a channel of this kind gets incidents from the rule, instead of digests of events.
+    pub fn sends_incidents(&self, kind: ChannelKind) -> bool {
+        self.option(RuleOption::Incidents)
+            .unwrap_or(kind != ChannelKind::Webhook)
+    }
+
     /// Whether the rule applies to the task with this id and these labels. The task must be in the rule's namespace.
     pub fn matches(&self, id: &str, labels: &[(String, String)]) -> bool {
         let has = |(name, value): (&String, &String)| labels.iter().any(|label| (&label.0, &label.1) == (name, value));
         let is_listed = || self.tasks.binary_search_by(|task| task.as_str().cmp(id)).is_ok();
-        self.labels.iter().all(has) && (self.tasks.is_empty() || is_listed())
+        self.task_labels().all(has) && (self.tasks.is_empty() || is_listed())
     }
 }

@@ -76,16 +76,15 @@ impl RuleSet {
 impl GroupRule {
     fn new(key: &str, rule: &Rule) -> Self {
         let (namespace, name) = parts_of(key);
-        let TaskKey(hash) = TaskKey::of(format!("{key}@{}", rule.created_ms).as_bytes());
         let task_key = |id: &String| match namespace {
             DEFAULT => TaskKey::of(id.as_bytes()),
             _ => TaskKey::of(format!("{namespace}/{id}").as_bytes()),
         };
         let mut tasks: Vec<TaskKey> = rule.tasks.iter().map(task_key).collect();
         tasks.sort_unstable();
-        let labels = rule.labels.iter();
+        let labels = rule.task_labels();
         Self {
-            id: RuleId(*hash.first_chunk().expect("a key has 16 bytes")),
+            id: rule_id(key, rule),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             labels: labels
@@ -112,6 +111,23 @@ impl GroupRule {
         let reported = state.alerted.by(self.id).unwrap_or_default();
         conditions::overdue(&self.when, reported, state, look, created_ms)
     }
+
+    /// Evaluates [`conditions::without_success`] for this rule. Empty if the rule does not match the task.
+    pub fn without_success(&self, key: TaskKey, state: &TaskState, at_ms: u64, created_ms: u64) -> Vec<(Lasting, u64)> {
+        if !self.matches(key, state) {
+            return Vec::new();
+        }
+        let reported = state.alerted.by(self.id).unwrap_or_default();
+        Vec::from_iter(conditions::without_success(
+            &self.when, reported, state, at_ms, created_ms,
+        ))
+    }
+}
+
+/// The id of the rule that the directory has under `key`. A rule that is deleted and created again gets another id.
+pub fn rule_id(key: &str, rule: &Rule) -> RuleId {
+    let TaskKey(hash) = TaskKey::of(format!("{key}@{}", rule.created_ms).as_bytes());
+    RuleId(*hash.first_chunk().expect("a key has 16 bytes"))
 }
 
 /// The key that selects a namespace's *home group*, which collects the events of all its rules. Because all events meet

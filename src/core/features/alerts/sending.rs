@@ -136,7 +136,13 @@ pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) ->
         })
 }
 
-fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
+/// Whether the mailbox's last message was dropped in favour of the next one, so that nobody has read it.
+pub(super) fn was_folded(mailbox: &Mailbox) -> bool {
+    let failure = mailbox.failure.as_ref();
+    mailbox.message.is_none() && failure.is_some_and(|failure| failure.cause.starts_with(FOLDED))
+}
+
+pub(super) fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
     end_ms <= now_ms || end_ms - now_ms > longest_ms.saturating_add(CLOCK_STEP_MS_MAX)
 }
 

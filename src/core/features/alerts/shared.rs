@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::features::alerts::incidents::IncidentUpdate;
 use crate::features::alerts::message::EventDigest;
-use crate::features::alerts::rows::BatchNumber;
+use crate::features::alerts::rows::{BatchNumber, MailboxId};
 use crate::features::alerts::rules::home_of;
+use crate::release::Feature;
 use crate::task::RuleId;
 use xcron_types::id::TaskKey;
 
@@ -68,7 +70,7 @@ impl EventInbox {
     }
 }
 
-/// The operations that move events from a [`SharedOutbox`] to the mailboxes. All are idempotent.
+/// The operations that move events from a [`SharedOutbox`] to the mailboxes, and those of incidents. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SharedOp {
@@ -85,4 +87,21 @@ pub enum SharedOp {
     /// Moves all events that a namespace has collected in its `EventInbox` to the mailboxes of their rules and
     /// channels.
     Distribute(String),
+    /// Moves a mailbox's pending events to its incident log, where the next review finds them.
+    TakeEvents(MailboxId),
+    UpdateIncidents(Box<IncidentUpdate>),
+    /// Checks `no_success_for` for a task whose schedule the leader has found to be coarser than its period.
+    InspectCoarse {
+        key: TaskKey,
+        at_ms: u64,
+    },
+}
+
+impl SharedOp {
+    pub(crate) fn feature(&self) -> Feature {
+        match self {
+            Self::Seal(_) | Self::Collect { .. } | Self::Acknowledge(..) | Self::Distribute(_) => Feature::Charging,
+            Self::TakeEvents(_) | Self::UpdateIncidents(_) | Self::InspectCoarse { .. } => Feature::Incidents,
+        }
+    }
 }

@@ -1,19 +1,15 @@
 //! Decides which runs and periods of a task are overdue. Instants are in milliseconds since the Unix epoch.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::features::overdue::item::{Cause, Owed};
 use crate::features::periods::owed::owed_periods;
-use crate::flow::{FlowLimits, flow_key_of, parts_of};
-use crate::target::Target;
+use crate::flow::{flow_key_of, parts_of};
 use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 
-const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
-/// The longer default for `overdue_after` that applies to a queued run while its flow's backlog is shrinking.
-const SHRINKING_BACKLOG_MS: u64 = 60 * 60_000;
+pub(super) const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
 
 /// The facts outside a task that decide whether its work is overdue.
 #[derive(Clone, Debug, Default)]
@@ -21,9 +17,6 @@ const SHRINKING_BACKLOG_MS: u64 = 60 * 60_000;
 pub struct OverdueContext {
     pub now_ms: u64,
     pub directory: Arc<Directory>,
-    /// By how many runs each flow's backlog has grown in the last minutes. A flow whose backlog is too new to have been
-    /// measured has no entry.
-    pub backlog_growth: BTreeMap<Target, i64>,
     /// When the cluster was restored or its runs were put on hold, or 0. As after an import, `overdue_after` counts
     /// from no earlier than this.
     restored_ms: u64,
@@ -38,21 +31,7 @@ impl OverdueContext {
         Self {
             now_ms,
             directory,
-            backlog_growth: BTreeMap::new(),
             restored_ms: restored_ms.unwrap_or(0),
-        }
-    }
-
-    fn is_shrinking(&self, flow: Target, limits: Option<&FlowLimits>) -> bool {
-        let pace = limits.map(|limits| limits.pace).unwrap_or_default();
-        match self.backlog_growth.get(&flow) {
-            // A new leader has no measurement yet. Assume that a limited flow is draining, so that a failover causes no
-            // alerts.
-            None => pace.rate.is_some() || pace.concurrency.is_some(),
-            // An unchanged backlog is normal under a slow rate limit, which may have given this node's groups no slot
-            // since the last measurement.
-            Some(0) => pace.rate.is_some(),
-            Some(growth) => *growth < 0,
         }
     }
 }
@@ -98,7 +77,7 @@ impl<'a> Assessment<'a> {
             Some((key, limits)) if limits.pause.is_some() => Some(Cause::FlowPaused(parts_of(key).1.to_owned())),
             _ => None,
         };
-        let is_shrinking = context.is_shrinking(state.lane(Trigger::Schedule), flow.map(|(_, limits)| limits));
+        let job_excuse_ms = task.map_or(0, |task| job_excuse_ms(task, state));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
         let policy = task.and_then(|task| task.definition.retry);
         let is_persistent = policy.is_some_and(|policy| policy.is_persistent());
@@ -113,7 +92,7 @@ impl<'a> Assessment<'a> {
             let since_ms = item.due_ms.max(earliest_ms);
             let deadline_ms = match task.and_then(|task| task.definition.overdue_after_ms) {
                 Some(explicit_ms) => since_ms.saturating_add(explicit_ms),
-                None => default_deadline_ms(&item, state, since_ms, is_shrinking),
+                None => default_deadline_ms(&item, state, since_ms, job_excuse_ms),
             };
             (item, deadline_ms)
         };
@@ -145,7 +124,7 @@ impl<'a> Assessment<'a> {
 
 /// When `item` becomes overdue if its task sets no `overdue_after`. Deliberate waits and recent progress extend this
 /// deadline.
-fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, is_shrinking: bool) -> u64 {
+fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, job_excuse_ms: u64) -> u64 {
     let excused_ms = match item.cause {
         Cause::Parent { has_alerted: true, .. } => return since_ms,
         Cause::Parent { has_alerted: false, .. } => return u64::MAX,
@@ -158,23 +137,34 @@ fn default_deadline_ms(item: &Owed, state: &TaskState, since_ms: u64, is_shrinki
         .into_iter()
         .flatten()
         .fold(since_ms, u64::max);
-    let is_draining = is_shrinking && item.cause == Cause::Queued;
-    from_ms.saturating_add(if is_draining {
-        SHRINKING_BACKLOG_MS
-    } else {
-        DEFAULT_OVERDUE_AFTER_MS
-    })
+
+    let deadline_ms = from_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
+    match item.cause {
+        Cause::Queued | Cause::Running => deadline_ms.max(job_excuse_ms),
+        _ => deadline_ms,
+    }
 }
 
-/// When the task last finished a run or started a period. A running job counts as progress until its next report is due.
+/// Until when the task's running jobs, and the runs that wait for them, are excused: the first due time after the oldest
+/// job began. 0 if there is no such job or no such due time.
+fn job_excuse_ms(task: &Task, state: &TaskState) -> u64 {
+    let jobs = state.jobs.running().iter();
+    let Some(began_ms) = jobs.map(|job| job.accepted_ms.max(job.fire.due_ms)).min() else {
+        return 0;
+    };
+
+    let next_due_ms = steps::quickly(|| task.timetable().ok()??.next_after(began_ms));
+    next_due_ms.flatten().unwrap_or(0)
+}
+
+/// When the task last finished a run or started a period.
 fn latest_progress_ms(state: &TaskState) -> Option<u64> {
     let ended = state
         .outcomes
         .iter()
         .filter(|outcome| outcome.attempts > 0 && outcome.fire.trigger != Trigger::Result);
-    let is_advancing =
-        |live: &&LiveFire| live.is_running() || (live.attempts == 0 && live.fire.trigger.period().is_some());
-    let advancing = state.live.iter().filter(is_advancing).map(LiveFire::at_ms);
+    let is_starting = |live: &&LiveFire| live.attempts == 0 && live.fire.trigger.period().is_some();
+    let advancing = state.live.iter().filter(is_starting).map(LiveFire::at_ms);
     ended.map(|outcome| outcome.at_ms).chain(advancing).max()
 }
 

@@ -2,18 +2,26 @@
 
 use std::collections::BTreeMap;
 
+use crate::directory::Directory;
+use crate::features::alerts::event;
 use crate::features::overdue::assess::Assessment;
 use crate::features::overdue::item::{Cause, Owed, RETRY_MANY, command};
+use crate::features::periods::coarse::coarsened;
+use crate::task::{Delivery, Life, Task};
 use xcron_schedule::local_time;
 use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 
 const PERIODS_NAMED: usize = 8;
 /// Maximum number of tasks listed individually for each namespace and kind of finding.
 const TASKS_NAMED: usize = 20;
+/// Maximum number of separate counts for the tasks that are not listed. Further ones share a count without a target.
+const COUNTS_MAX: usize = 16;
 
 impl Assessment<'_> {
-    /// At most one finding each for the task's overdue work, its open failures, and its retries that are not overdue yet.
+    /// At most one finding each for the task's overdue work, its open failures, its retries that are not overdue yet,
+    /// and its schedule.
     pub fn findings(&self) -> Vec<HealthFinding> {
         let overdue: Vec<&Owed> = self.overdue().collect();
         let owed = self.owed.iter().map(|(item, _)| item);
@@ -48,8 +56,55 @@ impl Assessment<'_> {
             self.finding(FindingKind::Overdue, &overdue, 0),
             self.finding(FindingKind::OpenFailures, &failed, displaced),
             self.finding(FindingKind::Retrying, &retrying, 0),
+            self.coarse_schedule(),
         ];
         all.into_iter().flatten().collect()
+    }
+
+    fn coarse_schedule(&self) -> Option<HealthFinding> {
+        let task = self.task?;
+        let periods = coarsened(task, self.state)?;
+        let next = local_time(self.state.next_due_ms?, task.definition.timezone());
+
+        let message = format!(
+            "Task {} now runs only once in {periods} periods. Since its last edit, its periods wait until {next}. If \
+             that is intended, this finding ends with that run",
+            task.id.id()
+        );
+        Some(self.task_finding(task, "coarse_schedule", message))
+    }
+
+    /// For each task that this one needs, its id and the finding to report if it does not exist.
+    pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
+        let Some(task) = self.task.filter(|_| self.state.life == Life::Pending) else {
+            return Vec::new();
+        };
+
+        let parents = task.definition.period.iter().flat_map(|rule| &rule.needs);
+        let finding = |parent: &String| {
+            let message = format!(
+                "Task {} needs {parent}, which was deleted or has no `period`. Put {parent} back, or remove it from `needs`",
+                task.id.id()
+            );
+            (
+                parent.clone(),
+                self.task_finding(task, &format!("parent_gone:{parent}"), message),
+            )
+        };
+        parents.map(finding).collect()
+    }
+
+    /// A finding about the definition of a recurring task.
+    fn task_finding(&self, task: &Task, cause: &str, message: String) -> HealthFinding {
+        let namespace = task.id.namespace();
+        let mut finding = HealthFinding::new(FindingKind::Task, Some(namespace), message);
+        finding.task = Some(task.id.id().to_owned());
+        finding.recurring = true;
+        finding.count = 1;
+        finding.cause = Some(cause.to_owned());
+        finding.command = Some(command(namespace, "task explain", task.id.id(), ""));
+        finding.alert_rules = matching_rules(&self.context.directory, &task.id, &task.definition.labels);
+        finding
     }
 
     fn timer_key(&self) -> Option<&str> {
@@ -93,8 +148,24 @@ impl Assessment<'_> {
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
         finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
         (finding.cause, finding.command) = (Some(advice.name.to_owned()), Some(advice.command));
+
+        let definition = self.task.map(|task| &task.definition);
+        if let Some(definition) = definition {
+            finding.target = Some(event::target(&definition.callback.url));
+            finding.has_deadline = definition.overdue_after_ms.is_some();
+            finding.at_most_once = definition.delivery == Delivery::AtMostOnce;
+        }
+        let labels = definition.map_or(&[][..], |definition| &definition.labels);
+        finding.alert_rules = matching_rules(&self.context.directory, id, labels);
         Some(finding)
     }
+}
+
+/// The names of the alert rules that match a task.
+pub(super) fn matching_rules(directory: &Directory, id: &TaskId, labels: &[(String, String)]) -> Vec<String> {
+    let rules = directory.rules_of(id.namespace());
+    let matching = rules.filter(|(_, rule)| rule.matches(id.id(), labels));
+    matching.map(|(name, _)| name.to_owned()).collect()
 }
 
 fn labels(items: &[&Owed]) -> Vec<String> {
@@ -113,8 +184,42 @@ pub struct WorkSummary(BTreeMap<(String, FindingKind), Bucket>);
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     named: Vec<HealthFinding>,
-    /// The number of affected runs and periods of tasks that are not in `named`.
-    others: u64,
+    /// The runs and periods of the tasks that are not in `named`, counted by target and alert rules.
+    others: Vec<HealthFinding>,
+}
+
+impl Bucket {
+    /// The place in `others` of the count that includes tasks like that of `finding`.
+    fn place_of(&self, finding: &HealthFinding) -> Option<usize> {
+        let is_alike =
+            |count: &HealthFinding| count.target == finding.target && count.alert_rules == finding.alert_rules;
+        let shared = (self.others.len() > COUNTS_MAX).then_some(COUNTS_MAX);
+        self.others.iter().position(is_alike).or(shared)
+    }
+
+    fn count(&mut self, finding: HealthFinding) {
+        let place = self.place_of(&finding).unwrap_or_else(|| {
+            let mut count = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
+            count.target = finding.target.filter(|_| self.others.len() < COUNTS_MAX);
+            self.others.push(count);
+            self.others.len() - 1
+        });
+
+        let count = &mut self.others[place];
+        count.count += finding.count;
+        count.has_deadline |= finding.has_deadline;
+        count.at_most_once |= finding.at_most_once;
+        count.reason = count.reason.take().or(finding.reason);
+        for rule in finding.alert_rules {
+            if !count.alert_rules.contains(&rule) {
+                count.alert_rules.push(rule);
+            }
+        }
+    }
+
+    fn total(&self) -> u64 {
+        self.named.iter().chain(&self.others).map(|finding| finding.count).sum()
+    }
 }
 
 impl WorkSummary {
@@ -138,32 +243,32 @@ impl WorkSummary {
         if bucket.named.iter().any(|known| known.task == finding.task) {
             return;
         }
-        if may_be_counted {
-            bucket.others = bucket.others.saturating_sub(finding.count);
+        if may_be_counted && let Some(place) = bucket.place_of(&finding) {
+            let others = &mut bucket.others[place];
+            others.count = others.count.saturating_sub(finding.count);
         }
         if finding.task.is_none() {
-            bucket.others += finding.count;
-            return;
+            return bucket.count(finding);
         }
         let place = bucket.named.partition_point(|known| {
             (!known.recurring, known.since, &known.task) < (!finding.recurring, finding.since, &finding.task)
         });
         bucket.named.insert(place, finding);
-        if bucket.named.len() > TASKS_NAMED {
-            bucket.others += bucket.named.pop().map_or(0, |dropped| dropped.count);
+        if bucket.named.len() > TASKS_NAMED
+            && let Some(dropped) = bucket.named.pop()
+        {
+            bucket.count(dropped);
         }
     }
 
     /// The number of overdue runs and periods in all namespaces.
     pub fn overdue(&self) -> u64 {
         let buckets = self.0.iter().filter(|((_, kind), _)| *kind == FindingKind::Overdue);
-        buckets
-            .map(|(_, bucket)| bucket.others + bucket.named.iter().map(|finding| finding.count).sum::<u64>())
-            .sum()
+        buckets.map(|(_, bucket)| bucket.total()).sum()
     }
 
-    /// The findings of the namespace `only`, or of all namespaces. Tasks that are not listed individually get one
-    /// summary finding per namespace and kind.
+    /// The findings of the namespace `only`, or of all namespaces. Tasks that are not listed individually get a few
+    /// summary findings per namespace and kind.
     pub fn findings(&self, only: Option<&str>) -> Vec<HealthFinding> {
         let mut findings = Vec::new();
         for ((namespace, kind), Bucket { named, others }) in &self.0 {
@@ -179,7 +284,7 @@ impl WorkSummary {
                 "task list --order due"
             };
             let (what, verb) = match kind {
-                _ if *others == 0 => continue,
+                FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
                 FindingKind::Overdue => ("Overdue runs and periods of further tasks", for_overdue),
                 FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
                 FindingKind::ExpiredFailures => (
@@ -188,9 +293,17 @@ impl WorkSummary {
                 ),
                 _ => ("Open failures of further tasks", RETRY_MANY),
             };
-            let mut rest = HealthFinding::new(*kind, Some(namespace), format!("{what}: {others}"));
-            (rest.count, rest.command) = (*others, Some(command(namespace, verb, "", "")));
-            findings.push(rest);
+
+            let counts: Vec<&HealthFinding> = others.iter().filter(|count| count.count > 0).collect();
+            for &count in &counts {
+                let mut rest = count.clone();
+                rest.message = match &count.target {
+                    Some(target) if counts.len() > 1 => format!("{what} at {target}: {}", count.count),
+                    _ => format!("{what}: {}", count.count),
+                };
+                rest.command = Some(command(namespace, verb, "", ""));
+                findings.push(rest);
+            }
         }
         findings
     }

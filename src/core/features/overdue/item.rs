@@ -8,6 +8,10 @@ use xcron_types::id::{DEFAULT, TaskId};
 /// have done their work.
 pub(crate) const RETRY_MANY: &str = "task retry --all --dry-run";
 
+const QUEUED: &str = "waiting for its flow's limits, an earlier run or a response; if that is meant to take this long, \
+                      set `overdue_after`";
+const RUNNING: &str = "the job is still running; if it is meant to take this long, set `overdue_after`";
+
 /// A run or period that is due but unfinished. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Owed {
@@ -119,12 +123,8 @@ impl Owed {
             })
         };
         let (name, why, command) = match &self.cause {
-            Cause::Queued => (
-                "queued",
-                "waiting for its flow's limits, an earlier run or a response".into(),
-                on_task("task explain"),
-            ),
-            Cause::Running => ("running", "the job is still running".into(), on_task("task history")),
+            Cause::Queued => ("queued", QUEUED.into(), on_task("task explain")),
+            Cause::Running => ("running", RUNNING.into(), on_task("task history")),
             Cause::Retrying(reason) => (
                 "retrying",
                 format!("being retried after {}", reason.with_cause()),

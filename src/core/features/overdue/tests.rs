@@ -11,6 +11,7 @@ use crate::features::alerts::rules::RuleSet;
 use crate::features::overdue::assess::{Assessment, OverdueContext};
 use crate::features::overdue::findings::WorkSummary;
 use crate::features::overdue::item::command;
+use crate::features::overdue::late::FinishedRun;
 use crate::op::alert::{AlertOp, OverdueReport};
 use crate::op::{Op, Reply};
 use crate::stored::encode_state;
@@ -26,36 +27,19 @@ fn timer() -> TaskView {
     view(task("t", once(DUE_MS, "http://shop/")), DUE_MS)
 }
 
-/// Returns how many minutes after its due time the one-shot task `timer` becomes overdue, if its flow's backlog has
-/// grown by `growth` runs.
-fn overdue_after_minutes(timer: &TaskView, growth: i64) -> u64 {
-    let mut context = OverdueContext::new(DUE_MS, Arc::default());
-    context.backlog_growth.insert(timer.state.target, growth);
+/// Returns how many minutes after its due time the one-shot task `timer` becomes overdue.
+fn overdue_after_minutes(timer: &TaskView) -> u64 {
+    let context = OverdueContext::new(DUE_MS, Arc::default());
     (Assessment::new(Some(&timer.task), &timer.state, &context).owed[0].1 - DUE_MS) / MINUTE_MS
-}
-
-#[test]
-fn only_a_shrinking_backlog_is_excused_for_an_hour() {
-    assert_eq!(
-        [-1, 0, 1].map(|growth| overdue_after_minutes(&timer(), growth)),
-        [60, 15, 15]
-    );
-}
-
-#[test]
-fn an_explicit_limit_excuses_no_backlog() {
-    let mut timer = timer();
-    timer.task.definition.overdue_after_ms = Some(15 * MINUTE_MS);
-    assert_eq!(overdue_after_minutes(&timer, -1), 15);
 }
 
 #[test]
 fn the_limit_counts_from_the_later_of_jitter_and_creation() {
     let mut timer = timer();
     timer.state.delay_ms = 5 * MINUTE_MS;
-    assert_eq!(overdue_after_minutes(&timer, 0), 20);
+    assert_eq!(overdue_after_minutes(&timer), 20);
     timer.task.created_ms = DUE_MS + 30 * MINUTE_MS;
-    assert_eq!(overdue_after_minutes(&timer, 0), 45);
+    assert_eq!(overdue_after_minutes(&timer), 45);
 }
 
 #[test]
@@ -91,6 +75,37 @@ fn a_summary_names_the_recurring_task_among_many_timers_and_counts_all() {
         (findings[0].task.as_deref(), findings.len(), summary.overdue()),
         (Some("t400"), 21, 500)
     );
+}
+
+#[test]
+fn a_summary_counts_by_target_within_its_bound() {
+    let mut summary = WorkSummary::default();
+    for number in 0..500 {
+        let mut finding = HealthFinding::new(FindingKind::Overdue, Some("shop"), "");
+        finding.count = 1;
+        finding.target = Some(format!("http://h{}", number % 50));
+        summary.add(finding);
+    }
+
+    let findings = summary.findings(None);
+    assert_eq!((findings[0].count, findings.len(), summary.overdue()), (10, 17, 500));
+}
+
+#[test]
+fn a_run_has_finished_late_only_after_a_deadline_that_counts_from_its_creation() {
+    let timer = timer();
+    let delay_minutes = |created_ms, overdue_after_ms, finished_minute| {
+        let finished_ms = DUE_MS + finished_minute * MINUTE_MS;
+        let mut run = FinishedRun::new(&timer.task.id, &timer.state, FireKey::scheduled(DUE_MS), finished_ms);
+        run.created_ms = created_ms;
+        run.overdue_after_ms = overdue_after_ms;
+        run.unreported_delay_ms().map(|delay_ms| delay_ms / MINUTE_MS)
+    };
+
+    assert_eq!(delay_minutes(0, None, 15), None);
+    assert_eq!(delay_minutes(0, None, 16), Some(16));
+    assert_eq!(delay_minutes(0, Some(10_000), 1), Some(1));
+    assert_eq!(delay_minutes(DUE_MS + 10 * MINUTE_MS, None, 16), None);
 }
 
 #[test]

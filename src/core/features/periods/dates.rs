@@ -14,7 +14,7 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 const DUES_SEARCHED: usize = 64;
 
 pub struct Dates<'t> {
-    pub(super) rule: &'t PeriodRule,
+    pub(crate) rule: &'t PeriodRule,
     pub(super) timetable: Option<Timetable>,
     pub(super) clock: LocalClock,
     created_ms: u64,
@@ -162,7 +162,7 @@ impl<'t> Dates<'t> {
 
     /// The due time at which the schedule would normally create the run for period `index`. `None` if a bounded search
     /// of the schedule finds none.
-    pub(super) fn due_of(&self, index: u32) -> Option<u64> {
+    pub(crate) fn due_of(&self, index: u32) -> Option<u64> {
         let table = self.timetable.as_ref()?;
         let from_ms = self.start_ms(self.rule.unit.first_day(index + u32::from(self.rule.lag)));
         let next_day = |due_ms: &u64| table.next_after(self.start_ms(Day(self.clock.day(*due_ms).0 + 1)) - 1);

@@ -6,7 +6,7 @@
 //! leader also reads the oldest due runs, the recurring tasks, and the tasks of each namespace that has an alert rule
 //! for overdue work.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, periodic};
-use xcron_core::target::Target;
 use xcron_storage::store::StoreError;
 use xcron_types::health::HealthFinding;
 use xcron_types::id::TaskKey;
@@ -35,15 +34,8 @@ const PAUSE_STEPS_MAX: u64 = 30;
 /// Each step of the search for overdue work may read a limited number of tasks. Checking this many runs or periods
 /// within tasks counts as reading one task.
 const ITEMS_PER_TASK: usize = 32;
-/// Interval between backlog snapshots. Growth is measured against a snapshot that is one to two intervals old.
-const TREND_MS: u64 = 5 * 60_000;
 /// A run that was due this recently cannot be overdue, so the start of a burst is not read.
 const YOUNG_MS: u64 = 999;
-/// Maximum number of flows per group whose backlog is measured.
-const BACKLOGS_MAX: usize = 256;
-
-/// The number of due runs that wait in each flow.
-type Backlogs = BTreeMap<Target, i64>;
 
 #[derive(Default)]
 struct Pass {
@@ -53,13 +45,10 @@ struct Pass {
     first_step: u64,
     /// Start time of the pass. Runs due later are ignored, so that new runs cannot prolong the pass for ever.
     began_ms: u64,
-    backlogs: Backlogs,
 }
 
 struct Search<'l> {
     leader: &'l Leader,
-    /// Up to two timestamped snapshots of the backlogs, oldest first.
-    history: VecDeque<(u64, Backlogs)>,
     recurring: Option<Vec<u8>>,
     own_tasks: OwnTasks,
 }
@@ -68,7 +57,6 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let parts = &leader.shared.parts;
     let mut search = Search {
         leader,
-        history: VecDeque::new(),
         recurring: None,
         own_tasks: OwnTasks::default(),
     };
@@ -164,11 +152,6 @@ impl Search<'_> {
         )?;
         let mut found = Vec::new();
         for candidate in candidates {
-            if let Some((_, flow)) = candidate.timer
-                && (pass.backlogs.len() < BACKLOGS_MAX || pass.backlogs.contains_key(&flow))
-            {
-                *pass.backlogs.entry(flow).or_default() += 1;
-            }
             found.extend(
                 reporter
                     .inspect(candidate.key, |task| index.counts(candidate, task))
@@ -186,27 +169,9 @@ impl Search<'_> {
         });
         if next.is_none() {
             pass.first_step = step + PAUSE_STEPS_MAX.min(PAUSE_STEPS * (step - pass.first_step).max(1));
-            if index == WorkIndex::Due {
-                self.compare_backlogs(&take(&mut pass.backlogs), pass.began_ms);
-            }
         }
         pass.position = next;
         Ok(())
-    }
-
-    fn compare_backlogs(&mut self, backlogs: &Backlogs, now_ms: u64) {
-        if self.history.back().is_none_or(|(at_ms, _)| at_ms + TREND_MS <= now_ms) {
-            self.history.push_back((now_ms, backlogs.clone()));
-            self.history.drain(..self.history.len().saturating_sub(2));
-        }
-        let earlier = self
-            .history
-            .front()
-            .filter(|_| self.history.len() == 2)
-            .into_iter()
-            .flat_map(|(_, earlier)| earlier);
-        let growth = earlier.map(|(flow, before)| (*flow, backlogs.get(flow).unwrap_or(&0) - before));
-        self.edit(|survey| survey.backlog_growth = growth.collect());
     }
 
     /// Checks some tasks for overdue work ahead of the full index scan, which may reach them too late if it `is_slow`.

@@ -11,6 +11,7 @@ use crate::features::alerts::leader::{Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
+use xcron_core::features::alerts::incidents::IncidentLog;
 use xcron_core::features::alerts::rows::{Collected, Mailbox, Outbox, OutboxId, SentMessages};
 use xcron_core::features::alerts::rules::{RuleSet, home_of};
 use xcron_core::features::alerts::shared::{EventInbox, SharedOp, SharedOutbox};
@@ -149,6 +150,9 @@ impl<'l> Relay<'l> {
                     events = mailbox.waiting(),
                     "dropping unsent alerts: their rule was deleted or no longer names the channel"
                 );
+            }
+            if store.auxiliary(&IncidentLog::row(&mailbox.id))?.is_some() {
+                unneeded.push(IncidentLog::row(&mailbox.id));
             }
             unneeded.push(row);
         }

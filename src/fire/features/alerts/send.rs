@@ -15,6 +15,7 @@ use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::channel::{Channel, NotSent, PARTLY_SENT};
 use xcron_core::features::alerts::rows::Mailbox;
+use xcron_core::features::alerts::rules::GroupRule;
 use xcron_core::features::alerts::sending::{
     MessageEnd, Pacer, after_failure, failed, is_digest_due, is_failure_outdated, next_to_send,
 };
@@ -167,6 +168,16 @@ impl Sender<'_> {
         is_arriving && now < *self.gathering.entry(row.clone()).or_insert(now) + GATHERING_MAX
     }
 
+    /// Whether the mailbox's messages are composed by the review of incidents (`server/incidents.rs`).
+    fn gets_incidents(&self, directory: &Directory, rule: &GroupRule, mailbox: &Mailbox) -> bool {
+        let stored = directory.rules.get(&format!("{}/{}", rule.namespace, rule.name));
+        let channel = directory.channels.get(&mailbox.id.channel_key());
+        self.leader.shared.parts.router.supports(Feature::Incidents)
+            && stored
+                .zip(channel)
+                .is_some_and(|(rule, channel)| rule.sends_incidents(channel.kind))
+    }
+
     /// Composes the alert messages that are due, and returns the mailboxes (each holds one rule's unsent events for one
     /// channel) whose rules still exist.
     async fn mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
@@ -198,7 +209,9 @@ impl Sender<'_> {
                     ending: MessageEnd::Forgotten,
                 }));
             }
-            if (mailbox.id.rule_in(&rules)).is_some_and(|rule| is_digest_due(mailbox, rule.digest_ms, at_ms))
+            if let Some(rule) = mailbox.id.rule_in(&rules)
+                && is_digest_due(mailbox, rule.digest_ms, at_ms)
+                && !(directory.as_ref()).is_some_and(|directory| self.gets_incidents(directory, rule, mailbox))
                 && !self.is_gathering(row, mailbox)
             {
                 let mailbox = mailbox.id.clone();
@@ -225,6 +238,15 @@ fn passes_hold(directory: &Directory, mailbox: &Mailbox) -> bool {
     if directory.is_rehearsal() {
         return false;
     }
+    // The review of incidents has already allowed for the hold.
+    if mailbox
+        .message
+        .as_ref()
+        .is_some_and(|message| message.notice().is_some())
+    {
+        return true;
+    }
+
     let mut digests = mailbox
         .message
         .iter()

@@ -17,7 +17,10 @@ use xcron_core::apply::View;
 use xcron_core::features::alerts::conditions::Look;
 use xcron_core::features::alerts::rule::Conditions;
 use xcron_core::features::alerts::rules::RuleSet;
+use xcron_core::features::alerts::shared::SharedOp;
+use xcron_core::features::periods::coarse::coarsened;
 use xcron_core::op::alert::AlertOp;
+use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, id_text, periodic};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::{DEFAULT, TaskKey};
@@ -197,5 +200,15 @@ fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Res
     let has_news =
         |created_ms| (rules.rules.iter()).any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty());
     let is_needed = has_news(0) && store.task(key)?.is_some_and(|task| has_news(task.created_ms));
-    Ok(is_needed.then_some(AlertOp::Inspect(key, look)))
+    if is_needed {
+        return Ok(Some(AlertOp::Inspect(key, look)));
+    }
+
+    let lacks_success =
+        |created_ms| (rules.rules.iter()).any(|rule| !rule.without_success(key, &state, at_ms, created_ms).is_empty());
+    let is_coarse = state.ledger.is_some()
+        && leader.shared.parts.router.supports(Feature::Incidents)
+        && lacks_success(0)
+        && (store.task(key)?).is_some_and(|task| lacks_success(task.created_ms) && coarsened(&task, &state).is_some());
+    Ok(is_coarse.then_some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })))
 }

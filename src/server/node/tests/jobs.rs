@@ -110,7 +110,7 @@ impl Served {
         let app = node.api(&Verdicts::new(Readiness::Ready), &Basics::of_this_machine(), secret);
         node.clock = Arc::new(SystemClock::default());
         Self {
-            app: crate::open(app),
+            app: crate::open(crate::app(app)),
             node,
             receiver,
             _directory: directory,

@@ -35,8 +35,13 @@ const SHOULD_MATCH: &[&str] = &[
 ];
 
 /// Returns findings for settings that differ between nodes, and for publicly known keys. Both maps are keyed by node
-/// id. The findings quote no values, because a `read` token may see them.
-pub(super) fn findings(nodes: &BTreeMap<String, NodeSettings>, names: &BTreeMap<String, String>) -> Vec<HealthFinding> {
+/// id. The findings quote no values, because a `read` token may see them. While a node has just restarted
+/// (`is_rolling`), a difference is only a note, so that a script can go on to the next node.
+pub(super) fn findings(
+    nodes: &BTreeMap<String, NodeSettings>,
+    names: &BTreeMap<String, String>,
+    is_rolling: bool,
+) -> Vec<HealthFinding> {
     let mut nodes: Vec<_> = nodes
         .iter()
         .map(|(id, node)| (names.get(id).unwrap_or(id).as_str(), node))
@@ -45,7 +50,7 @@ pub(super) fn findings(nodes: &BTreeMap<String, NodeSettings>, names: &BTreeMap<
     let public = [NodeSettings::SECRET, NodeSettings::HEADER_KEYS].into_iter();
     let compared = MUST_MATCH.iter().chain(SHOULD_MATCH);
     (public.filter_map(|file| public_key(&nodes, file)))
-        .chain(compared.filter_map(|key| disagreement(&nodes, key)))
+        .chain(compared.filter_map(|key| disagreement(&nodes, key, is_rolling)))
         .collect()
 }
 
@@ -73,7 +78,7 @@ fn public_key(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFindi
     Some(finding(format!("{file} on {}: {advice}", names.join(", ")), is_in_use))
 }
 
-fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str) -> Option<HealthFinding> {
+fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling: bool) -> Option<HealthFinding> {
     let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (name, node) in nodes {
         groups.entry(comparable(node, key)).or_default().push(name);
@@ -88,7 +93,11 @@ fn disagreement(nodes: &[(&str, &NodeSettings)], key: &str) -> Option<HealthFind
         "Nodes disagree on {key}: one value on {}. Give all nodes the same",
         groups.join(", another on ")
     );
-    Some(finding(message, MUST_MATCH.contains(&key)))
+
+    let must_match = MUST_MATCH.contains(&key);
+    let mut finding = finding(message, must_match && !is_rolling);
+    finding.cause = must_match.then(|| "settings".to_owned());
+    Some(finding)
 }
 
 /// Normalises a node's setting for comparison, ignoring the order of a list and the path of a file.
@@ -124,6 +133,21 @@ mod tests {
     }
 
     #[test]
+    fn a_difference_becomes_a_warning_once_no_node_has_just_restarted() {
+        let nodes = ["a", "b"].map(|value| {
+            let mut node = NodeSettings::default();
+            node.settings.insert("fire.allow_targets".to_owned(), value.to_owned());
+            (value.to_owned(), node)
+        });
+
+        let severity = |is_rolling| findings(&nodes.clone().into(), &BTreeMap::new(), is_rolling)[0].severity;
+        assert_eq!(
+            [true, false].map(severity),
+            [FindingSeverity::Note, FindingSeverity::Warning]
+        );
+    }
+
+    #[test]
     fn the_order_of_a_list_and_the_path_of_a_file_do_not_matter() {
         for (key, values, differences) in [
             ("fire.allow_targets", ["a,b", "b,a"], 0),
@@ -137,7 +161,7 @@ mod tests {
                 (value.to_owned(), node)
             });
             assert_eq!(
-                findings(&nodes.into(), &BTreeMap::new()).len(),
+                findings(&nodes.into(), &BTreeMap::new(), false).len(),
                 differences,
                 "{values:?}"
             );

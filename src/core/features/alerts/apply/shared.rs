@@ -43,6 +43,13 @@ impl<V: View> Batch<'_, V> {
 
     pub(super) fn relay_shared(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
         match op {
+            SharedOp::TakeEvents(mailbox) => return self.take_events(mailbox),
+            SharedOp::UpdateIncidents(update) => return self.update_incidents(update),
+            SharedOp::InspectCoarse { key, at_ms } => {
+                return self.inspect(*key, *at_ms, |rule, state, created_ms| {
+                    rule.without_success(*key, state, *at_ms, created_ms)
+                });
+            }
             SharedOp::Seal(row) => {
                 let Some(mut outbox) = self.row::<SharedOutbox>(row)?.filter(|outbox| outbox.sealed.is_none()) else {
                     return Ok(false);

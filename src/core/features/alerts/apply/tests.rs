@@ -10,6 +10,7 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
 use crate::directory::Directory;
+use crate::features::alerts::conditions::Look;
 use crate::features::alerts::message::{AlertMessage, EventDigest};
 use crate::features::alerts::rows::{
     BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, SendFailure, SentMessages,

@@ -41,14 +41,15 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
         .totals
         .iter()
         .map(|(kind, total)| (kind.name().to_owned(), *total));
+    let incidents = message.notice().map(|(_, open)| ("open_incidents".to_owned(), open));
     AlertNotification {
         id: message.id.to_string(),
         namespace: message.namespace.clone(),
         alert: (!message.is_test()).then(|| message.rule.clone()),
         created_at: Timestamp::from_millis(message.created_ms),
         text: render(message, ChannelKind::Webhook, dashboard).text,
-        totals: totals.collect(),
+        totals: totals.chain(incidents).collect(),
         counts: counts.collect(),
-        events: digest.samples.iter().map(event).collect(),
+        events: message.samples().iter().map(event).collect(),
     }
 }

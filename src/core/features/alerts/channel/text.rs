@@ -25,6 +25,8 @@ const EXCERPT_BYTES: usize = 1_200;
 const SHORT_EXCERPT_BYTES: usize = 200;
 /// Maximum size of an id or a target after escaping.
 const NAME_BYTES: usize = 300;
+/// Maximum size of a line of a notice about incidents, after escaping.
+const NOTICE_LINE_BYTES: usize = 600;
 /// Number of summary lines, such as "3 failed at example.com", that are kept for as long as possible when an alert is
 /// shortened.
 const FIRST_COUNTS: usize = 5;
@@ -82,6 +84,10 @@ pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>
         dashboard,
         text: String::new(),
     };
+    if let Some((notice, _)) = message.notice() {
+        return writer.notice(notice);
+    }
+
     let title = writer.title();
     for (samples, counts, excerpt_bytes) in details {
         writer.text.clone_from(&title);
@@ -144,26 +150,58 @@ impl Writer<'_> {
     }
 
     fn headline(&self, event: &AlertEvent) -> String {
-        let task = self.quoted(&event.task, NAME_BYTES);
-        // Whole seconds are easier to read.
-        let elapsed = duration(event.elapsed_ms.unwrap_or(0) / 1_000 * 1_000);
-        match event.kind {
-            EventKind::Failed => format!("{task} failed"),
-            EventKind::Skipped if event.count > 1 => format!("{task} skipped {} runs", event.count),
-            EventKind::Skipped => format!("{task} skipped a run"),
-            EventKind::Lost if event.count > 1 => format!("{task} lost {} runs", event.count),
-            EventKind::Lost => format!("{task} lost a run"),
-            EventKind::Late => format!("{task} is {elapsed} late"),
-            EventKind::RunningTooLong => format!("{task} has been running for {elapsed}"),
-            EventKind::NoSuccess => format!("{task} has had no success for {elapsed}"),
-            EventKind::Overdue => format!("{task} is overdue: unfinished after {elapsed}"),
-            EventKind::StillOverdue => format!("{task} is still overdue: unfinished after {elapsed}"),
-            EventKind::Recovered if event.open_failures > 0 => {
-                format!("{task} still has open failures, although a run has succeeded")
+        headline(event, &self.quoted(&event.task, NAME_BYTES))
+    }
+
+    /// Renders the text of a notice about incidents. Its first line is the title. If the text is too long, the
+    /// paragraphs before the last one are dropped from the end, because the last one has the totals and the repair.
+    fn notice(mut self, notice: &str) -> Rendered {
+        // A caller who may not read responses gets an empty text.
+        let notice = if notice.is_empty() { "xcron: incidents" } else { notice };
+        let (title, body) = notice.split_once('\n').unwrap_or((notice, ""));
+        let title = self.quoted(title, NAME_BYTES);
+
+        let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
+        let (last, others) = paragraphs.split_last().expect("a split is never empty");
+        for shown in (0..=others.len()).rev() {
+            self.text.clone_from(&title);
+            for paragraph in &others[..shown] {
+                self.paragraph(paragraph);
             }
-            EventKind::Recovered => format!("{task} recovered"),
-            EventKind::CalendarExpires => format!("the calendar of {task} needs new dates"),
+            if shown < others.len() {
+                self.paragraph(&format!("Not shown: {} more", others.len() - shown));
+            }
+            self.paragraph(last);
+            self.footer();
+
+            if self.text.len() <= text_bytes_max(self.kind) {
+                break;
+            }
         }
+        Rendered { title, text: self.text }
+    }
+
+    fn paragraph(&mut self, text: &str) {
+        self.line("");
+        for line in text.lines() {
+            self.line(self.quoted(line, NOTICE_LINE_BYTES));
+        }
+    }
+
+    fn footer(&mut self) {
+        let AlertMessage { namespace, rule, .. } = self.message;
+        let has_one_incident = matches!(self.message.notice(), Some((_, 1)));
+        match (self.dashboard, self.message.samples()) {
+            (Some(origin), [event]) if has_one_incident => self.line(link(origin, namespace, event)),
+            (Some(origin), _) => {
+                let namespace: String = byte_serialize(namespace.as_bytes()).collect();
+                self.line(format_args!("{origin}/?namespace={namespace}"));
+            }
+            (None, _) => {}
+        }
+
+        let [rule, namespace] = [rule, namespace].map(|name| self.quoted(name, NAME_BYTES));
+        self.line(format_args!("Alert rule {rule}, namespace {namespace}"));
     }
 
     /// Writes the text below the title, with at most `samples` detailed events, `counts` count lines and
@@ -327,8 +365,31 @@ impl Writer<'_> {
     }
 }
 
+/// Says in one line what has happened to `task`, which is the name to show for the event's task.
+pub(crate) fn headline(event: &AlertEvent, task: &str) -> String {
+    // Whole seconds are easier to read.
+    let elapsed = duration(event.elapsed_ms.unwrap_or(0) / 1_000 * 1_000);
+    match event.kind {
+        EventKind::Failed => format!("{task} failed"),
+        EventKind::Skipped if event.count > 1 => format!("{task} skipped {} runs", event.count),
+        EventKind::Skipped => format!("{task} skipped a run"),
+        EventKind::Lost if event.count > 1 => format!("{task} lost {} runs", event.count),
+        EventKind::Lost => format!("{task} lost a run"),
+        EventKind::Late => format!("{task} is {elapsed} late"),
+        EventKind::RunningTooLong => format!("{task} has been running for {elapsed}"),
+        EventKind::NoSuccess => format!("{task} has had no success for {elapsed}"),
+        EventKind::Overdue => format!("{task} is overdue: unfinished after {elapsed}"),
+        EventKind::StillOverdue => format!("{task} is still overdue: unfinished after {elapsed}"),
+        EventKind::Recovered if event.open_failures > 0 => {
+            format!("{task} still has open failures, although a run has succeeded")
+        }
+        EventKind::Recovered => format!("{task} recovered"),
+        EventKind::CalendarExpires => format!("the calendar of {task} needs new dates"),
+    }
+}
+
 /// The phrase that follows a count of events of this kind, as in "3 failed".
-fn word(kind: EventKind) -> &'static str {
+pub(crate) fn word(kind: EventKind) -> &'static str {
     match kind {
         EventKind::Failed => "failed",
         EventKind::Skipped => "skipped",

@@ -231,7 +231,7 @@ export interface paths {
         };
         /**
          * List this node's audit log
-         * @description Returns the last 1,000 changes and the last 1,000 denied requests, newest first. The caller with the most entries loses them first. `audit.log` and `refused.log` in the data directory hold more. Task writes are recorded only if `audit_writes` is set.
+         * @description Returns the last 1,000 changes and the last 1,000 denied requests, newest first. The caller with the most entries loses them first. `audit.log` and `refused.log` in the data directory hold more. Writes to one-time tasks and the items of batches are recorded only if `audit_writes` is set.
          */
         get: operations["audit"];
         put?: never;
@@ -2058,8 +2058,12 @@ export interface components {
         };
         /** @description The events that an alert rule reports. Set at least one. The rule also reports when a task that it alerted on recovers. */
         AlertWhen: {
+            /** @description Also report the problems of the cluster and its nodes. Needs a token for all namespaces. Default: `true` if the rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token. */
+            cluster?: boolean | null;
             /** @description Alert when a run fails. */
             failed?: components["schemas"]["WhenFailed"] | null;
+            /** @description Send a few messages for each incident, including the health report's findings, instead of a digest of all events. Default: `true` for chats and mail, and `false` for webhooks. */
+            incidents?: boolean | null;
             /**
              * @description Alert when a run starts more than this long after its due time, from `1s` to `365d`.
              * @example 90s
@@ -3218,9 +3222,9 @@ export interface components {
          * @description The kind of problem that a finding reports. Later releases may add kinds.
          * @enum {string}
          */
-        FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "unknown";
+        FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "finished_late" | "task" | "refused_creates" | "token" | "unknown";
         /**
-         * @description `critical` and `warning` are faults of the cluster or its settings. `unfinished` is overdue or failed work. `unknown` is a part that could not be read. A `note` does not affect the status.
+         * @description `critical` and `warning` are faults of the cluster or its settings. `unfinished` is work that is overdue, has failed, or is at risk. `unknown` is a part that could not be read. A `note` does not affect the status.
          * @enum {string}
          */
         FindingSeverity: "critical" | "warning" | "unfinished" | "unknown" | "note";
@@ -3432,6 +3436,10 @@ export interface components {
         Health: "scheduled" | "running" | "retrying" | "failing" | "paused" | "succeeded" | "failed" | "skipped";
         /** @description One entry of the health report. */
         HealthFinding: {
+            /** @description The names of the alert rules that match the affected tasks. */
+            alert_rules?: string[];
+            /** @description Whether an affected task is delivered at most once, so that a retry needs care. */
+            at_most_once?: boolean;
             /** @description Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`. */
             cause?: string | null;
             /** @description The command that fixes the problem, or that shows the details you need to decide on a fix. */
@@ -3440,6 +3448,8 @@ export interface components {
             count?: number;
             /** @description The `webhook-id` of the oldest affected run. */
             fire_id?: string | null;
+            /** @description Whether an affected task sets its own `overdue_after`. */
+            has_deadline?: boolean;
             /** @description The kind of problem. */
             kind: components["schemas"]["FindingKind"];
             /** @description The finding in English. The wording may change. */
@@ -3458,9 +3468,11 @@ export interface components {
             severity: components["schemas"]["FindingSeverity"];
             /**
              * Format: date-time
-             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC.
+             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs that finished late, when the latest one finished.
              */
             since?: string | null;
+            /** @description The scheme, host and port of the affected runs' callback. */
+            target?: string | null;
             /** @description The affected task's id. Tasks that are not listed individually are summed up in a finding without `task`. */
             task?: string | null;
         };

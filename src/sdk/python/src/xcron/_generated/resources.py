@@ -133,8 +133,14 @@ class AlertWhen(TypedDict):
     """The events that an alert rule reports. Set at least one. The rule also reports when a task that it alerted on
     recovers."""
 
+    cluster: NotRequired[bool | None]
+    """Also report the problems of the cluster and its nodes. Needs a token for all namespaces. Default: `true` if
+    the rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token."""
     failed: NotRequired[WhenFailed | None]
     """Alert when a run fails."""
+    incidents: NotRequired[bool | None]
+    """Send a few messages for each incident, including the health report's findings, instead of a digest of all
+    events. Default: `true` for chats and mail, and `false` for webhooks."""
     late: NotRequired[str | timedelta | None]
     """Alert when a run starts more than this long after its due time, from `1s` to `365d`."""
     lost: NotRequired[bool]

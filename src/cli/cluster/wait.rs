@@ -1,0 +1,144 @@
+//! `xcron cluster wait`: waits until it is safe to stop the next node. Unlike `xcron check`, it ignores everything that
+//! a restart cannot make worse, such as a calendar that is running out.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::exit::{CliError, Exit};
+use crate::online::Api;
+use crate::{complain, print};
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_types::cluster::{ClusterStatus, GroupStatus};
+use xcron_types::instant::{duration, read_duration};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Fail if the cluster is not ready for that within this time
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = read_duration)]
+    timeout: u64,
+}
+
+pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
+    api.refuse_curl()?;
+    let clock = SystemClock::default();
+    let deadline = clock.monotonic() + Duration::from_millis(args.timeout);
+    let mut last_reason = String::new();
+
+    let status = loop {
+        let reason = match read_status(api).await {
+            Ok(status) => match obstacle(&status) {
+                Some(reason) => reason,
+                None => break status,
+            },
+            Err(error) if Exit::of_error(&error) == Exit::Unavailable => format!("{error:#}"),
+            Err(error) => return Err(error),
+        };
+
+        if clock.monotonic() >= deadline {
+            let message = format!(
+                "it is not safe to stop a node after {}: {reason}",
+                duration(args.timeout)
+            );
+            return Err(CliError::new(Exit::Failed, message)
+                .next("see 'xcron cluster status'")
+                .into());
+        }
+        if reason != last_reason {
+            complain(&format!("waiting: {reason}"));
+            last_reason = reason;
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+
+    let has_spare_voter = status.all_groups().all(|group| group.voters.len() >= 3);
+    Ok(print(if has_spare_voter {
+        "it is safe to stop one node\n"
+    } else {
+        "every replica has caught up; with fewer than three, tasks pause while a node is stopped\n"
+    })?)
+}
+
+async fn read_status(api: &Api) -> anyhow::Result<ClusterStatus> {
+    api.lookup().ready().raw().await?;
+    Ok(api.lookup().cluster().await?)
+}
+
+/// Why stopping a node now could stop tasks. `None` if every member of every group is up, and has caught up.
+fn obstacle(status: &ClusterStatus) -> Option<String> {
+    let is_up = |id: &String| (status.nodes.iter()).any(|node| node.id == *id && node.alive && node.responds);
+    let mut members = status
+        .all_groups()
+        .flat_map(|group| group.voters.iter().chain(&group.learners));
+    if let Some(id) = members.find(|id| !is_up(id)) {
+        return Some(format!("node {id} holds replicas, but does not respond"));
+    }
+
+    let is_behind = |group: &GroupStatus| group.copies.is_none_or(|copies| copies < group.voters.len());
+    if status.unsettled() > 0 || status.all_groups().any(is_behind) {
+        return Some("some groups lack a leader, or a replica that has caught up".to_owned());
+    }
+
+    // A stopped node whose replicas were never replaced leaves the groups smaller than they should be.
+    let has_absent_node = status
+        .nodes
+        .iter()
+        .any(|node| !node.is_eligible() && node.replicas != Some(0));
+    if has_absent_node && status.eligible_nodes() < status.copies_wanted {
+        return Some("a node is missing, and no other can hold its replicas".to_owned());
+    }
+    (status.has_impaired_node()).then(|| "a node has a broken link, or has stood down".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_types::cluster::NodeStatus;
+
+    fn healthy() -> ClusterStatus {
+        let ids = ["a", "b", "c"].map(str::to_owned);
+        let node = |id: &String| NodeStatus {
+            id: id.clone(),
+            alive: true,
+            responds: true,
+            ..NodeStatus::default()
+        };
+        let group = GroupStatus {
+            leader: Some("a".to_owned()),
+            voters: ids.to_vec(),
+            copies: Some(3),
+            ..GroupStatus::default()
+        };
+        ClusterStatus {
+            cluster: String::new(),
+            problems: vec!["a calendar runs out".to_owned()],
+            copies_wanted: 3,
+            nodes: ids.iter().map(node).collect(),
+            directory: None,
+            groups: vec![group],
+        }
+    }
+
+    #[test]
+    fn only_missing_redundancy_is_an_obstacle() {
+        assert_eq!(obstacle(&healthy()), None);
+
+        let faults: [fn(&mut ClusterStatus); 4] = [
+            |status| status.groups[0].copies = Some(2),
+            |status| status.groups[0].leader = None,
+            |status| status.nodes[2].health = "stalled".into(),
+            |status| {
+                let node = &mut status.nodes[2];
+                (node.alive, node.responds, node.left) = (false, false, true);
+                status.groups[0].copies = Some(2);
+            },
+        ];
+        for (number, fault) in faults.into_iter().enumerate() {
+            let mut status = healthy();
+            fault(&mut status);
+            assert!(obstacle(&status).is_some(), "{number}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Stores what a review of incidents has decided (`core/features/alerts/incidents.rs`).
+
+use std::mem::take;
+
+use crate::apply::{Batch, View};
+use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
+use crate::features::alerts::message::AlertMessage;
+use crate::features::alerts::rows::{Mailbox, MailboxId};
+use xcron_types::id::{FireId, TaskKey};
+
+impl<V: View> Batch<'_, V> {
+    pub(super) fn take_events(&mut self, id: &MailboxId) -> Result<bool, V::Error> {
+        let rules = self.alert_rules()?;
+        let mailbox = self.row::<Mailbox>(&id.row())?;
+        let Some(mut mailbox) = mailbox.filter(|_| id.rule_in(&rules).is_some()) else {
+            return Ok(false);
+        };
+
+        let mut log: IncidentLog = self.row(&IncidentLog::row(id))?.unwrap_or_default();
+        log.version += 1;
+        log.new_events.merge(take(&mut mailbox.pending));
+
+        self.put_row(IncidentLog::row(id), &log)?;
+        self.put_row(id.row(), &mailbox)?;
+        Ok(true)
+    }
+
+    /// Replaces the log and queues its notice together, unless the log has changed since the review read it.
+    pub(super) fn update_incidents(&mut self, update: &IncidentUpdate) -> Result<bool, V::Error> {
+        let id = &update.mailbox;
+        let rules = self.alert_rules()?;
+        let Some(rule) = id.rule_in(&rules) else {
+            return Ok(false);
+        };
+
+        let stored: IncidentLog = self.row(&IncidentLog::row(id))?.unwrap_or_default();
+        let mut mailbox = self.row(&id.row())?.unwrap_or_else(|| Mailbox::new(id.clone()));
+        if stored.version != update.log.version || mailbox.message.is_some() {
+            return Ok(false);
+        }
+
+        let mut log = update.log.clone();
+        log.version += 1;
+        if let Some((text, open)) = &update.notice {
+            mailbox.composed = mailbox.composed.wrapping_add(1);
+            let mut message = AlertMessage {
+                id: FireId::new(TaskKey::of(&id.row().order), mailbox.composed, log.noticed_ms, None),
+                namespace: rule.namespace.clone(),
+                rule: rule.name.clone(),
+                created_ms: log.noticed_ms,
+                events: take(&mut log.untold_events),
+            };
+            message.set_notice(text.clone(), *open);
+            mailbox.message = Some(message);
+        }
+
+        // The mailbox is stored even if it is empty, because the log is removed together with it.
+        self.put_row(id.row(), &mailbox)?;
+        self.put_row(IncidentLog::row(id), &log)?;
+        Ok(true)
+    }
+}

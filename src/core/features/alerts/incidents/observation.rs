@@ -1,0 +1,402 @@
+//! Sorts the health report's findings and a rule's events by the incidents that they belong to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::directory::Directory;
+use crate::features::alerts::channel::{headline, word};
+use crate::features::alerts::incidents::subject::Subject;
+use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
+use crate::features::alerts::rows::MailboxId;
+use crate::features::alerts::rule::Rule;
+use crate::features::overdue::item::command;
+use crate::task::{RuleId, TaskView, Trigger, Verdict};
+use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
+
+/// The signal of work whose task sets `overdue_after`.
+pub(super) const DEADLINE_SIGNAL: &str = "deadline";
+/// How long a critical finding must last before people hear of it. An election takes seconds.
+const CRITICAL_WAIT_MS: u64 = 60_000;
+/// How long any other finding must last. Restarting a node, or redeploying a task, takes minutes.
+const WARNING_WAIT_MS: u64 = 10 * 60_000;
+/// The weight of a critical finding, which exceeds that of any number of warnings.
+const CRITICAL_WEIGHT: u64 = 1 << 20;
+/// A task that has failed this recently has recovered only after two successes in a row.
+const RECENT_FAILURE_MS: u64 = 3 * 3_600_000;
+const LABEL_CHARS_MAX: usize = 160;
+const EVENT_CHARS_MAX: usize = 300;
+
+/// The input for the review of one mailbox.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Evidence<'a> {
+    mailbox: &'a MailboxId,
+    rule_name: &'a str,
+    rule: &'a Rule,
+    directory: &'a Directory,
+    /// The findings of all namespaces, as the rule's owner may see them.
+    findings: &'a [HealthFinding],
+    /// The ids of the nodes that do not respond.
+    pub absent_nodes: &'a [String],
+}
+
+impl<'a> Evidence<'a> {
+    pub fn new(
+        mailbox: &'a MailboxId,
+        rule_name: &'a str,
+        rule: &'a Rule,
+        directory: &'a Directory,
+        findings: &'a [HealthFinding],
+    ) -> Self {
+        Self {
+            mailbox,
+            rule_name,
+            rule,
+            directory,
+            findings,
+            absent_nodes: &[],
+        }
+    }
+
+    fn is_own(&self, finding: &HealthFinding) -> bool {
+        finding.namespace.as_ref() == Some(&self.mailbox.namespace)
+    }
+
+    fn matches_tasks_of(&self, finding: &HealthFinding) -> bool {
+        self.is_own(finding) && finding.alert_rules.iter().any(|name| name == self.rule_name)
+    }
+
+    /// Whether the rule reports a finding that is not about runs.
+    fn reports_problem(&self, finding: &HealthFinding) -> bool {
+        let covers_cluster = self.rule.covers_cluster(&self.mailbox.namespace);
+        if finding.kind == FindingKind::Channel {
+            // A team cannot hear that its own channel is broken, so the operator does.
+            let is_this_channel = self.is_own(finding) && finding.name.as_ref() == Some(&self.mailbox.channel);
+            return !is_this_channel && (covers_cluster || (self.is_own(finding) && self.speaks_for_namespace()));
+        }
+
+        match (&finding.namespace, &finding.task) {
+            (None, _) => covers_cluster || self.speaks_for_namespace(),
+            (Some(_), None) => self.is_own(finding) && self.speaks_for_namespace(),
+            (Some(_), Some(_)) => self.matches_tasks_of(finding) && is_watchful(self.rule),
+        }
+    }
+
+    /// Whether the rule reports the problems that concern no single task. Narrow rules do so only if no rule is wide.
+    fn speaks_for_namespace(&self) -> bool {
+        let mut rules = self.directory.rules_of(&self.mailbox.namespace);
+        is_watchful(self.rule)
+            && (self.rule.matches_all() || !rules.any(|(_, rule)| rule.matches_all() && is_watchful(rule)))
+    }
+
+    /// The command that retries all runs that the rule matches, if one command can select them.
+    fn retry_command(&self) -> Option<String> {
+        let labels: Vec<_> = self.rule.task_labels().collect();
+        let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "._:/-".contains(c));
+        let selector = match labels[..] {
+            [] if self.rule.tasks.is_empty() => " --all".to_owned(),
+            [(name, value)] if is_plain(name) && is_plain(value) => format!(" --label={name}={value}"),
+            _ => return None,
+        };
+        Some(command(&self.mailbox.namespace, "task retry", "", &selector))
+    }
+}
+
+/// Whether a rule asks to hear of undone work, as opposed to only of slow or skipped runs.
+fn is_watchful(rule: &Rule) -> bool {
+    rule.when.failed_after.is_some() || rule.when.reports_overdue()
+}
+
+/// What one review knows of one subject.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    pub(super) label: String,
+    /// Whether `label` is from the task's definition, and so replaces the stored one.
+    pub(super) has_name: bool,
+    /// Whether the observation meets the rule's conditions. Otherwise it only keeps an open incident from ending.
+    pub(super) is_trouble: bool,
+    pub(super) findings: Vec<HealthFinding>,
+    /// The latest of the rule's new events.
+    pub(super) event: Option<AlertEvent>,
+    /// A new event in words, if no sample of it is known.
+    described_event: Option<String>,
+    pub(super) signals: BTreeSet<String>,
+    /// Whether the task has not recovered yet, although the health report has nothing about it.
+    is_unrecovered: bool,
+    /// Facts about the task that help to explain its trouble.
+    pub(super) remark: Option<String>,
+    /// For findings of the cluster, the ids of the nodes that do not respond.
+    pub(super) absent_nodes: BTreeSet<String>,
+}
+
+impl Observation {
+    /// Whether something is left to do, as opposed to an event that has passed.
+    pub(super) fn is_lasting(&self) -> bool {
+        !self.findings.is_empty() || self.is_unrecovered
+    }
+
+    pub(super) fn has_periods(&self) -> bool {
+        self.findings.iter().any(|finding| !finding.periods.is_empty())
+    }
+
+    pub(super) fn is_critical(&self) -> bool {
+        self.findings
+            .iter()
+            .any(|finding| finding.severity == FindingSeverity::Critical)
+    }
+
+    pub(super) fn wait_ms(&self) -> u64 {
+        if self.is_critical() {
+            CRITICAL_WAIT_MS
+        } else {
+            WARNING_WAIT_MS
+        }
+    }
+
+    /// How bad the trouble is: the number of unfinished runs, or of findings.
+    pub(super) fn weight(&self) -> u64 {
+        let weigh = |finding: &HealthFinding| match finding.kind {
+            FindingKind::Overdue | FindingKind::OpenFailures => finding.count,
+            _ if finding.severity == FindingSeverity::Critical => CRITICAL_WEIGHT,
+            _ => 1,
+        };
+        self.findings.iter().map(weigh).sum()
+    }
+
+    pub(super) fn last_event(&self) -> Option<String> {
+        let Some(event) = &self.event else {
+            return self.described_event.clone();
+        };
+
+        let name = if self.has_name { &self.label } else { &event.task };
+        let reason = event.run.and_then(|run| run.reason);
+        let reason = reason.map(|reason| format!(" ({})", reason.with_cause()));
+        Some(headline(event, name) + &reason.unwrap_or_default())
+    }
+
+    fn add_signals_of(&mut self, finding: &HealthFinding) {
+        self.signals.extend(finding.reason.clone().or(finding.cause.clone()));
+        if finding.has_deadline {
+            self.signals.insert(DEADLINE_SIGNAL.to_owned());
+        }
+    }
+}
+
+/// What one review knows of all subjects.
+#[derive(Debug, Default)]
+pub struct Observations {
+    by_subject: BTreeMap<Subject, Observation>,
+    /// Whether everything could be read, so that an absent trouble is known to be gone.
+    pub(super) is_complete: bool,
+    pub(super) late_seen_ms: u64,
+    pub(super) namespace: String,
+    pub(super) retry_command: Option<String>,
+}
+
+impl Observations {
+    pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_seen_ms: u64) -> Self {
+        let findings = evidence.findings;
+        let mut seen = Self {
+            by_subject: BTreeMap::new(),
+            is_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
+            late_seen_ms,
+            namespace: evidence.mailbox.namespace.clone(),
+            retry_command: evidence.retry_command(),
+        };
+
+        for finding in findings {
+            match finding.kind {
+                FindingKind::Overdue | FindingKind::OpenFailures => seen.add_work(evidence, finding),
+                FindingKind::FinishedLate => seen.add_late_work(evidence, finding, late_seen_ms),
+                _ if finding.needs_attention() && evidence.reports_problem(finding) => {
+                    seen.add_problem(evidence, finding);
+                }
+                _ => {}
+            }
+        }
+        seen.add_events(evidence, events);
+        seen
+    }
+
+    /// The ids of the tasks that the caller must read, and pass to [`Self::add_task`].
+    pub fn tasks(&self) -> Vec<String> {
+        let id = |subject: &Subject| match subject {
+            Subject::Task(id) => Some(id.clone()),
+            _ => None,
+        };
+        self.by_subject.keys().filter_map(id).collect()
+    }
+
+    /// Adds a task's name, and whether it has recovered from what `rule` has reported.
+    pub fn add_task(&mut self, TaskView { task, state }: &TaskView, rule: RuleId, now_ms: u64) {
+        let Some(seen) = self.by_subject.get_mut(&Subject::Task(task.id.id().to_owned())) else {
+            return;
+        };
+
+        let definition = &task.definition;
+        if !definition.name.is_empty() {
+            seen.label = format!("{} ({})", one_line(&definition.name, LABEL_CHARS_MAX), task.id.id());
+            seen.has_name = true;
+        }
+        if let Some(end_ms) = definition.bounds.end_ms.filter(|end_ms| *end_ms <= now_ms) {
+            seen.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
+        }
+
+        let runs = state.outcomes.iter().rev();
+        let mut last_runs = runs
+            .filter(|run| run.attempts > 0 && run.fire.trigger != Trigger::Result)
+            .take(2);
+        let may_alternate = state.is_recurring()
+            && definition.period.is_none()
+            && last_runs.any(|run| run.verdict == Verdict::Failed && now_ms < run.at_ms + RECENT_FAILURE_MS);
+        let meets_condition = state.alerted.by(rule).is_some_and(|marks| !marks.is_empty());
+        seen.is_unrecovered = may_alternate || meets_condition || state.open_failures() > 0;
+    }
+
+    /// Records that a task could not be read.
+    pub fn add_unread_task(&mut self) {
+        self.is_complete = false;
+    }
+
+    /// Makes [`Self::tasks`] include the task of an open incident, even if nothing else mentions it.
+    pub(super) fn expect(&mut self, subject: &Subject) {
+        self.entry(subject.clone());
+    }
+
+    /// The observation of a subject, if it shows anything.
+    pub(super) fn of(&self, subject: &Subject) -> Option<&Observation> {
+        let seen = self.by_subject.get(subject);
+        seen.filter(|seen| seen.is_trouble || seen.is_lasting())
+    }
+
+    pub(super) fn remove(&mut self, subject: &Subject) -> Observation {
+        self.by_subject.remove(subject).unwrap_or_default()
+    }
+
+    /// The subjects that meet the rule's conditions. Recurring tasks without periods come last, because there can be
+    /// many of them.
+    pub(super) fn troubles(&self) -> Vec<Subject> {
+        let mut troubles: Vec<_> = self.by_subject.iter().filter(|(_, seen)| seen.is_trouble).collect();
+        troubles.sort_by_key(|(subject, seen)| matches!(subject, Subject::Task(_)) && !seen.has_periods());
+        troubles.into_iter().map(|(subject, _)| subject.clone()).collect()
+    }
+
+    /// Merges a subject's observation into that of [`Subject::Others`], and returns that subject.
+    pub(super) fn move_to_others(&mut self, subject: &Subject) -> Subject {
+        let moved = self.remove(subject);
+        let others = self.entry(Subject::Others);
+        others.is_trouble = true;
+        others.described_event = moved.last_event().or(others.described_event.take());
+        others.findings.extend(moved.findings);
+        others.signals.extend(moved.signals);
+        Subject::Others
+    }
+
+    fn entry(&mut self, subject: Subject) -> &mut Observation {
+        let label = match &subject {
+            Subject::Task(id) => id.clone(),
+            Subject::Target(origin) => {
+                let host = origin.split_once("://").map_or(origin.as_str(), |(_, host)| host);
+                format!("runs at {host}")
+            }
+            Subject::Finding(_) => String::new(),
+            Subject::Others => "further tasks".to_owned(),
+        };
+        self.by_subject.entry(subject).or_insert_with(|| Observation {
+            label,
+            ..Observation::default()
+        })
+    }
+
+    fn add_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+        if !evidence.matches_tasks_of(finding) {
+            return;
+        }
+
+        let when = evidence.rule.when;
+        let is_trouble = match finding.kind {
+            FindingKind::Overdue if !when.reports_overdue() => return,
+            FindingKind::Overdue => true,
+            // With a higher threshold, only the rule's events know which failures count.
+            _ => when.failed_after == Some(1) && !evidence.directory.holds_firing(),
+        };
+
+        let seen = self.entry(Subject::of_work(finding));
+        seen.is_trouble |= is_trouble;
+        seen.add_signals_of(finding);
+        seen.findings.push(finding.clone());
+    }
+
+    fn add_late_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, seen_until_ms: u64) {
+        let finished_ms = finding.since.map_or(0, Timestamp::as_millis);
+        let is_new = finished_ms > seen_until_ms.max(evidence.rule.created_ms);
+        if !is_new || !evidence.matches_tasks_of(finding) || !evidence.rule.when.reports_overdue() {
+            return;
+        }
+        self.late_seen_ms = self.late_seen_ms.max(finished_ms);
+
+        let seen = self.entry(Subject::of_work(finding));
+        seen.is_trouble = true;
+        seen.add_signals_of(finding);
+        seen.described_event = Some(one_line(&finding.message, EVENT_CHARS_MAX));
+    }
+
+    fn add_problem(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+        let seen = self.entry(Subject::of_problem(finding));
+        if seen.findings.is_empty() {
+            let sentence = finding.message.split(". ").next().unwrap_or_default();
+            seen.label = one_line(sentence.trim_end_matches('.'), LABEL_CHARS_MAX);
+        }
+        if finding.kind == FindingKind::Cluster {
+            seen.absent_nodes = evidence.absent_nodes.iter().cloned().collect();
+        }
+
+        seen.is_trouble = true;
+        seen.findings.push(finding.clone());
+    }
+
+    fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
+        let has_calendar_warning = evidence.findings.iter().any(|finding| {
+            finding.kind == FindingKind::Calendar && finding.needs_attention() && evidence.reports_problem(finding)
+        });
+        let is_trouble = |kind| match kind {
+            EventKind::Recovered | EventKind::StillOverdue => false,
+            EventKind::CalendarExpires => !has_calendar_warning,
+            _ => true,
+        };
+        let is_known_one_shot = |task: &String| {
+            let mut own = evidence.findings.iter().filter(|finding| evidence.is_own(finding));
+            own.any(|finding| finding.task.as_ref() == Some(task) && !finding.recurring)
+        };
+
+        for event in events.samples.iter().filter(|event| is_trouble(event.kind)) {
+            let seen = if event.is_prominent && !is_known_one_shot(&event.task) {
+                self.entry(Subject::Task(event.task.clone()))
+            } else {
+                self.entry(Subject::Target(event.target.clone()))
+            };
+
+            seen.is_trouble = true;
+            seen.event = Some(event.clone());
+            match event.run.and_then(|run| run.reason) {
+                Some(reason) => seen.signals.insert(reason.name().into_owned()),
+                None => event.kind != EventKind::Overdue && seen.signals.insert(event.kind.name().to_owned()),
+            };
+        }
+
+        for count in events.counts.iter().filter(|count| is_trouble(count.kind)) {
+            let mut samples = events.samples.iter();
+            if !samples.any(|event| event.kind == count.kind && event.target == count.target) {
+                let seen = self.entry(Subject::Target(count.target.clone()));
+                seen.is_trouble = true;
+                seen.described_event = Some(format!("{}: {} {}", seen.label, count.count, word(count.kind)));
+            }
+        }
+    }
+}
+
+/// Shortens a text, and keeps it from beginning a line of its own in a notice.
+pub(super) fn one_line(text: &str, chars_max: usize) -> String {
+    text.replace(['\n', '\r'], " ").chars().take(chars_max).collect()
+}

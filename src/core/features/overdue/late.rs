@@ -1,0 +1,170 @@
+//! Work that finished after its deadline without having been reported as overdue, for example because xcron was down.
+//!
+//! The node that made the attempt keeps a bounded tally in memory, and lists it in the health report for a day. Times
+//! are in milliseconds since the Unix epoch.
+
+use std::collections::BTreeMap;
+
+use crate::directory::Directory;
+use crate::features::alerts::event;
+use crate::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
+use crate::features::overdue::findings::matching_rules;
+use crate::features::periods::dates::Dates;
+use crate::task::{FireKey, Task, TaskState};
+use xcron_schedule::steps;
+use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::id::TaskId;
+use xcron_types::instant::duration;
+use xcron_types::json::Timestamp;
+
+const KEPT_MS: u64 = 24 * 3_600_000;
+/// A run that finishes this long after the previous one starts a new count.
+const EPISODE_GAP_MS: u64 = 3_600_000;
+/// Maximum number of findings for each namespace. The oldest makes room for a new one.
+const FINDINGS_MAX: usize = 20;
+
+/// A run that a receiver has just confirmed, or accepted as a job.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct FinishedRun<'a> {
+    id: &'a TaskId,
+    state: &'a TaskState,
+    fire: FireKey,
+    finished_ms: u64,
+    pub created_ms: u64,
+    pub overdue_after_ms: Option<u64>,
+    /// The whole task. Needed only if it has `period`.
+    pub task: Option<&'a Task>,
+}
+
+impl<'a> FinishedRun<'a> {
+    /// `state` is that from before the attempt.
+    pub fn new(id: &'a TaskId, state: &'a TaskState, fire: FireKey, finished_ms: u64) -> Self {
+        Self {
+            id,
+            state,
+            fire,
+            finished_ms,
+            created_ms: 0,
+            overdue_after_ms: None,
+            task: None,
+        }
+    }
+
+    /// How long after its due time the run finished, if that is beyond its deadline and nobody has been told.
+    pub fn unreported_delay_ms(&self) -> Option<u64> {
+        let marks = self.state.overdue.as_deref();
+        if !self.fire.trigger.is_scheduled() || marks.is_some_and(|marks| marks.has_reported(self.fire)) {
+            return None;
+        }
+
+        // The deadline counts from the write that created, changed or resumed the task, if that is later.
+        let due_ms = self.due_ms();
+        let written_ms = self.state.last_write_ms().unwrap_or(0).max(self.created_ms);
+        let from_ms = due_ms.max(written_ms).max(marks.map_or(0, |marks| marks.resumed_ms));
+
+        let deadline_ms = from_ms + self.overdue_after_ms.unwrap_or(DEFAULT_OVERDUE_AFTER_MS);
+        (self.finished_ms > deadline_ms).then(|| self.finished_ms - due_ms)
+    }
+
+    /// A period that is caught up has the due time of the catch-up, so its own is looked up. A period with parents is
+    /// due only once they are done.
+    fn due_ms(&self) -> u64 {
+        let own_due_ms = || {
+            let index = self.fire.trigger.period()?.index;
+            let dates = Dates::of(self.task?).filter(|dates| dates.rule.needs.is_empty())?;
+            let due_ms = steps::quickly(|| dates.due_of(index))??;
+            (due_ms >= self.created_ms && !self.state.is_touched).then_some(due_ms + self.state.delay_ms)
+        };
+        own_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
+    }
+}
+
+/// The runs that have recently finished late on one node, by namespace.
+#[derive(Debug, Default)]
+pub struct LateWork(BTreeMap<String, Vec<Episode>>);
+
+#[derive(Debug)]
+struct Episode {
+    finding: HealthFinding,
+    first_task: String,
+    longest_ms: u64,
+    last_ms: u64,
+}
+
+impl LateWork {
+    /// Counts a run that has finished `delay_ms` after its due time. Does nothing if no alert rule matches its task.
+    pub fn add(
+        &mut self,
+        run: &FinishedRun<'_>,
+        delay_ms: u64,
+        url: &str,
+        labels: &[(String, String)],
+        directory: &Directory,
+    ) {
+        let namespace = run.id.namespace();
+        let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(namespace), "");
+        finding.alert_rules = matching_rules(directory, run.id, labels);
+        if finding.alert_rules.is_empty() {
+            return;
+        }
+
+        finding.recurring = run.state.is_recurring();
+        finding.task = finding.recurring.then(|| run.id.id().to_owned());
+        finding.target = Some(event::target(url));
+        finding.has_deadline = run.overdue_after_ms.is_some();
+        finding.cause = Some("finished_late".to_owned());
+
+        let episodes = self.0.entry(namespace.to_owned()).or_default();
+        let known = episodes.iter().position(|episode| episode.includes(&finding));
+        let earlier = known.map(|place| episodes.remove(place));
+        let earlier = earlier.filter(|episode| run.finished_ms < episode.last_ms + EPISODE_GAP_MS);
+        let mut episode = earlier.unwrap_or_else(|| Episode {
+            finding,
+            first_task: run.id.id().to_owned(),
+            longest_ms: 0,
+            last_ms: 0,
+        });
+
+        episode.finding.count += 1;
+        episode.longest_ms = episode.longest_ms.max(delay_ms);
+        episode.last_ms = run.finished_ms;
+        if episodes.len() >= FINDINGS_MAX {
+            episodes.remove(0);
+        }
+        episodes.push(episode);
+    }
+
+    /// The findings of the last day. Forgets older ones.
+    pub fn findings(&mut self, now_ms: u64) -> Vec<HealthFinding> {
+        self.0.retain(|_, episodes| {
+            episodes.retain(|episode| now_ms < episode.last_ms + KEPT_MS);
+            !episodes.is_empty()
+        });
+        self.0.values().flatten().map(Episode::describe).collect()
+    }
+}
+
+impl Episode {
+    fn includes(&self, finding: &HealthFinding) -> bool {
+        let own = &self.finding;
+        own.task == finding.task
+            && own.target == finding.target
+            && own.has_deadline == finding.has_deadline
+            && own.alert_rules == finding.alert_rules
+    }
+
+    fn describe(&self) -> HealthFinding {
+        let task = &self.first_task;
+        let delay = duration(self.longest_ms / 1_000 * 1_000);
+
+        let mut finding = self.finding.clone();
+        finding.since = Some(Timestamp::from_millis(self.last_ms));
+        finding.message = match finding.count {
+            1 => format!("{task} finished {delay} late"),
+            count if finding.recurring => format!("{count} runs of {task} finished up to {delay} late"),
+            count => format!("{task} and {} more finished up to {delay} late", count - 1),
+        };
+        finding
+    }
+}

@@ -1,0 +1,49 @@
+//! Recognises an edit that has made a task's schedule coarser than its period, such as a daily clearing whose cron
+//! expression became monthly by a typo. No period is lost, but each waits for weeks without being due.
+
+use std::iter::successors;
+
+use crate::features::periods::dates::Dates;
+use crate::task::{Life, Outcome, Task, TaskState};
+use xcron_schedule::steps;
+
+/// The number of gaps between due times whose median is judged, so that weekends and holidays do not count.
+const GAPS: usize = 7;
+/// Runs that end this close together were started by one due time.
+const SAME_DUE_MS: u64 = 12 * 3_600_000;
+
+/// Returns the number of periods for each due time, if that is more than one and the task has not run so before.
+pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
+    if state.life != Life::Pending || state.ledger.is_none() || state.revision == 1 {
+        return None;
+    }
+
+    let is_period_run = |run: &&Outcome| run.attempts > 0 && run.fire.trigger.period().is_some();
+    let runs = state.outcomes.iter().filter(is_period_run);
+    let scheduled: Vec<&Outcome> = runs.filter(|run| run.fire.trigger.is_scheduled()).collect();
+    let has_run_since_edit = scheduled.last().is_some_and(|run| run.revision == state.revision);
+
+    let pairs = scheduled.windows(2);
+    let in_batches = pairs
+        .filter(|pair| pair[0].at_ms.abs_diff(pair[1].at_ms) < SAME_DUE_MS)
+        .count();
+    let was_coarse = in_batches > 0 && 2 * in_batches >= scheduled.len() - 1;
+    if has_run_since_edit || was_coarse {
+        return None;
+    }
+
+    let periods = steps::quickly(|| periods_per_due(task, state.next_due_ms?))??;
+    (periods > 1).then_some(periods)
+}
+
+fn periods_per_due(task: &Task, first_due_ms: u64) -> Option<usize> {
+    let dates = Dates::of(task)?;
+    let timetable = dates.timetable.as_ref()?;
+    let dues = successors(Some(first_due_ms), |due_ms| timetable.next_after(*due_ms));
+    let indexes: Vec<u32> = dues.take(GAPS + 1).map(|due_ms| dates.period_at(due_ms)).collect();
+
+    let periods_between = |pair: &[u32]| (pair[0] + 1..=pair[1]).filter(|index| dates.exists(*index)).count();
+    let mut gaps: Vec<usize> = indexes.windows(2).map(periods_between).collect();
+    gaps.sort_unstable();
+    gaps.get(gaps.len() / 2).copied()
+}

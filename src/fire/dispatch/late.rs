@@ -1,0 +1,47 @@
+//! Notes the runs that finish after their deadline, for the health report (`core/features/overdue/late.rs`).
+
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+
+use crate::dispatch::Dispatcher;
+use crate::dispatch::fired::Fired;
+use xcron_cluster::router::KnownDirectory;
+use xcron_core::features::overdue::late::{FinishedRun, LateWork};
+use xcron_core::task::FireKey;
+use xcron_types::health::HealthFinding;
+
+#[derive(Default)]
+pub(super) struct LateRuns {
+    /// Has the alert rules.
+    directory: OnceLock<KnownDirectory>,
+    work: Mutex<LateWork>,
+}
+
+impl Dispatcher {
+    /// From now on, late runs are noted for the alert rules in this directory.
+    pub fn note_late_runs_for(&self, directory: KnownDirectory) {
+        self.0.late_runs.directory.get_or_init(|| directory);
+    }
+
+    /// The health report's findings about the runs that have recently finished late on this node.
+    pub fn late_work(&self) -> Vec<HealthFinding> {
+        let now_ms = self.0.parts.trusted_clock.best_ms();
+        self.0.late_runs.work.lock().findings(now_ms)
+    }
+
+    pub(super) fn note_if_late(&self, task: &Fired, fire: FireKey, finished_ms: u64) {
+        let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
+        run.created_ms = task.created_ms;
+        run.overdue_after_ms = task.overdue_after_ms;
+        run.task = task.template.as_deref();
+        let Some(delay_ms) = run.unreported_delay_ms() else {
+            return;
+        };
+
+        let LateRuns { directory, work } = &self.0.late_runs;
+        if let Some(directory) = directory.get().and_then(|known| known.borrow().clone()) {
+            work.lock().add(&run, delay_ms, &task.url, &task.labels, &directory);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Notices that clients cannot create their tasks, or soon will not be able to. Work that was never created cannot
+//! become overdue, so nothing else would report it. Times are in milliseconds since the Unix epoch.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use xcron_core::directory::Directory;
+use xcron_core::features::overdue::item::command;
+use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::id::DEFAULT;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::problem::Code;
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+/// A trouble is reported until this long after the last request that showed it.
+const RECENT_MS: u64 = 15 * MINUTE_MS;
+/// Refusals that end sooner, as during a failover, are left to the clients' retries.
+const REFUSED_MS_MIN: u64 = 2 * MINUTE_MS;
+const REFUSALS_MIN: u64 = 3;
+const NAMESPACES_MAX: usize = 1_024;
+/// A token in use is reported from this long before it expires, or for the last quarter of its life if that is shorter.
+const TOKEN_NOTICE_MS: u64 = 7 * DAY_MS;
+
+#[derive(Debug, Default)]
+pub(crate) struct ClientTroubles {
+    refusals: Mutex<BTreeMap<String, Refusals>>,
+    /// When each token that is near or past its end was last used, by its name. The directory bounds their number.
+    token_uses: Mutex<BTreeMap<String, u64>>,
+}
+
+/// The refused creates of one namespace, without a long gap between them.
+#[derive(Debug)]
+struct Refusals {
+    count: u64,
+    first_ms: u64,
+    last_ms: u64,
+    last_code: Code,
+}
+
+impl ClientTroubles {
+    /// Counts a create that was refused, unless the refusal is a normal response to that one request.
+    pub(crate) fn note_refused_create(&self, namespace: &str, code: &Code, now_ms: u64) {
+        let is_lasting = matches!(
+            code,
+            Code::QuotaExceeded | Code::DiskReserve | Code::TooManyRequests | Code::Unavailable | Code::UnknownCalendar
+        );
+        if !is_lasting {
+            return;
+        }
+
+        let mut all = self.refusals.lock();
+        if all.len() >= NAMESPACES_MAX {
+            all.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
+        }
+        let earlier = all
+            .remove(namespace)
+            .filter(|refusals| now_ms < refusals.last_ms + RECENT_MS);
+        let refusals = Refusals {
+            count: earlier.as_ref().map_or(0, |earlier| earlier.count) + 1,
+            first_ms: earlier.map_or(now_ms, |earlier| earlier.first_ms),
+            last_ms: now_ms,
+            last_code: code.clone(),
+        };
+        if all.len() < NAMESPACES_MAX {
+            all.insert(namespace.to_owned(), refusals);
+        }
+    }
+
+    /// Records the use of a token of the directory, which ends at `expire_ms`.
+    pub(crate) fn note_token(&self, name: &str, expire_ms: u64, now_ms: u64) {
+        if expire_ms > now_ms + TOKEN_NOTICE_MS {
+            return;
+        }
+
+        let mut uses = self.token_uses.lock();
+        match uses.get_mut(name) {
+            Some(used_ms) => *used_ms = now_ms,
+            None => drop(uses.insert(name.to_owned(), now_ms)),
+        }
+    }
+
+    pub(crate) fn refused_creates(&self, now_ms: u64) -> Vec<HealthFinding> {
+        let mut all = self.refusals.lock();
+        all.retain(|_, refusals| now_ms < refusals.last_ms + RECENT_MS);
+
+        let mut findings = Vec::new();
+        for (namespace, refusals) in &*all {
+            if refusals.count < REFUSALS_MIN || refusals.last_ms < refusals.first_ms + REFUSED_MS_MIN {
+                continue;
+            }
+
+            let message = format!(
+                "Creates keep being refused with {}. Their work will not be done: {} since {}",
+                refusals.last_code,
+                refusals.count,
+                rfc3339_ms(refusals.first_ms)
+            );
+            let mut finding = HealthFinding::new(FindingKind::RefusedCreates, Some(namespace), message);
+            finding.cause = Some(refusals.last_code.to_string());
+            finding.command = Some(command(DEFAULT, "namespace show", namespace, ""));
+            findings.push(finding);
+        }
+        findings
+    }
+
+    /// Tokens keep real time, so `now_ms` must not come from a test clock.
+    pub(crate) fn expiring_tokens(&self, directory: &Directory, now_ms: u64) -> Vec<HealthFinding> {
+        let mut uses = self.token_uses.lock();
+        uses.retain(|name, _| directory.tokens.contains_key(name));
+
+        let mut findings = Vec::new();
+        for (name, &used_ms) in &*uses {
+            let token = &directory.tokens[name];
+            let Some(expire_ms) = token.expire_ms else { continue };
+            let life_ms = expire_ms.saturating_sub(token.created_ms);
+            let notice_ms = TOKEN_NOTICE_MS.min(life_ms / 4);
+            let end = rfc3339_ms(expire_ms);
+
+            // A token for less than a day is meant to expire, so only its use afterwards is a trouble.
+            let message = if used_ms >= expire_ms && now_ms < used_ms + RECENT_MS {
+                format!("Token {name} has expired, but is still in use. It has been refused since {end}")
+            } else if life_ms > DAY_MS
+                && now_ms < expire_ms
+                && expire_ms < now_ms + notice_ms
+                && now_ms < used_ms + DAY_MS
+            {
+                format!("Token {name} is in use, and expires soon. Replace and revoke it before {end}")
+            } else {
+                continue;
+            };
+
+            let mut finding = HealthFinding::new(FindingKind::Token, token.namespace.as_deref(), message);
+            finding.cause = Some(format!("expiry:{name}"));
+            finding.command = Some("xcron token list".to_owned());
+            findings.push(finding);
+        }
+        findings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_core::access::{Scope, Token, TokenDigest};
+
+    fn is_reported_after(refusals: &[(u64, Code)], minute: u64) -> bool {
+        let troubles = ClientTroubles::default();
+        for (minute, code) in refusals {
+            troubles.note_refused_create("shop", code, minute * MINUTE_MS);
+        }
+        !troubles.refused_creates(minute * MINUTE_MS).is_empty()
+    }
+
+    #[test]
+    fn only_refusals_that_go_on_are_reported_and_only_for_a_while() {
+        let quota = |minutes: [u64; 3]| minutes.map(|minute| (minute, Code::QuotaExceeded));
+        assert!(is_reported_after(&quota([0, 1, 2]), 16));
+        assert!(!is_reported_after(&quota([0, 1, 2]), 17));
+        assert!(!is_reported_after(&quota([0, 0, 1]), 1));
+        assert!(!is_reported_after(&quota([0, 20, 40]), 40));
+        assert!(!is_reported_after(&[0, 1, 2].map(|minute| (minute, Code::IdTaken)), 2));
+    }
+
+    /// The finding for a token that was created at hour 0.
+    fn token_finding(expire_hour: u64, used_hour: u64, hour: u64) -> Option<String> {
+        let [expire_ms, used_ms, now_ms] = [expire_hour, used_hour, hour].map(|hour| hour * 60 * MINUTE_MS);
+        let mut directory = Directory::default();
+        let token = Token {
+            digest: TokenDigest::of("text"),
+            scope: Scope::Write,
+            namespace: None,
+            created_ms: 0,
+            expire_ms: Some(expire_ms),
+        };
+        directory.tokens.insert("checkout".to_owned(), token);
+
+        let troubles = ClientTroubles::default();
+        troubles.note_token("checkout", expire_ms, used_ms);
+        troubles
+            .expiring_tokens(&directory, now_ms)
+            .pop()
+            .map(|finding| finding.message)
+    }
+
+    #[test]
+    fn a_token_is_reported_in_its_last_week_while_it_is_in_use() {
+        assert!(token_finding(2_000, 1_900, 1_901).is_some_and(|text| text.contains("expires soon")));
+        assert_eq!(token_finding(2_000, 1_800, 1_801), None);
+        assert_eq!(token_finding(2_000, 1_900, 1_950), None);
+    }
+
+    #[test]
+    fn a_short_lived_token_is_reported_only_if_it_is_used_after_its_end() {
+        assert_eq!(token_finding(8, 7, 7), None);
+        assert_eq!(token_finding(8, 7, 9), None);
+        assert!(token_finding(8, 9, 9).is_some_and(|text| text.contains("has expired")));
+    }
+}

@@ -1,0 +1,200 @@
+//! Tells people directly when the group that sends their alerts has no leader, as after the loss of a majority.
+//!
+//! Nothing can be stored then, so the state is in memory, and the channels are those that this node knew last. Of the
+//! nodes that reach each other, only the one with the lowest id sends. Both sides of a partition can therefore send.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use crate::ApiState;
+use crate::incidents::{Subscription, subscriptions};
+use xcron_core::directory::Directory;
+use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
+use xcron_types::cluster::ClusterStatus;
+use xcron_types::id::{FireId, GroupId, NodeHex, NodeId, TaskKey};
+use xcron_types::instant::duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the group must lack a leader. An election, or the start of a cluster, takes less.
+const WAIT: Duration = Duration::from_mins(1);
+/// The pause after a message that a channel has not taken.
+const RETRY_INTERVAL: Duration = Duration::from_secs(20);
+/// The number of times in a row that a message is tried before it waits for the next update.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// The time during which one channel's home group has had no leader. All times are on the monotonic clock.
+struct Outage {
+    since: Duration,
+    next_message: Duration,
+    is_told: bool,
+    failures: u32,
+}
+
+impl Outage {
+    fn begin(now: Duration) -> Self {
+        Self {
+            since: now,
+            next_message: now + WAIT,
+            is_told: false,
+            failures: 0,
+        }
+    }
+
+    /// Plans the next message: soon after a failure, and otherwise at the intervals of any other incident.
+    fn note_attempt(&mut self, is_sent: bool, now: Duration) {
+        self.is_told |= is_sent;
+        self.failures = if is_sent { 0 } else { (self.failures + 1) % ATTEMPTS_MAX };
+
+        let update = (3 * now.saturating_sub(self.since)).clamp(Duration::from_hours(1), Duration::from_hours(24));
+        self.next_message = now + if self.failures > 0 { RETRY_INTERVAL } else { update };
+    }
+}
+
+pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
+    let mut outages = BTreeMap::<String, Outage>::new();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let is_ready = api.readiness.borrow().reason().is_none();
+        if let Some(directory) = api.directory.known().filter(|_| !is_ready || !outages.is_empty()) {
+            outages = check(api, node, &directory, outages).await;
+        }
+    }
+}
+
+/// Sends the messages that are due, and returns the outages that go on, by the keys of their channels.
+async fn check(
+    api: &ApiState,
+    node: NodeId,
+    directory: &Directory,
+    mut outages: BTreeMap<String, Outage>,
+) -> BTreeMap<String, Outage> {
+    let observed = api.cluster.observe().await;
+    let status = &observed.status;
+    let now = api.clock.monotonic();
+
+    // A channel gets one message, however many rules name it. An operator's rule comes last, and so wins.
+    let mut all = subscriptions(directory);
+    all.sort_by_key(|own| own.rule.covers_cluster(&own.mailbox.namespace));
+    let by_channel: BTreeMap<_, _> = all.into_iter().map(|own| (own.mailbox.channel_key(), own)).collect();
+
+    let mut checks = Vec::new();
+    for (key, subscription) in by_channel {
+        let outage = outages.remove(&key);
+        checks.push(async move {
+            if has_leader(status, api.alerts.home_group(&subscription.mailbox.namespace)) {
+                if let Some(outage) = outage.filter(|outage| outage.is_told) {
+                    send(
+                        api,
+                        directory,
+                        &subscription,
+                        all_clear(now.saturating_sub(outage.since)),
+                        0,
+                    )
+                    .await;
+                }
+                return None;
+            }
+
+            let mut outage = outage.unwrap_or_else(|| Outage::begin(now));
+            if now >= outage.next_message && is_spokesman(node, status) {
+                let text = alarm(status, &subscription, now.saturating_sub(outage.since));
+                outage.note_attempt(send(api, directory, &subscription, text, 1).await, now);
+            }
+            Some((key, outage))
+        });
+    }
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
+fn has_leader(status: &ClusterStatus, group: Option<GroupId>) -> bool {
+    let mut groups = status.groups.iter();
+    groups.any(|known| Some(GroupId(known.group)) == group && known.leader.is_some())
+}
+
+fn is_spokesman(own: NodeId, status: &ClusterStatus) -> bool {
+    let responding = status.nodes.iter().filter(|node| node.responds);
+    responding
+        .min_by_key(|node| &node.id)
+        .is_none_or(|node| node.id == NodeHex(own).to_string())
+}
+
+fn alarm(status: &ClusterStatus, subscription: &Subscription<'_>, age: Duration) -> String {
+    let reached = status.nodes.iter().filter(|node| node.responds).count();
+    let mut text = format!(
+        "xcron: the cluster has lost its majority, as far as one node can see\n\n\
+         For {}, this node has found no leader for some tasks, or for their alerts. If the other nodes are down, those \
+         tasks do not run. If only this node is cut off, the others carry on.",
+        minutes(age)
+    );
+
+    if subscription.rule.covers_cluster(&subscription.mailbox.namespace) {
+        let nodes = status.node_ids().len();
+        let mut lines = vec![format!("\nNodes that respond: {reached} of {nodes}")];
+        lines.extend(status.problems.iter().cloned());
+        text = format!(
+            "{text}\n{}\n\nRun on each machine: xcron cluster status",
+            lines.join("\n")
+        );
+    }
+    text
+}
+
+fn all_clear(age: Duration) -> String {
+    format!(
+        "xcron: resolved: the cluster has a majority again\n\nThis node found no leader for {}. Work that is late \
+         because of that is reported separately.",
+        minutes(age)
+    )
+}
+
+fn minutes(age: Duration) -> String {
+    duration(age.as_secs() / 60 * 60_000)
+}
+
+/// Makes one attempt, and returns whether the channel has taken the message.
+async fn send(api: &ApiState, directory: &Directory, subscription: &Subscription<'_>, text: String, open: u64) -> bool {
+    let key = subscription.mailbox.channel_key();
+    let Some(channel) = directory.channels.get(&key) else {
+        return false;
+    };
+
+    let now_ms = api.clock.wall_ms();
+    let mut message = AlertMessage {
+        id: FireId::new(TaskKey::of(key.as_bytes()), 0, now_ms, None),
+        namespace: subscription.mailbox.namespace.clone(),
+        rule: subscription.rule_name.to_owned(),
+        created_ms: now_ms,
+        events: EventDigest::default(),
+    };
+    message.set_notice(text, open);
+
+    let sent = api.channels.messenger.send(&key, channel, &message).await;
+    if let Err(failure) = &sent {
+        tracing::warn!(
+            channel = key,
+            cause = failure.cause,
+            "cannot tell a channel of the lost majority"
+        );
+    }
+    sent.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_alarm_is_tried_three_times_and_a_sent_one_waits_an_hour() {
+        let mut outage = Outage::begin(Duration::ZERO);
+
+        let pauses = [false, false, false, true].map(|is_sent| {
+            outage.note_attempt(is_sent, WAIT);
+            outage.next_message.saturating_sub(WAIT).as_secs()
+        });
+        assert_eq!(pauses, [20, 20, 3_600, 3_600]);
+    }
+}

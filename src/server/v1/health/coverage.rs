@@ -1,0 +1,68 @@
+//! Notes in the health report what no alert rule covers, because nobody would hear of trouble there.
+
+use std::collections::BTreeSet;
+
+use xcron_core::directory::Directory;
+use xcron_core::features::overdue::item::command;
+use xcron_core::flow::parts_of;
+use xcron_types::health::{FindingKind, HealthFinding};
+
+/// Notes each of the `namespaces` that has no rule at all.
+pub(super) fn of_namespaces(directory: &Directory, namespaces: &BTreeSet<String>) -> Vec<HealthFinding> {
+    let without_rule = namespaces
+        .iter()
+        .filter(|name| directory.rules_of(name).next().is_none());
+    let message = "There is no alert rule, so nobody is told about failed or overdue work";
+    without_rule.map(|name| note(name, message.to_owned())).collect()
+}
+
+/// Notes the first overdue task of each namespace that none of the namespace's rules reports.
+pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
+    let mut notes: Vec<HealthFinding> = Vec::new();
+    for overdue in findings.iter().filter(|finding| finding.kind == FindingKind::Overdue) {
+        let Some(namespace) = &overdue.namespace else { continue };
+        let rules: Vec<_> = directory.rules_of(namespace).collect();
+        let is_covered = (rules.iter())
+            .any(|(name, rule)| rule.when.reports_overdue() && overdue.alert_rules.iter().any(|own| own == name));
+        let is_noted = rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
+        if is_covered || is_noted {
+            continue;
+        }
+
+        let tasks = overdue.task.as_deref().unwrap_or("further tasks");
+        let mut finding = note(
+            namespace,
+            format!("No alert rule reports the overdue work of {tasks}, so nobody is told"),
+        );
+        finding.task.clone_from(&overdue.task);
+        finding.cause = Some("overdue".to_owned());
+        notes.push(finding);
+    }
+    notes
+}
+
+/// Notes that no channel gets the problems of the cluster. A cluster without any rule has its namespaces' notes instead.
+pub(super) fn of_cluster(directory: &Directory) -> Option<HealthFinding> {
+    let is_covered = directory.rules.iter().any(|(key, rule)| {
+        let (namespace, _) = parts_of(key);
+        let mut channels =
+            (rule.channels.iter()).filter_map(|name| directory.channels.get(&format!("{namespace}/{name}")));
+        rule.covers_cluster(namespace) && channels.any(|channel| rule.sends_incidents(channel.kind))
+    });
+    if is_covered || directory.rules.is_empty() {
+        return None;
+    }
+
+    let message =
+        "No alert rule covers the cluster, so nobody is told about a dead node, a full disk or a failed backup";
+    let mut finding = HealthFinding::new(FindingKind::NoAlertRule, None, message);
+    finding.cause = Some("cluster".to_owned());
+    finding.command = Some("xcron alert set cluster --cluster --incidents --channel NAME".to_owned());
+    Some(finding)
+}
+
+fn note(namespace: &str, message: String) -> HealthFinding {
+    let mut finding = HealthFinding::new(FindingKind::NoAlertRule, Some(namespace), message);
+    finding.command = Some(command(namespace, "alert set", "all", " --channel NAME"));
+    finding
+}
