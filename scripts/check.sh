@@ -53,6 +53,7 @@ step 'long unit tests' tests --lib --bin mutants -- "${long_unit_tests[@]}" --te
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do
     in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
 done
+[ "${mode:-}" = full ] || in_background step 'mishaps' python3 -B tests/drill/mishaps.py "$CARGO_TARGET_DIR/debug/xcron" quick
 step 'format' cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
 step 'dependencies' dependencies

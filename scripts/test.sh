@@ -58,6 +58,7 @@ if [ "$mode" = full ]; then
     XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' tests --test it every_machine_is_replaced
     XCRON_TEST_STORE_STATUSES=2 step 'an error at each store call' tests --test it backup::s3::errors
     step 'operating drill' python3 -B tests/drill/drill.py "${CARGO_TARGET_DIR:-target}/debug/xcron"
+    step 'mishaps' python3 -B tests/drill/mishaps.py "${CARGO_TARGET_DIR:-target}/debug/xcron" all
     step 'simulation: 1,000 seeds' "$sim" --seeds 1..1000 --sometimes
     step 'simulation: mutations' scripts/mutations.sh
     source scripts/check.sh

@@ -1,0 +1,124 @@
+"""The servers outside xcron at which a mishap is judged: a receiver, a Slack-like chat and a watchdog."""
+
+import json
+import ssl
+import threading
+import time
+from collections import defaultdict
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from email.message import Message
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+@dataclass(frozen=True)
+class Reply:
+    status: int
+    body: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
+    delay_secs: float = 0
+
+
+DONE = Reply(200, '{"ok":true}')
+
+
+class Listener(ThreadingHTTPServer):
+    # A sale sends hundreds of requests at once.
+    request_queue_size = 512
+
+
+class Server:
+    """Responds to every request with `reply`, and can be taken down and brought back on one port."""
+
+    def __init__(self, reply: Reply, cleanup: ExitStack) -> None:
+        self.reply = reply
+        self.port = 0
+        self.tls: ssl.SSLContext | None = None
+        self.listener: Listener | None = None
+        self.start()
+        cleanup.callback(self.stop)
+
+    @property
+    def origin(self) -> str:
+        return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.port}"
+
+    def record(self, reply: Reply, headers: Message, body: str) -> None:
+        raise NotImplementedError
+
+    def start(self) -> None:
+        server = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def respond(self) -> None:
+                body = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
+                reply = server.reply
+                server.record(reply, self.headers, body)
+                time.sleep(reply.delay_secs)
+
+                # xcron has closed the connection if the reply is too slow.
+                with suppress(OSError):
+                    self.send_response(reply.status)
+                    for name, value in {"content-length": str(len(reply.body)), **reply.headers}.items():
+                        self.send_header(name, value)
+                    self.end_headers()
+                    self.wfile.write(reply.body.encode())
+
+            do_GET = do_POST = respond
+
+            def log_message(self, *_: object) -> None:
+                pass
+
+        self.listener = Listener(("127.0.0.1", self.port), Handler)
+        self.port = self.listener.server_port
+        if self.tls:
+            self.listener.socket = self.tls.wrap_socket(self.listener.socket, server_side=True)
+        threading.Thread(target=self.listener.serve_forever, daemon=True).start()
+
+    def stop(self) -> None:
+        if self.listener:
+            self.listener.shutdown()
+            self.listener.server_close()
+            self.listener = None
+
+
+class Receiver(Server):
+    def __init__(self, cleanup: ExitStack) -> None:
+        # For the body of each piece of work that is done, the ids of the runs that have done it.
+        self.done: dict[str, set[str]] = defaultdict(set)
+        self.last_request: tuple[Message, str] = (Message(), "")
+        super().__init__(DONE, cleanup)
+
+    def record(self, reply: Reply, headers: Message, body: str) -> None:
+        self.last_request = (headers, body)
+        if reply.body == DONE.body and reply.status == DONE.status:
+            self.done[body].add(headers["webhook-id"])
+
+    def repair(self) -> None:
+        self.reply = DONE
+        if not self.listener:
+            self.start()
+
+
+class Chat(Server):
+    WORKING = Reply(200, "ok")
+
+    def __init__(self, cleanup: ExitStack) -> None:
+        self.messages: list[str] = []
+        super().__init__(self.WORKING, cleanup)
+
+    def record(self, reply: Reply, headers: Message, body: str) -> None:
+        if reply == self.WORKING:
+            self.messages.append(json.loads(body)["text"])
+
+
+class Watchdog(Server):
+    def __init__(self, cleanup: ExitStack) -> None:
+        self.last_call: float | None = None
+        super().__init__(Reply(200), cleanup)
+
+    def record(self, reply: Reply, headers: Message, body: str) -> None:
+        self.last_call = time.monotonic()
+
+    def is_silent(self) -> bool:
+        """Whether the calls have begun, and two in a row are missing."""
+        return self.last_call is not None and time.monotonic() > self.last_call + 130
