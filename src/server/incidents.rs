@@ -260,9 +260,12 @@ fn task_id(mailbox: &MailboxId, id: &str) -> Option<TaskId> {
     Some(TaskId::parse(id).ok()?.within(&namespace))
 }
 
-/// The ids of the nodes that do not respond.
+/// The ids of the nodes that do not respond, including those that gossip has forgotten but that still hold replicas.
 async fn absent_nodes(api: &ApiState) -> Vec<String> {
     let observed = api.cluster.observe().await;
-    let absent = observed.status.nodes.iter().filter(|node| !node.responds);
-    absent.map(|node| node.id.clone()).collect()
+    let status = &observed.status;
+
+    let mut absent = status.node_ids();
+    absent.retain(|id| !status.nodes.iter().any(|node| node.id == **id && node.responds));
+    absent.into_iter().cloned().collect()
 }

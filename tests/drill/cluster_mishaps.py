@@ -47,7 +47,7 @@ def receivers_certificate_expires(scene: TrustingTestAuthority) -> None:
 def node_is_dead(scene: ThreeNodes) -> None:
     scene.nodes[2].power_off()
     scene.change_price("--after 1m")
-    scene.hears("has been dead")
+    scene.within(12, lambda: scene.message_with("2 of 3 replicas"))
     scene.require_work_done()
 
     scene.nodes[2].start_node()
