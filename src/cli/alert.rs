@@ -179,12 +179,17 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
         Command::List => show.table(&rows(&client.list_alert_rules().raw().await?.body, "alerts")?, &ALERTS),
         Command::Show { name } => show.one(&client.get_alert_rule(named(&name)?).raw().await?.body, "name"),
         Command::Set { name, fields } => {
-            let response = client
-                .put_alert_rule(named(&name)?, &fields.definition()?)
-                .raw()
-                .await?;
+            let definition = fields.definition()?;
+            let is_narrowing = definition.matches != AlertMatch::default() && matches_all(api, named(&name)?).await;
+
+            let response = client.put_alert_rule(named(&name)?, &definition).raw().await?;
             let alert: AlertRule = serde_json::from_slice(&response.body)?;
             warn_of(&alert.unconfirmed_groups);
+            if is_narrowing {
+                complain(
+                    "warning: this rule covered all tasks; nobody hears of the others unless another rule covers them",
+                );
+            }
             warn_of_no_match(api, alert.definition.matches).await;
             show.one(&response.body, "name")
         }
@@ -194,6 +199,12 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
+}
+
+/// Whether the rule is known to exist, and to match every task of its namespace.
+async fn matches_all(api: &Api, name: &str) -> bool {
+    let rule = api.lookup().get_alert_rule(name).await;
+    rule.is_ok_and(|rule| rule.definition.matches == AlertMatch::default())
 }
 
 /// Warns if an alert rule names tasks or labels that do not exist. Creating a rule before its tasks is allowed, but a

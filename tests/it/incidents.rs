@@ -150,6 +150,19 @@ async fn the_report_notes_what_no_rule_covers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_operator_hears_of_overdue_work_in_a_namespace_without_a_rule() {
+    let setup = with_incidents().await;
+    let create = "task create --namespace billing --id t --after 1m --retry persistent --to";
+    setup.types(&format!("{create} {}", setup.sink.url("/fail/")), 0, "");
+    setup.advance("16m");
+    hears(
+        &setup,
+        "No alert rule of namespace billing reports the overdue work of t",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_teams_rule_does_not_cover_the_cluster() {
     let setup = with_incidents().await;
     let token = setup.types("token create team --scope operate --namespace default -o json", 0, "");

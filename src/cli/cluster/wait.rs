@@ -13,6 +13,8 @@ use xcron_types::cluster::{ClusterStatus, GroupStatus};
 use xcron_types::instant::{duration, read_duration};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of checks in a row that must find no obstacle, because leaders move back to a node that has returned.
+const CLEAN_CHECKS: u32 = 6;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -26,17 +28,24 @@ pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
     let clock = SystemClock::default();
     let deadline = clock.monotonic() + Duration::from_millis(args.timeout);
     let mut last_reason = String::new();
+    let mut clean_checks = 0;
 
     let status = loop {
         let reason = match read_status(api).await {
             Ok(status) => match obstacle(&status) {
                 Some(reason) => reason,
-                None => break status,
+                None if clean_checks + 1 >= CLEAN_CHECKS => break status,
+                None => {
+                    clean_checks += 1;
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
             },
             Err(error) if Exit::of_error(&error) == Exit::Unavailable => format!("{error:#}"),
             Err(error) => return Err(error),
         };
 
+        clean_checks = 0;
         if clock.monotonic() >= deadline {
             let message = format!(
                 "it is not safe to stop a node after {}: {reason}",

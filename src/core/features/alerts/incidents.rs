@@ -231,6 +231,7 @@ impl IncidentLog {
                     last_event: incident.last_event.clone(),
                     began_ms: incident.began_ms,
                     subject: incident.subject.clone(),
+                    has_unmatched_work: seen.unmatched.contains(&incident.subject),
                     observation,
                     response: String::new(),
                 });

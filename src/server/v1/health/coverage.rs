@@ -16,7 +16,8 @@ pub(super) fn of_namespaces(directory: &Directory, namespaces: &BTreeSet<String>
     without_rule.map(|name| note(name, message.to_owned())).collect()
 }
 
-/// Notes the first overdue task of each namespace that none of the namespace's rules reports.
+/// Notes the first overdue task of each namespace that none of the namespace's rules reports. The rules that cover the
+/// cluster pass these notes on.
 pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
     let mut notes: Vec<HealthFinding> = Vec::new();
     for overdue in findings.iter().filter(|finding| finding.kind == FindingKind::Overdue) {
@@ -24,7 +25,7 @@ pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding])
         let rules: Vec<_> = directory.rules_of(namespace).collect();
         let is_covered = (rules.iter())
             .any(|(name, rule)| rule.when.reports_overdue() && overdue.alert_rules.iter().any(|own| own == name));
-        let is_noted = rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
+        let is_noted = directory.rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
         if is_covered || is_noted {
             continue;
         }
@@ -32,7 +33,7 @@ pub(super) fn of_overdue_work(directory: &Directory, findings: &[HealthFinding])
         let tasks = overdue.task.as_deref().unwrap_or("further tasks");
         let mut finding = note(
             namespace,
-            format!("No alert rule reports the overdue work of {tasks}, so nobody is told"),
+            format!("No alert rule of namespace {namespace} reports the overdue work of {tasks}"),
         );
         finding.task.clone_from(&overdue.task);
         finding.cause = Some("overdue".to_owned());

@@ -41,6 +41,8 @@ pub struct NoticeEntry {
     pub(super) began_ms: u64,
     pub(super) observation: Observation,
     pub(super) response: String,
+    /// Whether the subject has unfinished work that the rule does not match, as after the rule was narrowed.
+    pub(super) has_unmatched_work: bool,
 }
 
 impl NoticeEntry {
@@ -56,6 +58,11 @@ impl NoticeEntry {
 
     fn is_open(&self) -> bool {
         matches!(self.state, EntryState::New | EntryState::Worse | EntryState::Open)
+    }
+
+    /// Whether the incident has ended for this rule, although work is still unfinished.
+    fn is_abandoned(&self) -> bool {
+        self.state == EntryState::Cleared && self.has_unmatched_work
     }
 
     /// Sorts tasks with periods first, then other recurring tasks, and cleared incidents last.
@@ -84,6 +91,7 @@ impl NoticeEntry {
         let failed = self.count(FindingKind::OpenFailures);
 
         match (&self.subject, self.observation.findings.first()) {
+            _ if self.is_abandoned() => format!("no longer followed: {label}"),
             _ if self.state == EntryState::Cleared => format!("resolved: {label}"),
             (_, None) if self.state == EntryState::Open && !self.observation.is_lasting() => {
                 format!("probably over: {label}")
@@ -105,6 +113,10 @@ impl NoticeEntry {
             EntryState::Open if self.observation.is_lasting() => format!("Open for {age}: {}", self.headline()),
             EntryState::Open => format!("Not confirmed as over yet: {}", self.label),
             EntryState::Passed => format!("Happened: {}", self.headline()),
+            EntryState::Cleared if self.has_unmatched_work => format!(
+                "No longer followed: {}. Work is still unfinished, but this rule does not match its tasks",
+                self.label
+            ),
             EntryState::Cleared => format!("Resolved: {}", self.label),
         }];
 
@@ -247,7 +259,8 @@ impl Notice {
     fn title(&self) -> String {
         let is_cleared = |entry: &NoticeEntry| entry.state == EntryState::Cleared;
         let Some(first) = self.entries.first().filter(|first| !is_cleared(first)) else {
-            return "all clear".to_owned();
+            let abandoned = self.entries.iter().find(|entry| entry.is_abandoned());
+            return abandoned.map_or_else(|| "all clear".to_owned(), NoticeEntry::headline);
         };
 
         let mut named = vec![first.headline()];
@@ -284,7 +297,17 @@ impl Notice {
         }
 
         lines.extend(self.repair());
+        lines.extend(self.resumption());
         lines.join("\n")
+    }
+
+    /// The one command for all paused tasks, if several have overdue work. It asks before it acts, because other tasks
+    /// may be paused on purpose.
+    fn resumption(&self) -> Option<String> {
+        let findings = self.entries.iter().flat_map(|entry| &entry.observation.findings);
+        let paused = findings.filter(|finding| finding.cause.as_deref() == Some("paused"));
+        let resume = command(&self.namespace, "task resume", "", " --status paused");
+        (paused.count() > 1).then(|| format!("To resume every paused task: {resume}"))
     }
 
     /// The one command for all runs that a retry can help, if there are several.

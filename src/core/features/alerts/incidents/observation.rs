@@ -147,7 +147,11 @@ impl Observation {
     }
 
     pub(super) fn wait_ms(&self) -> u64 {
-        if self.is_critical() {
+        let mut findings = self.findings.iter();
+        if findings.any(|finding| finding.kind == FindingKind::NoAlertRule) {
+            // The work has already waited until it was overdue.
+            0
+        } else if self.is_critical() {
             CRITICAL_WAIT_MS
         } else {
             WARNING_WAIT_MS
@@ -187,6 +191,8 @@ impl Observation {
 #[derive(Debug, Default)]
 pub struct Observations {
     by_subject: BTreeMap<Subject, Observation>,
+    /// The subjects with unfinished work that the rule does not match.
+    pub(super) unmatched: BTreeSet<Subject>,
     /// Whether everything could be read, so that an absent trouble is known to be gone.
     pub(super) is_complete: bool,
     pub(super) late_seen_ms: u64,
@@ -199,6 +205,7 @@ impl Observations {
         let findings = evidence.findings;
         let mut seen = Self {
             by_subject: BTreeMap::new(),
+            unmatched: BTreeSet::new(),
             is_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
             late_seen_ms,
             namespace: evidence.mailbox.namespace.clone(),
@@ -209,6 +216,7 @@ impl Observations {
             match finding.kind {
                 FindingKind::Overdue | FindingKind::OpenFailures => seen.add_work(evidence, finding),
                 FindingKind::FinishedLate => seen.add_late_work(evidence, finding, late_seen_ms),
+                FindingKind::NoAlertRule => seen.add_uncovered_work(evidence, finding),
                 _ if finding.needs_attention() && evidence.reports_problem(finding) => {
                     seen.add_problem(evidence, finding);
                 }
@@ -311,6 +319,9 @@ impl Observations {
 
     fn add_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         if !evidence.matches_tasks_of(finding) {
+            if evidence.is_own(finding) {
+                self.unmatched.insert(Subject::of_work(finding));
+            }
             return;
         }
 
@@ -340,6 +351,18 @@ impl Observations {
         seen.is_trouble = true;
         seen.add_signals_of(finding);
         seen.described_event = Some(one_line(&finding.message, EVENT_CHARS_MAX));
+    }
+
+    /// Tells the operator of overdue work that no rule of its own namespace reports.
+    fn add_uncovered_work(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+        let rule = evidence.rule;
+        let is_operators = rule.covers_cluster(&evidence.mailbox.namespace) && rule.when.reports_overdue();
+        if is_operators && finding.cause.as_deref() == Some("overdue") {
+            // The named task changes as work finishes, but the incident must stay one.
+            let mut finding = finding.clone();
+            finding.task = None;
+            self.add_problem(evidence, &finding);
+        }
     }
 
     fn add_problem(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {

@@ -206,6 +206,31 @@ fn news_that_is_repaired_before_it_is_sent_only_gets_the_all_clear() {
 }
 
 #[test]
+fn narrowing_a_rule_sends_no_all_clear_for_unfinished_work() {
+    let mut chat = Chat::new();
+    chat.pass(1, &[orders(1)]);
+
+    let mut unmatched = orders(1);
+    unmatched.alert_rules.clear();
+    chat.pass(10, &[unmatched]);
+    assert_eq!(chat.title(), "xcron: no longer followed: runs at shop");
+}
+
+#[test]
+fn several_paused_tasks_get_one_command() {
+    let mut paused = orders(1);
+    (paused.reason, paused.cause) = (None, Some("paused".to_owned()));
+
+    let mut chat = Chat::new();
+    chat.pass(1, &[paused.clone(), paused]);
+    assert!(
+        chat.last().ends_with("xcron task resume --status paused"),
+        "{}",
+        chat.last()
+    );
+}
+
+#[test]
 fn a_finding_of_any_kind_is_reported_after_its_wait() {
     let mut critical = dead_node();
     critical.severity = FindingSeverity::Critical;
