@@ -104,7 +104,8 @@ async fn a_channel_shows_that_it_fails_until_it_is_corrected_and_gets_the_alert(
     let (mut client, path, right) = (node.client(), "/v1/channels/chat", services.chat("wecom"));
     let wrong = right.to_string().replace("hush-the-key", "hush-a-wrong-one");
     call(&mut client, Method::PUT, path, wrong.parse().expect("JSON")).await;
-    on(&node, "alert set all --channel chat", 0, "all");
+    // An incident can be reported before its event has arrived, which would make the number of waiting events vary.
+    on(&node, "alert set all --channel chat --incidents=false", 0, "all");
     let task =
         json!({"id": "t", "schedule": {"after": "0s"}, "retry": "none", "callback": {"url": sink.url("/fail/x")}});
     call(&mut client, Method::POST, "/v1/tasks", task).await;
@@ -127,7 +128,7 @@ async fn a_channel_shows_that_it_fails_until_it_is_corrected_and_gets_the_alert(
     let text = services.received().await[0]["text"].to_string();
     let link = format!("https://a.test/tasks/t/runs/{}?namespace=default", sink.of("t")[0].fire);
     assert!(
-        text.contains("Task t has unfinished work") && text.contains("http_500") && text.contains(&link),
+        text.contains("xcron: t failed") && text.contains("http_500") && text.contains(&link),
         "{text}"
     );
 }

@@ -19,12 +19,16 @@ use xcron_client::Request;
 use xcron_types::common::Label;
 use xcron_types::failures::{ResolveRequest, RetryRunsRequest, TrackedOutcome};
 use xcron_types::fires::{FailedFilter, FailedPage, FailedVerdict, Fire, FireRef, RedriveRequest};
+use xcron_types::json::Bounded;
 use xcron_types::json::Timestamp;
 use xcron_types::limits::LIST_TASKS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::runs::{RunFilter, RunStatus};
 use xcron_types::task::Verdict;
 use xcron_types::text::escaped;
+
+/// The runs of one task are written one after another, so a larger page could outlast its request on a busy node.
+const WRITES_PER_PAGE: u64 = 25;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Failed {
@@ -397,6 +401,7 @@ impl Redrive {
         }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {
+            limit: (single.is_none() && !self.dry_run).then_some(Bounded(WRITES_PER_PAGE)),
             fires: single.map(|[task, fire_id]| vec![FireRef { task, fire_id }]),
             since: self.filter.since,
             label: self.filter.label,
