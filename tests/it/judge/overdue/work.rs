@@ -103,6 +103,7 @@ pub struct Controls {
     pub is_deleted: bool,
     pub is_broken: bool,
     pub has_skipped: bool,
+    pub is_rescheduled: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,6 +150,7 @@ impl Work {
     }
 
     pub fn reschedule(&mut self, task: Task, hour: i64, now: Timestamp) {
+        self.controls[task as usize].is_rescheduled = true;
         for item in self.items.iter_mut().filter(|item| item.task == task) {
             let ([earliest, latest], due) = (item.due, time_of(item.night, hour));
             item.due = if now < earliest {
@@ -249,8 +251,16 @@ impl Work {
     fn exemption(&self, item: &Item, state: State, now: Timestamp) -> Option<Verdict> {
         let is_recent = |at: Timestamp| now < at + self.overdue_after() + SLACK;
         let controls = self.controls[item.task as usize];
-        if matches!(state, State::Running(_)) {
-            return Some(Verdict::Exempt("job"));
+        if let State::Running(since) = state {
+            // A job is excused until its task's next due time, which this model knows only for the original schedule.
+            let is_recurring = !matches!(item.task, Task::Order | Task::Price) && !controls.is_deleted;
+            let has_next_night_come =
+                (0..=NIGHTS + 31).any(|night| since < time_of(night, 1) && time_of(night, 1) <= now);
+            return Some(if is_recurring && !controls.is_rescheduled && !has_next_night_come {
+                Verdict::Exempt("job")
+            } else {
+                Verdict::Either
+            });
         }
         if is_recent(controls.timed_pause_end) {
             // A pause with an end time is a sure excuse only for an item that will start at that end. That excludes a
