@@ -59,7 +59,7 @@ const SILENCE_MS: u64 = 6 * HOUR_MS;
 /// Like [`SILENCE_MS`], for tasks that set `overdue_after`.
 const DEADLINE_SILENCE_MS: u64 = HOUR_MS;
 
-/// What the readers of one mailbox know. Stored, so the encoding is frozen.
+/// The incidents of one mailbox, and which of them have been reported. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentLog {
     /// Raised by each write, so that a review of an outdated log has no effect.

@@ -108,7 +108,7 @@ fn is_watchful(rule: &Rule) -> bool {
     rule.when.failed_after.is_some() || rule.when.reports_overdue()
 }
 
-/// What one review knows of one subject.
+/// The findings and events that a review has collected for one incident.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observation {
     pub(super) label: String,
@@ -187,7 +187,7 @@ impl Observation {
     }
 }
 
-/// What one review knows of all subjects.
+/// The findings and events of one review, grouped by incident.
 #[derive(Debug, Default)]
 pub struct Observations {
     by_subject: BTreeMap<Subject, Observation>,
