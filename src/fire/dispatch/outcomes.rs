@@ -169,11 +169,8 @@ impl Dispatcher {
         let next = match next_step {
             NextStep::Nothing => Next::Nothing,
             NextStep::PutBack(entries) => Next::PutBack(entries),
-            // Make the task due at `now_ms`. The usual minimum of `now_ms + 1` would never be reached while the test
-            // clock stands still.
-            NextStep::Defer(0) if self.0.parts.trusted_clock.is_frozen() => {
-                Next::Defer(now_ms, DueEntry { kind, target })
-            }
+            // The task must be due at once, because only a due task wakes its group's loop.
+            NextStep::Defer(0) => Next::Defer(now_ms, DueEntry { kind, target }),
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
             NextStep::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };
