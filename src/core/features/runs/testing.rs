@@ -20,9 +20,11 @@ pub fn one_shot(name: &str) -> Task {
     task
 }
 
+/// A task that runs every minute from [`FIRST_DUE_MS`] on. Without that start, a running node would correct its due time.
 pub fn recurring(name: &str) -> Task {
     let mut task = one_shot(name);
     task.definition = cron("* * * * *", &task.definition.callback.url);
+    task.definition.bounds.start_ms = Some(FIRST_DUE_MS);
     task
 }
 
