@@ -134,7 +134,7 @@ settings! {
         clock_hold_secs: u64 = CLOCK_HOLD_SECS_DEFAULT, "SECS", in 1..=DAY_SECS;
         /// API rate limit per token, or per address for requests without a token. 0 means no limit
         requests_per_second: u32 = 0, "COUNT", in 0..=1_000_000;
-        /// Record all task writes in the audit log, in addition to single writes to recurring tasks, administrative actions and refused requests
+        /// Record all task writes in the audit log, in addition to writes to recurring tasks, administrative actions and refused requests
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         audit_writes: bool = false, "BOOL";

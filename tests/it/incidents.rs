@@ -212,6 +212,28 @@ async fn only_writes_to_recurring_tasks_are_audited_by_default() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn batches_and_bulk_actions_audit_only_their_recurring_tasks_by_default() {
+    let setup = Setup::new().await;
+    let callback = json!({"url": setup.sink.url("/ok/")});
+    let creates = json!([
+        {"id": "daily", "schedule": daily(), "callback": callback, "labels": {"team": "a"}},
+        {"id": "once", "schedule": {"after": "1h"}, "callback": callback, "labels": {"team": "a"}},
+    ]);
+    setup.call(Method::POST, "/v1/tasks:batch", creates).await;
+    setup.types("task pause --label team=a --yes", 0, "2 tasks done");
+    let deletes = json!([{"delete": "once"}, {"delete": "daily"}]);
+    setup.call(Method::POST, "/v1/tasks:batch", deletes).await;
+
+    let log: Value = serde_json::from_str(&setup.get("/v1/audit").await).expect("JSON");
+    let entries = log["entries"].as_array().expect("a list").iter();
+    let writes: Vec<_> = entries.map(|entry| json!([entry["action"], entry["task"]])).collect();
+    assert_eq!(
+        json!(writes),
+        json!([["delete", "daily"], ["pause", "daily"], ["create", "daily"]])
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_wait_for_the_next_restart_ignores_a_calendar_that_runs_out() {
     let setup = Setup::new().await;
     setup.types("calendar set bank --valid-until 2027-01-20", 0, "");

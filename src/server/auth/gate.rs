@@ -11,7 +11,7 @@ use crate::auth::access::{Identified, Unidentified, admit};
 use crate::auth::audit::Change;
 use crate::auth::audit::Note;
 use crate::auth::audit::PERSON;
-use crate::auth::audit::recurring;
+use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::{Context, Server};
 use crate::http::operation::Operation;
@@ -51,6 +51,11 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     .contains(&operation.id);
     if !is_audited && !may_override {
         return next(request).await;
+    }
+    if !has_entry && matches!(operation.id, "batch" | "bulk") {
+        let note = Box::pin(note(endpoint, context, &mut request)).await;
+        let trail = Trail::new(audit.clone(), clock.clone(), note);
+        return Box::pin(RecurringTrail::provide(trail, next(request))).await;
     }
     if !has_entry && !may_override {
         let origin = Origin::of(&request);

@@ -15,6 +15,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{StatusCode, Version};
 
 use crate::auth::audit::Deed;
+use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::body::read_body;
 use crate::http::call::{random_id, random_key, slowed_down, throttle_creates, within};
@@ -104,6 +105,8 @@ struct Batch {
     index: u64,
     /// Set if the items are recorded in the audit log.
     trail: Option<Trail>,
+    /// Set if only the items for recurring tasks are recorded.
+    recurring_trail: Option<RecurringTrail>,
     _timer: RequestTimer,
 }
 
@@ -144,6 +147,7 @@ async fn batch(
         framing,
         index: 0,
         trail: Trail::current(),
+        recurring_trail: RecurringTrail::current(),
     })
 }
 
@@ -286,16 +290,35 @@ impl Batch {
         requests: &[intent::Request],
         limit: Option<Duration>,
     ) -> Vec<CallResult<Written>> {
-        let write = places::hold(place, || api.tasks.lacks_leader(), api.tasks.write_all(requests));
-        let mut written = std::pin::pin!(within(limit, write));
-        let written = loop {
-            tokio::select! {
-                biased;
-                written = &mut written => break written,
-                _ = self.input.more(), if self.input.has_room() => {}
+        let audits_recurring = self.recurring_trail.is_some();
+        let mut audited = Vec::new();
+        let write = async {
+            if audits_recurring {
+                audited = recurring::among(api, limit.map(|limit| limit / 4), requests).await;
+            }
+            api.tasks.write_all(requests).await
+        };
+
+        let written = {
+            let write = places::hold(place, || api.tasks.lacks_leader(), write);
+            let mut written = std::pin::pin!(within(limit, write));
+            loop {
+                tokio::select! {
+                    biased;
+                    written = &mut written => break written,
+                    _ = self.input.more(), if self.input.has_room() => {}
+                }
             }
         };
         let written = written.unwrap_or_else(|| vec![Err(Failed::Unknown); requests.len()]);
+        if let Some(trail) = &self.recurring_trail {
+            for index in audited {
+                let request = &requests[index];
+                let result = written[index].clone().map_err(|failed| error(request, failed));
+                trail.record(action(request), &request.id, trail::result(&result));
+            }
+        }
+
         let is_unavailable = |result| matches!(result, &Err(Failed::NotDone(NotDone::Unavailable(_))));
         self.has_given_up =
             matches!(self.input, Input::Array(_)) && !written.is_empty() && written.iter().all(is_unavailable);
@@ -427,10 +450,17 @@ fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Wr
 
 /// What the audit log says of an item until its result is known.
 fn deed(request: &intent::Request) -> Deed {
-    let is_delete = matches!(request.intent, Intent::Delete(_));
     Deed {
-        action: Some(if is_delete { "delete" } else { "create" }),
+        action: Some(action(request)),
         ..Deed::unknown(Some(&request.id))
+    }
+}
+
+/// The name of an item's write in the audit log.
+fn action(request: &intent::Request) -> &'static str {
+    match request.intent {
+        Intent::Delete(_) => "delete",
+        _ => "create",
     }
 }
 

@@ -3,6 +3,7 @@
 //! A dry run counts the tasks and returns a token. A request with that token starts an operation (`server/operations.rs`), which
 //! works through the pages of the list.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use hyper::header::{HeaderValue, LOCATION};
 use sha2::{Digest, Sha256};
 
 use crate::auth::audit::Deed;
+use crate::auth::audit::recurring::RecurringTrail;
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::new_id;
 use crate::http::headers::key_of;
@@ -237,9 +239,11 @@ fn start(
     let work = Work {
         api: api.clone(),
         operation: operation.clone(),
+        action: order.action,
         intent: order.intent,
         token: token.to_owned(),
         counted_ms,
+        recurring_trail: RecurringTrail::current(),
     };
     deed.operation = Some(id);
     let recorded = Trail::current().map(|trail| (trail, deed.clone()));
@@ -271,11 +275,13 @@ fn ended(begun: Deed, operation: &Job) -> Deed {
 struct Work {
     api: Arc<ApiState>,
     operation: Arc<Job>,
+    action: BulkAction,
     intent: Intent,
     /// The client's confirmation. A write has the same key each time the same token is sent, so it is done once.
     token: String,
     /// The time of the dry run. Nobody has confirmed anything for tasks that were created later.
     counted_ms: u64,
+    recurring_trail: Option<RecurringTrail>,
 }
 
 impl Work {
@@ -304,12 +310,23 @@ impl Work {
         let later_ms = self.counted_ms + 1..=received_ms + CLOCKS_APART_MS;
         let counted = tasks.iter().filter(|view| !later_ms.contains(&view.task.created_ms));
         let mut requests: Vec<_> = counted.map(|view| self.request(view, received_ms)).collect();
+
+        let recurring = tasks.iter().filter(|view| view.state.is_recurring());
+        let recurring: BTreeSet<_> = recurring.map(|view| view.task.id.key()).collect();
+
         for tries in 0.. {
             let results = self.api.tasks.write_all(&requests).await;
             let (mut done, mut refused, mut left) = (0, Vec::new(), Vec::new());
             for (request, result) in requests.into_iter().zip(results) {
                 match result {
-                    Ok(_) => done += 1,
+                    Ok(_) => {
+                        done += 1;
+                        if let Some(trail) = &self.recurring_trail
+                            && recurring.contains(&request.id.key())
+                        {
+                            trail.record(self.action.name(), &request.id, trail::DONE);
+                        }
+                    }
                     // It was deleted meanwhile.
                     Err(Failed::Rejected(Rejection::NotFound)) => {}
                     Err(Failed::NotDone(_) | Failed::Unknown) if tries < TRIES_MAX => left.push(request),

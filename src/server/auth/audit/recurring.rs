@@ -2,17 +2,66 @@
 //! they are rare, and one of them can stop a job for good.
 //!
 //! Only the write knows its task, so the gate runs the handler with a task-local flag, and builds the entry afterwards.
+//! A batch or a bulk action outlives its handler, so it gets a [`RecurringTrail`] instead.
 
 use std::cell::Cell;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use hyper::StatusCode;
+
 use crate::ApiState;
+use crate::auth::audit::Deed;
+use crate::auth::audit::trail::Trail;
 use crate::http::call::within;
-use xcron_core::intent::Intent;
+use xcron_core::intent::{Intent, Request};
 use xcron_types::id::TaskId;
 
 tokio::task_local! {
     static WRITTEN: Cell<Option<TaskId>>;
+    static TRAIL: RecurringTrail;
+}
+
+/// Records the writes to recurring tasks among the many writes of one request.
+#[derive(Clone)]
+pub(crate) struct RecurringTrail(Trail);
+
+impl RecurringTrail {
+    /// Runs a handler, which can then find `trail` with [`Self::current`].
+    pub(crate) async fn provide<T>(trail: Trail, handler: impl Future<Output = T>) -> T {
+        trail.expect_no_entry();
+        TRAIL.scope(Self(trail), handler).await
+    }
+
+    /// `None` if all writes of the request are audited anyway.
+    pub(crate) fn current() -> Option<Self> {
+        TRAIL.try_with(Self::clone).ok()
+    }
+
+    pub(crate) fn record(&self, action: &'static str, id: &TaskId, result: &str) {
+        let deed = Deed {
+            action: Some(action),
+            result: result.to_owned(),
+            ..Deed::unknown(Some(id))
+        };
+        self.0.record(StatusCode::OK.as_u16(), &deed);
+    }
+}
+
+/// The indexes of the requests that write to recurring tasks.
+pub(crate) async fn among(api: &ApiState, limit: Option<Duration>, requests: &[Request]) -> Vec<usize> {
+    let mut found = Vec::new();
+    let mut lookups = Vec::new();
+    for (index, Request { id, intent, .. }) in requests.iter().enumerate() {
+        match is_known_as_recurring(api, id, intent) {
+            Some(true) => found.push(index),
+            Some(false) => {}
+            None => lookups.push(async move { is_stored_as_recurring(api, limit, id).await.then_some(index) }),
+        }
+    }
+
+    found.extend(join_all(lookups).await.into_iter().flatten());
+    found
 }
 
 /// Runs a handler, and returns its response with the recurring task that it has tried to write, if any.
@@ -40,17 +89,24 @@ pub(crate) async fn is_about_recurring_task(
     id: &TaskId,
     intent: &Intent,
 ) -> bool {
-    match intent.bare() {
-        Intent::Create(definition) => definition.schedule.is_periodic(),
-        Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
-            definition.schedule.is_periodic() || api.tasks.is_recurring_here(id) == Some(true)
-        }
-        _ => {
-            if let Some(is_recurring) = api.tasks.is_recurring_here(id) {
-                return is_recurring;
-            }
-            let stored = Box::pin(within(limit, api.tasks.stored_state(id.clone()))).await;
-            matches!(stored, Some(Ok(Some(state))) if state.is_recurring())
-        }
+    match is_known_as_recurring(api, id, intent) {
+        Some(is_recurring) => is_recurring,
+        None => is_stored_as_recurring(api, limit, id).await,
     }
+}
+
+/// `None` if only the leader knows.
+fn is_known_as_recurring(api: &ApiState, id: &TaskId, intent: &Intent) -> Option<bool> {
+    match intent.bare() {
+        Intent::Create(definition) => Some(definition.schedule.is_periodic()),
+        Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
+            Some(definition.schedule.is_periodic() || api.tasks.is_recurring_here(id) == Some(true))
+        }
+        _ => api.tasks.is_recurring_here(id),
+    }
+}
+
+async fn is_stored_as_recurring(api: &ApiState, limit: Option<Duration>, id: &TaskId) -> bool {
+    let stored = Box::pin(within(limit, api.tasks.stored_state(id.clone()))).await;
+    matches!(stored, Some(Ok(Some(state))) if state.is_recurring())
 }

@@ -89,6 +89,11 @@ impl Trail {
         answer
     }
 
+    /// Keeps the end of the request from being logged as a cancellation, for a trail that does not follow a handler.
+    pub(crate) fn expect_no_entry(&self) {
+        self.0.is_answered.store(true, Ordering::Relaxed);
+    }
+
     /// Adds an action, to be logged when the handler responds or the request is cancelled. Returns the action's index
     /// in the trail.
     pub(crate) fn note(&self, deed: Deed) -> usize {
