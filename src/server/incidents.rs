@@ -125,9 +125,12 @@ pub(crate) async fn review(api: &ApiState) {
 }
 
 async fn review_all(api: &ApiState) {
-    let Some(directory) = api.directory.known().filter(|_| api.tasks.supports(Feature::Incidents)) else {
+    let Some(directory) = api.directory.known() else {
         return;
     };
+    if !api.tasks.supports(Feature::Incidents) {
+        return;
+    }
 
     // Events are taken before the report is read, so that the report is at least as new as they are.
     let mut own = Vec::new();
@@ -176,8 +179,9 @@ impl Review<'_> {
         }: &Subscription<'_>,
     ) {
         let api = self.api;
-        let findings = self.findings(rule.covers_cluster(&id.namespace)).await;
-        let absent_nodes = absent_nodes(api).await;
+        let sees_cluster = rule.covers_cluster(&id.namespace);
+        let findings = self.findings(sees_cluster).await;
+        let absent_nodes = absent_nodes(api, sees_cluster).await;
         let Some((mailbox, stored)) = api.alerts.led_mailbox(id) else {
             return;
         };
@@ -260,12 +264,20 @@ fn task_id(mailbox: &MailboxId, id: &str) -> Option<TaskId> {
     Some(TaskId::parse(id).ok()?.within(&namespace))
 }
 
-/// The ids of the nodes that do not respond, including those that gossip has forgotten but that still hold replicas.
-async fn absent_nodes(api: &ApiState) -> Vec<String> {
+/// The id and the address of each node that does not respond, including those that gossip has forgotten but that still
+/// hold replicas. An address is empty if it is unknown, or if the rule is a team's.
+async fn absent_nodes(api: &ApiState, sees_cluster: bool) -> Vec<(String, String)> {
     let observed = api.cluster.observe().await;
     let status = &observed.status;
 
-    let mut absent = status.node_ids();
-    absent.retain(|id| !status.nodes.iter().any(|node| node.id == **id && node.responds));
-    absent.into_iter().cloned().collect()
+    let mut absent = Vec::new();
+    for id in status.node_ids() {
+        let address = match status.nodes.iter().find(|node| node.id == *id) {
+            Some(node) if node.responds => continue,
+            Some(node) if sees_cluster => node.peer.clone(),
+            _ => String::new(),
+        };
+        absent.push((id.clone(), address));
+    }
+    absent
 }

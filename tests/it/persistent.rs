@@ -273,6 +273,18 @@ async fn the_health_report_says_that_a_run_resumes_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_health_report_names_only_a_wait_that_no_repair_shortens() {
+    let outage = Outage::of_task(json!({})).await;
+    outage.node.advance("1h");
+    let report = outage.node.types("check --details", 0, "resumes by itself");
+    assert!(!report.contains("not before"), "{report}");
+
+    outage.shop.respond(429, 3_600);
+    outage.node.advance("1m");
+    outage.node.types("check --details", 0, "works, but not before 20");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn due_times_behind_a_retry_are_skipped_as_overlaps_on_the_test_clock() {
     let outage = Outage::of_task(json!({"schedule": {"after": null, "every": "1m"}})).await;
     outage.node.advance("10m");

@@ -139,7 +139,9 @@ async fn poll_run(client: &Client, id: &str, (started, trigger): Followed<'_>) -
         (has_period || run_trigger == trigger) && fire_id == Some(&started.fire_id)
     };
     let has_outcome = (task.outcomes.iter()).any(|run| is_own(run.trigger.into(), run.fire_id.as_ref()));
-    if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !has_outcome) {
+    if let Some(state) = state
+        && (trigger == Trigger::Redrive || !has_outcome)
+    {
         return Ok(RunProgress::Open(state));
     }
     // Look for the run in the task's history by its id. If no id matches, fall back to its trigger and due time: a run

@@ -46,7 +46,7 @@ pub enum Rejection {
     #[error("{0}")]
     Invalid(Invalid),
     /// A redrive: the task has no failed fire with this id.
-    #[error("failed run not found: it was already retried, or has expired")]
+    #[error("failed run not found: it has succeeded since, was already retried, or has expired")]
     NotFailed,
     /// Replaces [`Self::Taken`] and [`Self::Deleted`] for a deleted id, once every node can read it.
     #[error("the id belongs to a deleted task, and is reserved until {}", rfc3339_ms(*until_ms))]

@@ -59,7 +59,11 @@ pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
     loop {
         sleep(POLL_INTERVAL).await;
         let is_ready = api.readiness.borrow().reason().is_none();
-        if let Some(directory) = api.directory.known().filter(|_| !is_ready || !outages.is_empty()) {
+        if is_ready && outages.is_empty() {
+            continue;
+        }
+
+        if let Some(directory) = api.directory.known() {
             outages = check(api, node, &directory, outages).await;
         }
     }

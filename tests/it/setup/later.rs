@@ -64,8 +64,9 @@ async fn a_later_machine_gets_the_current_settings_and_becomes_a_report_origin()
 
     later.edit("node.toml", |text| text + "fire.deny_targets = \":25\"\n");
     let mut node = later.serve();
-    let (code, said) = first.until_it_says("check", "disagree on fire.deny_targets").await;
-    assert!(code != 0 && said.contains(&format!("on {}", host(11))), "{said}");
+    // Just after a start, the difference is only a note, so the exit code says nothing about it.
+    let (_, said) = first.until_it_says("check", "disagree on fire.deny_targets").await;
+    assert!(said.contains(&format!("on {}", host(11))), "{said}");
 
     let origins = format!("https://{}:8000,https://{}:8000", host(10), host(11));
     eventually("a job may report to both nodes", async || {

@@ -16,7 +16,7 @@
 //! For example, a shop is down for a day. Its chat hears of it with the first overdue order, after 1, 4 and 16 hours,
 //! and five minutes after the last order is released.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub use notice::{Notice, NoticeEntry};
 pub use observation::{Evidence, Observations};
 
 use notice::EntryState;
-use observation::{DEADLINE_SIGNAL, Observation};
+use observation::Observation;
 use subject::Subject;
 
 const MINUTE_MS: u64 = 60_000;
@@ -58,6 +58,8 @@ const GROWTH_FACTOR: u64 = 10;
 const SILENCE_MS: u64 = 6 * HOUR_MS;
 /// Like [`SILENCE_MS`], for tasks that set `overdue_after`.
 const DEADLINE_SILENCE_MS: u64 = HOUR_MS;
+/// The limit of [`Incident::needed_silence_ms`]. It is less than a day, so that a daily run's failure stays news.
+const SILENCE_MS_MAX: u64 = 20 * HOUR_MS;
 
 /// The incidents of one mailbox, and which of them have been reported. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +122,12 @@ struct Incident {
     /// The reasons and causes that have been observed, such as `http_502`.
     signals: BTreeSet<String>,
     /// The nodes that have been among [`Observation::absent_nodes`] ever since the finding's wait began.
-    absent_nodes: BTreeSet<String>,
+    absent_nodes: BTreeMap<String, String>,
+    /// The silence after which an event is news, if that is longer than usual. It grows while work stays overdue, so
+    /// that the rare orders of a small shop do not each cost a message during one outage.
+    needed_silence_ms: u64,
+    /// Since when no task with `overdue_after` has been affected. `None` means that one is affected now.
+    deadlines_met_since_ms: Option<u64>,
 }
 
 /// Variants are stored by position, so add new ones only at the end.
@@ -194,6 +201,7 @@ impl IncidentLog {
             incident.began_ms = incident.began_ms.min(now_ms);
             incident.last_event_ms = incident.last_event_ms.min(now_ms);
             incident.quiet_since_ms = incident.quiet_since_ms.map(|since_ms| since_ms.min(now_ms));
+            incident.deadlines_met_since_ms = incident.deadlines_met_since_ms.map(|since_ms| since_ms.min(now_ms));
             incident.news_due_ms = incident.news_due_ms.map(|due_ms| due_ms.min(now_ms + MINOR_NEWS_MS));
         }
     }
@@ -223,7 +231,8 @@ impl IncidentLog {
     fn compose(&mut self, mut seen: Observations, now_ms: u64) -> Notice {
         let mut entries = Vec::new();
         for incident in &mut self.incidents {
-            let observation = seen.remove(&incident.subject);
+            let mut observation = seen.remove(&incident.subject);
+            observation.recall_addresses(&incident.absent_nodes);
             if let Some(state) = incident.tell(&observation, seen.is_complete, now_ms) {
                 entries.push(NoticeEntry {
                     state,
@@ -258,7 +267,9 @@ impl Incident {
             has_untold_events: false,
             told_weight: 0,
             signals: BTreeSet::new(),
-            absent_nodes: BTreeSet::new(),
+            absent_nodes: BTreeMap::new(),
+            needed_silence_ms: 0,
+            deadlines_met_since_ms: Some(0),
         }
     }
 
@@ -279,6 +290,13 @@ impl Incident {
             self.observe_finding(seen, now_ms);
         } else if let Some(due_ms) = self.news_of_work(seen, is_storm, minor_news_ms, now_ms) {
             self.news_due_ms = Some(self.news_due_ms.map_or(due_ms, |earlier_ms| earlier_ms.min(due_ms)));
+        }
+
+        self.note_silence(seen, now_ms);
+        if seen.has_deadline {
+            self.deadlines_met_since_ms = None;
+        } else {
+            self.deadlines_met_since_ms.get_or_insert(now_ms);
         }
 
         let room = SIGNALS_MAX.saturating_sub(self.signals.len());
@@ -303,7 +321,7 @@ impl Incident {
     fn observe_finding(&mut self, seen: &Observation, now_ms: u64) {
         // In a rolling restart some node is always missing, but never one node for long.
         let had_absent_node = !self.absent_nodes.is_empty();
-        self.absent_nodes.retain(|node| seen.absent_nodes.contains(node));
+        self.absent_nodes.retain(|node, _| seen.absent_nodes.contains_key(node));
         let is_next_node = had_absent_node && self.absent_nodes.is_empty() && now_ms < self.began_ms + HOUR_MS;
         if self.absent_nodes.is_empty() {
             self.absent_nodes.clone_from(&seen.absent_nodes);
@@ -320,17 +338,14 @@ impl Incident {
 
     /// When the readers must hear of this observation of a task or a target. `None` if the next update is soon enough.
     fn news_of_work(&self, seen: &Observation, is_storm: bool, minor_news_ms: u64, now_ms: u64) -> Option<u64> {
-        let has_deadline = seen.signals.contains(DEADLINE_SIGNAL);
         let is_unknown = self.stage == Stage::New || (self.stage == Stage::Mentioned && seen.is_lasting());
         if is_unknown {
-            let is_urgent = !is_storm || has_deadline || seen.has_periods();
+            let is_urgent = !is_storm || seen.has_deadline || seen.has_periods();
             return Some(if is_urgent { now_ms } else { minor_news_ms });
         }
 
-        let silence_ms = if has_deadline { DEADLINE_SILENCE_MS } else { SILENCE_MS };
-        let ends_silence = seen.last_event().is_some() && now_ms >= self.last_event_ms + silence_ms;
-        let has_room = self.signals.len() < SIGNALS_MAX;
-        if ends_silence || (has_room && has_deadline && !self.signals.contains(DEADLINE_SIGNAL)) {
+        let were_deadlines_met = (self.deadlines_met_since_ms).is_some_and(|since_ms| now_ms >= since_ms + RELAPSE_MS);
+        if self.ends_silence(seen, now_ms) || (seen.has_deadline && were_deadlines_met) {
             return Some(now_ms);
         }
 
@@ -338,8 +353,27 @@ impl Incident {
             Subject::Others => seen.weight() > self.told_weight,
             _ => seen.weight() >= GROWTH_FACTOR * self.told_weight.max(1),
         };
-        let has_new_signal = has_room && !seen.signals.is_subset(&self.signals);
+        let has_new_signal = self.signals.len() < SIGNALS_MAX && !seen.signals.is_subset(&self.signals);
         (has_grown || has_new_signal).then_some(minor_news_ms)
+    }
+
+    fn ends_silence(&self, seen: &Observation, now_ms: u64) -> bool {
+        let usual_ms = if seen.has_deadline {
+            DEADLINE_SILENCE_MS
+        } else {
+            SILENCE_MS
+        };
+        let silence_ms = usual_ms.max(self.needed_silence_ms);
+        seen.last_event().is_some() && now_ms >= self.last_event_ms + silence_ms
+    }
+
+    /// Lengthens [`Self::needed_silence_ms`] beyond a silence that has just ended, or resets it once nothing is overdue.
+    fn note_silence(&mut self, seen: &Observation, now_ms: u64) {
+        if !seen.has_overdue_work() {
+            self.needed_silence_ms = 0;
+        } else if self.ends_silence(seen, now_ms) {
+            self.needed_silence_ms = (2 * (now_ms - self.last_event_ms)).min(SILENCE_MS_MAX);
+        }
     }
 
     /// Handles a review without an observation. That proves nothing unless the whole report could be read.
@@ -348,6 +382,8 @@ impl Incident {
             return;
         }
         self.quiet_since_ms.get_or_insert(now_ms);
+        self.deadlines_met_since_ms.get_or_insert(now_ms);
+        self.needed_silence_ms = 0;
 
         if matches!(self.subject, Subject::Finding(_)) {
             self.news_due_ms = None;
@@ -402,6 +438,10 @@ impl Incident {
         let is_news = !is_waiting && self.news_due_ms.take().is_some();
         if !is_waiting {
             self.told_weight = self.told_weight.max(seen.weight());
+        }
+        // The all-clear quotes the text that the readers have got.
+        if is_news && matches!(self.subject, Subject::Finding(_)) && seen.is_lasting() {
+            self.label.clone_from(&seen.label);
         }
 
         match self.stage {

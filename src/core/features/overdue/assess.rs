@@ -47,6 +47,16 @@ pub struct Assessment<'a> {
     pub(super) owed: Vec<(Owed, u64)>,
 }
 
+/// The earliest time for the next attempt of a persistent run, if that is too far away to call the run's recovery prompt.
+fn long_rest_end_ms(state: &TaskState, fire: FireKey, now_ms: u64) -> Option<u64> {
+    const LONG_REST_MS: u64 = 60_000;
+
+    let live = state.live.iter().find(|live| live.fire == fire)?;
+    let parked = state.tracking.parked.iter().find(|parked| parked.describes(live));
+    let end_ms = parked.map_or(live.at_ms(), |parked| parked.not_before_ms);
+    (end_ms > now_ms + LONG_REST_MS).then_some(end_ms)
+}
+
 /// Whether the task can have overdue work. If not, an [`Assessment`] of the task needs neither the task's definition
 /// nor an [`OverdueContext`].
 pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
@@ -86,7 +96,8 @@ impl<'a> Assessment<'a> {
                 item.cause = obstacle.clone();
             }
             if is_persistent && let Cause::Retrying(reason) = item.cause {
-                item.cause = Cause::Recovering(reason);
+                let rests_until_ms = long_rest_end_ms(state, item.fire, context.now_ms);
+                item.cause = Cause::Recovering { reason, rests_until_ms };
             }
 
             let since_ms = item.due_ms.max(earliest_ms);

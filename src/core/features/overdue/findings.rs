@@ -27,7 +27,7 @@ impl Assessment<'_> {
         let owed = self.owed.iter().map(|(item, _)| item);
         let retrying: Vec<&Owed> = owed
             .clone()
-            .filter(|item| overdue.is_empty() && matches!(item.cause, Cause::Retrying(_) | Cause::Recovering(_)))
+            .filter(|item| overdue.is_empty() && matches!(item.cause, Cause::Retrying(_) | Cause::Recovering { .. }))
             .collect();
         let plain = || {
             self.state
@@ -76,7 +76,7 @@ impl Assessment<'_> {
 
     /// For each task that this one needs, its id and the finding to report if it does not exist.
     pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
-        let Some(task) = self.task.filter(|_| self.state.life == Life::Pending) else {
+        let (Some(task), Life::Pending) = (self.task, self.state.life) else {
             return Vec::new();
         };
 
@@ -200,7 +200,9 @@ impl Bucket {
     fn count(&mut self, finding: HealthFinding) {
         let place = self.place_of(&finding).unwrap_or_else(|| {
             let mut count = HealthFinding::new(finding.kind, finding.namespace.as_deref(), "");
-            count.target = finding.target.filter(|_| self.others.len() < COUNTS_MAX);
+            if self.others.len() < COUNTS_MAX {
+                count.target = finding.target;
+            }
             self.others.push(count);
             self.others.len() - 1
         });

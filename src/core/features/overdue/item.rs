@@ -1,7 +1,10 @@
 //! One unfinished run or period, the reason why it is unfinished, and the command to suggest to the operator.
 
+use std::borrow::Cow;
+
 use crate::reason::Reason;
 use crate::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, RunRef, TaskState};
+use xcron_schedule::local_time;
 use xcron_types::id::{DEFAULT, TaskId};
 
 /// The command to suggest for many unfinished runs. It is a dry run, because people paste it, and some of the runs may
@@ -30,7 +33,11 @@ pub(crate) enum Cause {
     Running,
     Retrying(Reason),
     /// Like `Retrying`, but with the persistent policy, so nobody needs to retry the run after a repair.
-    Recovering(Reason),
+    Recovering {
+        reason: Reason,
+        /// The end of a long wait that no repair shortens, as after `Retry-After` or a timeout.
+        rests_until_ms: Option<u64>,
+    },
     Paused,
     FlowPaused(String),
     Held,
@@ -67,7 +74,7 @@ impl Cause {
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Retrying(reason)
-            | Self::Recovering(reason)
+            | Self::Recovering { reason, .. }
             | Self::Failed(Outcome { reason, .. })
             | Self::Redriving(Outcome { reason, .. }) => Some(*reason),
             _ => None,
@@ -127,17 +134,10 @@ impl Owed {
             Cause::Running => ("running", RUNNING.into(), on_task("task history")),
             Cause::Retrying(reason) => (
                 "retrying",
-                format!("being retried after {}", reason.with_cause()),
+                format!("being retried after {}", in_words(*reason)),
                 retry(),
             ),
-            Cause::Recovering(reason) => (
-                "retrying",
-                format!(
-                    "being retried after {}, and resumes by itself once the receiver works",
-                    reason.with_cause()
-                ),
-                retry(),
-            ),
+            Cause::Recovering { reason, rests_until_ms } => ("retrying", recovering(*reason, *rests_until_ms), retry()),
             Cause::Paused => ("paused", "the task is paused".into(), on_task("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
@@ -166,7 +166,7 @@ impl Owed {
                 "the work may be done already, so check before you retry".into(),
                 look(),
             ),
-            Cause::Failed(outcome) => ("failed", format!("not done ({})", outcome.reason.with_cause()), retry()),
+            Cause::Failed(outcome) => ("failed", format!("not done ({})", in_words(outcome.reason)), retry()),
             Cause::Redriving(_) => ("redriving", "its retry has not succeeded yet".into(), look()),
             Cause::Retired(_) => (
                 "retired",
@@ -176,6 +176,22 @@ impl Owed {
             ),
         };
         Advice { name, why, command }
+    }
+}
+
+fn in_words(reason: Reason) -> Cow<'static, str> {
+    match reason {
+        Reason::Rejected(_) => "a response that `success_if` rejected".into(),
+        _ => reason.with_cause(),
+    }
+}
+
+fn recovering(reason: Reason, rests_until_ms: Option<u64>) -> String {
+    let reason = in_words(reason);
+    let why = format!("being retried after {reason}, and resumes by itself once the receiver works");
+    match rests_until_ms {
+        Some(until_ms) => format!("{why}, but not before {}", local_time(until_ms, None)),
+        None => why,
     }
 }
 

@@ -11,8 +11,10 @@ use xcron_types::id::{FireId, TaskKey};
 impl<V: View> Batch<'_, V> {
     pub(super) fn take_events(&mut self, id: &MailboxId) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
-        let mailbox = self.row::<Mailbox>(&id.row())?;
-        let Some(mut mailbox) = mailbox.filter(|_| id.rule_in(&rules).is_some()) else {
+        if id.rule_in(&rules).is_none() {
+            return Ok(false);
+        }
+        let Some(mut mailbox) = self.row::<Mailbox>(&id.row())? else {
             return Ok(false);
         };
 

@@ -48,8 +48,9 @@ pub struct NoticeEntry {
 impl NoticeEntry {
     /// The id of the task whose last response the notice should quote.
     pub fn failing_task(&self) -> Option<&str> {
-        let mut findings = self.observation.findings.iter();
-        findings.find_map(|finding| finding.task.as_deref().filter(|_| finding.reason.is_some()))
+        let findings = self.observation.findings.iter();
+        let mut failing = findings.filter(|finding| finding.reason.is_some());
+        failing.find_map(|finding| finding.task.as_deref())
     }
 
     pub fn set_response(&mut self, excerpt: String) {
@@ -85,9 +86,22 @@ impl NoticeEntry {
             .sum()
     }
 
+    /// The number of overdue runs and periods, without the periods that also count as failed.
+    fn overdue_count(&self) -> u64 {
+        let periods_of = |kind| {
+            let findings = self.observation.findings.iter();
+            let own = findings.filter(move |finding| finding.kind == kind);
+            own.flat_map(|finding| finding.periods.iter().map(|period| (&finding.task, period)))
+        };
+
+        let failed: Vec<_> = periods_of(FindingKind::OpenFailures).collect();
+        let in_both = periods_of(FindingKind::Overdue).filter(|period| failed.contains(period));
+        self.count(FindingKind::Overdue).saturating_sub(in_both.count() as u64)
+    }
+
     fn headline(&self) -> String {
         let label = &self.label;
-        let overdue = self.count(FindingKind::Overdue);
+        let overdue = self.overdue_count();
         let failed = self.count(FindingKind::OpenFailures);
 
         match (&self.subject, self.observation.findings.first()) {
@@ -124,6 +138,11 @@ impl NoticeEntry {
             lines.extend(self.finding_lines(finding, namespace));
         }
         lines.extend(self.observation.remark.clone());
+        for (node, address) in &self.observation.absent_nodes {
+            if !address.is_empty() {
+                lines.push(format!("Node {node} at {address} does not respond"));
+            }
+        }
 
         let event = self.observation.event.as_ref();
         let excerpt = event
@@ -275,9 +294,12 @@ impl Notice {
     }
 
     fn summary(&self) -> String {
-        let total = |kind| self.entries.iter().map(|entry| entry.count(kind)).sum::<u64>();
-        let overdue = total(FindingKind::Overdue);
-        let failed = total(FindingKind::OpenFailures);
+        let mut overdue = 0;
+        let mut failed = 0;
+        for entry in &self.entries {
+            overdue += entry.overdue_count();
+            failed += entry.count(FindingKind::OpenFailures);
+        }
 
         let mut lines = vec![match self.open_count() {
             0 => "No incident is open.".to_owned(),

@@ -14,8 +14,6 @@ use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 
-/// The signal of work whose task sets `overdue_after`.
-pub(super) const DEADLINE_SIGNAL: &str = "deadline";
 /// How long a critical finding must last before people hear of it. An election takes seconds.
 const CRITICAL_WAIT_MS: u64 = 60_000;
 /// How long any other finding must last. Restarting a node, or redeploying a task, takes minutes.
@@ -37,8 +35,8 @@ pub struct Evidence<'a> {
     directory: &'a Directory,
     /// The findings of all namespaces, as the rule's owner may see them.
     findings: &'a [HealthFinding],
-    /// The ids of the nodes that do not respond.
-    pub absent_nodes: &'a [String],
+    /// The id and the address of each node that does not respond. The address is empty if gossip has forgotten it.
+    pub absent_nodes: &'a [(String, String)],
 }
 
 impl<'a> Evidence<'a> {
@@ -110,6 +108,7 @@ fn is_watchful(rule: &Rule) -> bool {
 
 /// The findings and events that a review has collected for one incident.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(super) struct Observation {
     pub(super) label: String,
     /// Whether `label` is from the task's definition, and so replaces the stored one.
@@ -122,12 +121,14 @@ pub(super) struct Observation {
     /// A new event in words, if no sample of it is known.
     described_event: Option<String>,
     pub(super) signals: BTreeSet<String>,
+    /// Whether an affected task sets `overdue_after`.
+    pub(super) has_deadline: bool,
     /// Whether the task has not recovered yet, although the health report has nothing about it.
     is_unrecovered: bool,
     /// Facts about the task that help to explain its trouble.
     pub(super) remark: Option<String>,
-    /// For findings of the cluster, the ids of the nodes that do not respond.
-    pub(super) absent_nodes: BTreeSet<String>,
+    /// For findings of the cluster, the [`Evidence::absent_nodes`].
+    pub(super) absent_nodes: BTreeMap<String, String>,
 }
 
 impl Observation {
@@ -138,6 +139,21 @@ impl Observation {
 
     pub(super) fn has_periods(&self) -> bool {
         self.findings.iter().any(|finding| !finding.periods.is_empty())
+    }
+
+    pub(super) fn has_overdue_work(&self) -> bool {
+        self.findings.iter().any(|finding| finding.kind == FindingKind::Overdue)
+    }
+
+    /// Fills in the addresses of absent nodes that gossip has forgotten since they were `known`.
+    pub(super) fn recall_addresses(&mut self, known: &BTreeMap<String, String>) {
+        for (node, address) in &mut self.absent_nodes {
+            if let Some(known) = known.get(node)
+                && address.is_empty()
+            {
+                address.clone_from(known);
+            }
+        }
     }
 
     pub(super) fn is_critical(&self) -> bool {
@@ -181,9 +197,7 @@ impl Observation {
 
     fn add_signals_of(&mut self, finding: &HealthFinding) {
         self.signals.extend(finding.reason.clone().or(finding.cause.clone()));
-        if finding.has_deadline {
-            self.signals.insert(DEADLINE_SIGNAL.to_owned());
-        }
+        self.has_deadline |= finding.has_deadline;
     }
 }
 
@@ -298,6 +312,7 @@ impl Observations {
         others.described_event = moved.last_event().or(others.described_event.take());
         others.findings.extend(moved.findings);
         others.signals.extend(moved.signals);
+        others.has_deadline |= moved.has_deadline;
         Subject::Others
     }
 

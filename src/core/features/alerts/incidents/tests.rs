@@ -6,7 +6,7 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::directory::Directory;
 use crate::features::alerts::channel::{ChannelKind, render, text_bytes_max};
-use crate::features::alerts::message::AlertMessage;
+use crate::features::alerts::message::{AlertMessage, EventCount, EventKind};
 use crate::features::alerts::rule::{Rule, RuleOption};
 use crate::features::alerts::rules::{RuleSet, rule_id};
 use crate::features::alerts::shared::SharedOp;
@@ -24,7 +24,7 @@ struct Chat {
     directory: Directory,
     mailbox: Mailbox,
     log: IncidentLog,
-    absent_nodes: Vec<String>,
+    absent_nodes: Vec<(String, String)>,
     minute: u64,
     /// The minute and the text of each notice.
     notices: Vec<(u64, String)>,
@@ -73,6 +73,17 @@ impl Chat {
             self.notices.extend(notice.map(|notice| (self.minute, notice.text())));
             self.minute += 1;
         }
+    }
+
+    /// Lets a further order at the shop cause an event.
+    fn add_event(&mut self, kind: EventKind) {
+        let target = "http://shop".to_owned();
+        self.log.new_events.counts.push(EventCount {
+            kind,
+            target,
+            reason: None,
+            count: 1,
+        });
     }
 
     fn minutes(&self) -> Vec<u64> {
@@ -176,6 +187,91 @@ fn an_old_failure_does_not_hide_a_new_outage_of_its_target() {
 }
 
 #[test]
+fn rare_orders_do_not_each_cost_a_message_during_one_outage() {
+    let mut price = orders(1);
+    price.has_deadline = true;
+
+    for hours_apart in [2, 7] {
+        let mut chat = Chat::new();
+        for _ in 0..72 / hours_apart {
+            chat.add_event(EventKind::Overdue);
+            chat.pass(hours_apart * HOUR, &[price.clone(), orders(1)]);
+        }
+        assert!(chat.notices.len() <= 7, "{:?}", chat.minutes());
+    }
+}
+
+#[test]
+fn each_new_failure_beside_an_old_one_is_reported_after_a_silence() {
+    let mut failed = orders(1);
+    failed.kind = FindingKind::OpenFailures;
+
+    let mut chat = Chat::new();
+    for _ in 0..4 {
+        chat.add_event(EventKind::Failed);
+        chat.pass(7 * HOUR, std::slice::from_ref(&failed));
+    }
+    assert_eq!(chat.minutes(), [0, 1, 4, 7, 14, 21].map(|hours| hours * HOUR));
+}
+
+#[test]
+fn an_order_that_stays_overdue_does_not_hide_a_second_late_price() {
+    let mut price = orders(1);
+    price.has_deadline = true;
+
+    let mut chat = Chat::new();
+    chat.pass(20 * HOUR, &[orders(1)]);
+    for _ in 0..2 {
+        chat.pass(10, &[orders(1), price.clone()]);
+        chat.pass(4 * HOUR - 10, &[orders(1)]);
+    }
+    assert_eq!(chat.minutes(), [0, 1, 4, 16, 20, 24].map(|hours| hours * HOUR));
+}
+
+#[test]
+fn a_failed_period_that_is_also_overdue_counts_once() {
+    let mut failed = clearing();
+    failed.kind = FindingKind::OpenFailures;
+
+    let mut chat = Chat::new();
+    chat.pass(1, &[clearing(), failed]);
+    assert!(
+        chat.last().contains("Open: 1 incident, with 1 failed."),
+        "{}",
+        chat.last()
+    );
+}
+
+#[test]
+fn the_all_clear_of_a_finding_quotes_the_text_that_was_sent() {
+    let at_first = HealthFinding::new(FindingKind::Cluster, None, "Node a has been dead for 5 s");
+
+    let mut chat = Chat::new();
+    chat.pass(1, &[at_first]);
+    chat.pass(10, &[dead_node()]);
+    chat.pass(10, &[]);
+    assert!(
+        chat.last().contains("Resolved: Node a has been dead for 10 min"),
+        "{}",
+        chat.last()
+    );
+}
+
+#[test]
+fn a_dead_node_is_named_by_its_address_after_gossip_has_forgotten_it() {
+    let mut chat = Chat::new();
+    chat.absent_nodes = vec![("a".to_owned(), "10.0.0.2:8001".to_owned())];
+    chat.pass(5, &[dead_node()]);
+    chat.absent_nodes = vec![("a".to_owned(), String::new())];
+    chat.pass(6, &[dead_node()]);
+    assert!(
+        chat.last().contains("Node a at 10.0.0.2:8001 does not respond"),
+        "{}",
+        chat.last()
+    );
+}
+
+#[test]
 fn a_flapping_trouble_soon_stays_one_incident() {
     let mut chat = Chat::new();
     for _ in 0..24 {
@@ -248,7 +344,7 @@ fn a_finding_of_any_kind_is_reported_after_its_wait() {
 fn a_rolling_restart_of_many_nodes_sends_nothing() {
     let mut chat = Chat::new();
     for node in 0..12 {
-        chat.absent_nodes = vec![node.to_string()];
+        chat.absent_nodes = vec![(node.to_string(), String::new())];
         chat.pass(4, &[dead_node()]);
     }
     chat.pass(HOUR, &[]);
@@ -259,9 +355,9 @@ fn a_rolling_restart_of_many_nodes_sends_nothing() {
 fn a_node_that_is_slow_to_respond_does_not_postpone_the_news_of_a_dead_one() {
     let mut chat = Chat::new();
     for _ in 0..5 {
-        chat.absent_nodes = vec!["dead".to_owned()];
+        chat.absent_nodes = vec![("dead".to_owned(), String::new())];
         chat.pass(3, &[dead_node()]);
-        chat.absent_nodes.push("slow".to_owned());
+        chat.absent_nodes.push(("slow".to_owned(), String::new()));
         chat.pass(1, &[dead_node()]);
     }
     assert_eq!(chat.minutes(), [10]);
@@ -450,7 +546,7 @@ fn the_bytes_of_an_update_are_frozen() {
 
     let mailbox = [&[5, 1, b'n', 1, b'c'][..], &[9; 8]].concat();
     let log = [&[5][..], &[0; 10], &[6, 7, 1]].concat();
-    let incident = [1, 1, b't', 0, 0, 1, 1, 0, 2, 2, 1, 3, 0, 4, 1, 1, b's', 0];
+    let incident = [1, 1, b't', 0, 0, 1, 1, 0, 2, 2, 1, 3, 0, 4, 1, 1, b's', 0, 0, 1, 0];
     assert_eq!(
         postcard::to_stdvec(&SharedOp::UpdateIncidents(Box::new(update))).expect("it encodes"),
         [&mailbox[..], &log, &incident, &[1, 1, b'x', 8]].concat()
