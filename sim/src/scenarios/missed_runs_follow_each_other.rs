@@ -27,6 +27,6 @@ pub(super) async fn play(stage: Stage) {
     stage.demand(missed.len() == MISSED, "every missed due time has a run");
     for pair in missed.windows(2) {
         let gap_us = pair[1].decided_us - pair[0].decided_us;
-        stage.demand(gap_us <= GAP_US_MAX, &format!("a missed run has waited for {gap_us} us"));
+        stage.demand(gap_us <= GAP_US_MAX, &format!("a missed run follows at once, not after {gap_us} us"));
     }
 }
