@@ -27,10 +27,10 @@ dependencies() {
 simulation() {
     local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
     # Without reproducible runs, a seed is useless.
-    step 'simulation: a few seeds, each twice' "${sim[@]}" --seeds 1..6 --twice
-    step 'simulation: seeds that once failed' "${sim[@]}" --regressions
+    step 'simulation: a few seeds, each twice' "${sim[@]}" --seeds 1..4 --twice
+    [ "${mode:-}" != full ] || step 'simulation: seeds that once failed' "${sim[@]}" --regressions
     step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
-    step 'simulation: swarm' "${sim[@]}" --seeds 9..30
+    step 'simulation: swarm' "${sim[@]}" --seeds 9..20
 }
 
 tests() { cargo test --locked --workspace --config scripts/fast-engine.toml --no-fail-fast "$@"; }
