@@ -26,6 +26,10 @@ const TIMEOUT: u64 = 1_000;
 /// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
 /// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
+/// How many slow responses in a row it takes to infer a queue. Fewer may just be slow requests, such as an export.
+const QUEUE_EVIDENCE: u64 = 3;
+/// After this long without a request, a capacity that was cut returns to its initial value.
+const FORGET_AFTER: Duration = Duration::from_secs(10);
 /// The pause before each probe, an empty connection that tests whether the target has a free worker.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -111,6 +115,8 @@ struct Round {
     /// The shortest response time among requests sent near the round's peak load. The minimum reveals queueing: a queue
     /// delays every request, whereas an uneven handler delays only some.
     quickest: Option<u64>,
+    /// The number of response times from which `quickest` was taken.
+    samples: u64,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +131,9 @@ pub(super) struct Limiter {
     /// Whether requests have queued at the target since this limiter was last idle. If so, `capacity` follows the
     /// target's throughput.
     has_queued: bool,
+    /// The samples of the latest rounds, as long as each of them looked like a queue.
+    slow_samples: u64,
+    last_finished_at: Duration,
     /// The previous round's peak load and shortest response time.
     last_round: (u64, u64),
     /// How many requests have ever got a connection, and how many of those have finished.
@@ -172,6 +181,10 @@ impl Limiter {
                 // last burst, but must now share it with the other nodes again.
                 (self.capacity, self.ramp) = (self.capacity.min(CAPACITY_FIRST), RAMP_MIN);
             }
+            if now >= self.last_finished_at + FORGET_AFTER {
+                self.capacity = self.capacity.max(CAPACITY_FIRST);
+            }
+            self.slow_samples = 0;
             (self.admitted_since_pause, self.quickest_new) = (0, Duration::MAX);
             self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
             self.begin_round(now);
@@ -236,6 +249,7 @@ impl Limiter {
         if demand.precedence == Precedence::Exempt {
             return;
         }
+        self.last_finished_at = now;
         self.in_flight -= 1;
         self.load -= demand.load;
         let time = demand.share_of_timeout(took);
@@ -260,6 +274,7 @@ impl Limiter {
         }
         if 4 * ticket.load > 3 * self.round.peak {
             self.round.quickest = Some(self.round.quickest.map_or(time, |quickest| quickest.min(time)));
+            self.round.samples += 1;
         }
         if self.round.answered + self.round.timed_out >= self.round.peak {
             self.adjust_capacity(demand, now);
@@ -292,6 +307,7 @@ impl Limiter {
             answered,
             timed_out,
             quickest: Some(quickest),
+            samples,
         } = self.round
         else {
             return;
@@ -305,7 +321,11 @@ impl Limiter {
             // a slow handler rather than a queue, and becomes the new baseline.
             (self.baseline, self.has_queued) = (length, false);
         }
-        self.has_queued |= answered > 0 && quickest > (self.baseline * 9 / 8).max(length / 8).max(TIMEOUT / 16);
+
+        let looks_queued = answered > 0 && quickest > (self.baseline * 9 / 8).max(length / 8).max(TIMEOUT / 16);
+        self.slow_samples = if looks_queued { self.slow_samples + samples } else { 0 };
+        self.has_queued |= self.slow_samples >= QUEUE_EVIDENCE;
+
         self.baseline = self.baseline.min(quickest.max(length));
         let next = if self.has_queued && quickest > TIMEOUT / 3 {
             self.capacity.min(peak / 2).min(finished_within(TIMEOUT / 2))

@@ -324,3 +324,29 @@ fn timeouts_take_back_what_was_learned() {
     }
     assert_eq!(limiter.limits(demand)[1], 32);
 }
+
+#[test]
+fn one_slow_response_beside_two_quick_ones_is_no_queue() {
+    let mut limiter = Limiter::new();
+    let tickets = [(); 3].map(|()| limiter.admit(Demand::ORDINARY, Duration::ZERO));
+
+    for (ticket, took_ms) in tickets.into_iter().zip([500, 500, 4_000]) {
+        let response = Outcome::Response {
+            is_new_connection: false,
+        };
+        limiter.finish(ticket, response, Duration::from_millis(took_ms));
+    }
+    assert_eq!(limiter.limits(Demand::ORDINARY)[1], 32);
+}
+
+#[test]
+fn a_lowered_limit_is_forgotten_only_after_idleness() {
+    for (idle_secs, limit) in [(9, 2), (10, 32)] {
+        let mut limiter = Limiter {
+            capacity: 2 * UNIT,
+            ..Limiter::new()
+        };
+        limiter.admit(Demand::ORDINARY, Duration::from_secs(idle_secs));
+        assert_eq!(limiter.limits(Demand::ORDINARY)[1], limit);
+    }
+}
