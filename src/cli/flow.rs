@@ -1,14 +1,19 @@
 //! `xcron flow`: shows and sets the limits of flows, and pauses them.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use clap::Subcommand;
 
 use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use xcron_core::flow::is_timers_flow;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
 use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 use xcron_types::tasks::Filter;
+use xcron_types::v1::TaskStatus;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -142,12 +147,48 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
             show.done(&name, &response.body, &message)?;
             warn_if_unused(api, &name).await;
+            if name.contains("://") && !api.only_prints() {
+                note_other_flows(api, &name).await;
+            }
             Ok(())
         }
         Command::Resume { name } => {
             let response = client.resume_flow(&name).raw().await?;
             show.done(&name, &response.body, &format!("resumed {name}"))
         }
+    }
+}
+
+/// Names the flows that still call a target although it is paused.
+async fn note_other_flows(api: &Api, target: &str) {
+    const TASKS_CHECKED: usize = 500;
+
+    let mut flows = BTreeSet::new();
+    let mut is_complete = true;
+    // Recurring tasks are listed by themselves, because pending orders can outnumber them by millions.
+    for kind in ["periodic", "one_shot"] {
+        let request = api.lookup().tasks().list().param("target", target).param("kind", kind);
+        let listed = tokio::time::timeout(Duration::from_secs(3), request.page_size(TASKS_CHECKED).send()).await;
+        let Ok(Ok(response)) = listed else {
+            is_complete = false;
+            continue;
+        };
+
+        let page = response.value;
+        is_complete &= page.next_page_token.is_none() && page.incomplete.is_empty();
+        let pending = page.tasks.into_iter().filter(|task| task.status == TaskStatus::Pending);
+        flows.extend(pending.filter_map(|task| task.definition.flow));
+    }
+
+    flows.retain(|flow| !is_timers_flow(flow));
+    if !flows.is_empty() {
+        let names = Vec::from_iter(flows).join(", ");
+        complain(&format!(
+            "note: these flows also call {target}, and this pause does not stop them: {names}"
+        ));
+    }
+    if !is_complete {
+        complain("note: not all tasks of the target were checked; this pause stops none that names its own flow");
     }
 }
 
@@ -182,7 +223,7 @@ async fn note_if_unused(api: &Api, name: &str) {
         .list()
         .param(if name.contains("://") { "target" } else { "flow" }, name);
     // A pause is urgent.
-    let listed = tokio::time::timeout(std::time::Duration::from_secs(1), request.page_size(1).send()).await;
+    let listed = tokio::time::timeout(Duration::from_secs(1), request.page_size(1).send()).await;
     if matches!(listed, Ok(Ok(page)) if page.value.tasks.is_empty() && page.value.incomplete.is_empty() && page.value.next_page_token.is_none())
     {
         crate::complain(&format!(

@@ -139,6 +139,23 @@ pub fn flow_key_of(task: &TaskId, flow: Option<&str>, url: &str) -> String {
     flow_key(&namespace, &flow.map_or_else(target, str::to_owned))
 }
 
+/// The keys of the flows whose limits and pauses apply to a task with these fields: its own, and for a timer also its
+/// target's.
+pub fn governing_flow_keys(task: &TaskId, flow: Option<&str>, url: &str) -> Vec<String> {
+    let mut keys = vec![flow_key_of(task, flow, url)];
+    if flow.is_some_and(is_timers_flow) {
+        keys.push(flow_key_of(task, None, url));
+    }
+    keys
+}
+
+/// Whether this is the name of the flow in which an SDK puts the transactional timers of one URL. No person has chosen
+/// that flow, so it does not exempt its tasks from the limits of their target.
+pub fn is_timers_flow(name: &str) -> bool {
+    let hash = name.strip_prefix("timers-");
+    hash.is_some_and(|hash| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// Namespace and name of a key.
 pub fn parts_of(key: &str) -> (&str, &str) {
     key.split_once('/').unwrap_or_default()

@@ -17,6 +17,7 @@ use self::batch::{BatchBytes, Waiting};
 use self::outcomes::Pending;
 use self::throttle::Throttle;
 use crate::features::jobs::{JobCounts, ReportUrls};
+use crate::flows::followers::Follower;
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
@@ -360,6 +361,17 @@ impl Dispatcher {
         targets.map(|target| queues.load(target)).collect()
     }
 
+    /// The busy flows that obey the limits of their hosts, with their loads.
+    pub(crate) fn followers(&self) -> Vec<Follower> {
+        let queues = self.0.queues.lock();
+        let follower = |(flow, host)| Follower {
+            flow,
+            host,
+            load: queues.load(flow),
+        };
+        queues.limited_followers().map(follower).collect()
+    }
+
     /// This node has begun to lead a group, whose jobs now count for their flows here.
     pub(crate) fn note_leading(&self) {
         self.0.wanted.notify_one();
@@ -371,8 +383,21 @@ impl Dispatcher {
         JobCounts::new(parts.groups.clone(), parts.windows.changed_jobs.clone())
     }
 
-    /// Lets so many more fires of each target begin.
+    /// Lets so many more fires of each target begin, unless the target has begun to follow a limited host meanwhile.
     pub fn permit(&self, permits: Vec<(Target, u32)>) {
+        {
+            let mut queues = self.0.queues.lock();
+            for (target, count) in permits {
+                if !queues.follows_limited_host(target) {
+                    queues.permit(target, count);
+                }
+            }
+        }
+        self.start_allowed();
+    }
+
+    /// Like [`Self::permit`], for fires that their host's limits have let pass.
+    pub(crate) fn permit_followers(&self, permits: Vec<(Target, u32)>) {
         {
             let mut queues = self.0.queues.lock();
             for (target, count) in permits {
@@ -427,6 +452,16 @@ impl Dispatcher {
                 .entry(target_of_flow(key))
                 .or_insert_with(|| (key.clone(), FlowActivity::default()));
         }
+
+        // A follower's name is unknown until its first attempt, so its waiting runs count for the host that holds them.
+        for follower in self.followers() {
+            if !flows.contains_key(&follower.flow)
+                && let Some((_, activity)) = flows.get_mut(&follower.host)
+            {
+                activity.waiting += follower.load.wanting as u64;
+            }
+        }
+
         let held = self.0.parts.deliver.held_attempts();
         let flow = |(target, (key, recorded))| {
             let mut activity = self.0.queues.lock().activity(target);
@@ -500,8 +535,10 @@ impl Dispatcher {
         self.note_connected(fire);
         let target = fire.target;
         let mut queues = self.0.queues.lock();
+        // A follower needs no permit once it is idle, but its host has then got a free slot.
+        let was_limited = queues.needs_permit(target);
         queues.finish(target);
-        if queues.needs_permit(target) {
+        if was_limited {
             self.0.wanted.notify_one();
         }
         match queues.counts(target) {

@@ -3,7 +3,7 @@
 //! `core/flow/ledger.rs` has the rules. The queues hold back the fires of a limited flow until this loop gives them permits. Started by
 //! `node/assemble.rs`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,30 +15,18 @@ use tokio::sync::watch;
 use crate::Metrics;
 use crate::dispatch::Dispatcher;
 use crate::features::jobs::JobCounts;
-use crate::flows::expected::ExpectedFires;
+use crate::flows::flow::Flow;
+use crate::flows::followers::{Follower, share, uncleared_load};
 use crate::queues::{FireQuotas, TargetLoad};
 use xcron_core::directory::Directory;
-use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};
+use xcron_core::flow::{Ask, Grant, Pace, TELL_US, target_of_flow};
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
-use xcron_runtime::metrics::Gauge;
 
 mod expected;
+mod flow;
+pub(crate) mod followers;
 
-/// When to ask again after a question without an answer, in microseconds.
-const AGAIN_US: u64 = 100_000;
-/// Shortest time between two questions about a flow, in microseconds.
-const AGAIN_US_MIN: u64 = 1_000;
-/// After this time without an answer, a node goes on with its own part of the rate, in microseconds. It is longer than an election, and
-/// than the turns that an earlier leader has given.
-const ALONE_US: u64 = 3_000_000;
-/// A question that is open for this long may mean that the ledger's node has died, and its last turns are over. The node then bridges
-/// the election with a part of the rate, in microseconds.
-const BRIDGE_AFTER_US: u64 = 100_000;
-/// The ledger may only be slow. So a bridge has at most as many turns as the rate gives in the first time, and there is at most one in
-/// the second: 4 % for each node that gets no answer. In microseconds.
-const BRIDGE_US: u64 = 400_000;
-const BRIDGE_EVERY_US: u64 = 10_000_000;
 /// Shortest sleep. Callbacks that may begin in the meantime begin together.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
@@ -59,61 +47,18 @@ pub struct FlowParts {
     pub clock: Arc<dyn Clock>,
 }
 
-/// A limited flow on this node.
-#[derive(Clone, Debug)]
-struct Flow {
-    /// As the directory has it.
-    name: String,
-    waiting: Gauge,
-    in_flight: Gauge,
-    /// `None`: it is paused.
-    pace: Option<Pace>,
-    /// The turns of each answer, oldest first. Other nodes have those in between.
-    turns: VecDeque<Turns>,
-    /// When to ask for more.
-    ask_at_us: u64,
-    /// When to ask for more after an answer that gave all that was asked for. The ledger's own time is for those who got less.
-    satisfied_at_us: Option<u64>,
-    /// How many it has asked for last, and when.
-    asked: (u32, u64),
-    expected: ExpectedFires,
-    /// What it had when it asked last. If it has less now, others can have that.
-    told: usize,
-    /// Its running jobs, and how many it had when it asked last. If a new leadership has brought more, the ledger must know at once.
-    jobs: usize,
-    told_jobs: usize,
-    is_asking: bool,
-    /// Since when there was no answer.
-    silent_since_us: Option<u64>,
-    /// When the oldest question without an answer was asked.
-    open_since_us: Option<u64>,
-    /// Turns that this node takes without the ledger, and when it may do so again.
-    bridge: Turns,
-    bridge_from_us: u64,
-    /// The last turn that has come.
-    last_us: Option<u64>,
-}
-
-/// Callbacks that may begin at fixed times.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Turns {
-    left: u32,
+/// What one pass over the limited flows works with, and what it has decided so far.
+struct Pass<'a> {
+    now_us: u64,
+    /// How many groups this node leads, and how many there are.
+    led: (usize, usize),
+    asking: &'a mut Asking,
+    /// When the next pass is needed.
     next_us: u64,
-    interval_us: u64,
-}
-
-impl Turns {
-    /// Takes those whose time has come.
-    fn take(&mut self, now_us: u64) -> u32 {
-        let Some(late_us) = now_us.checked_sub(self.next_us) else {
-            return 0;
-        };
-        let come = late_us.checked_div(self.interval_us).map_or(u64::MAX, |come| come + 1);
-        let come = u32::try_from(come).unwrap_or(u32::MAX).min(self.left);
-        self.left -= come;
-        self.next_us += u64::from(come) * self.interval_us;
-        come
-    }
+    /// The permits that flows have given to their own runs.
+    own_permits: Vec<(Target, u32)>,
+    /// The permits that hosts have given to their followers.
+    follower_permits: Vec<(Target, u32)>,
 }
 
 struct Keeper {
@@ -237,195 +182,107 @@ impl Keeper {
 
     /// Lets callbacks begin whose time has come, and asks for more. Returns how long there is nothing to do.
     fn pass(&mut self, asking: &mut Asking) -> Duration {
-        let (now_us, mut next_us) = (self.now_us(), u64::MAX);
-        let loads = self.parts.dispatcher.loads(self.flows.keys().copied());
+        let now_us = self.now_us();
+        let targets: Vec<Target> = self.flows.keys().copied().collect();
+        let loads = self.parts.dispatcher.loads(targets.iter().copied());
+        let mut followers = self.parts.dispatcher.followers();
         // After the loads, so that a request that has just become a job is counted twice rather than not at all.
         self.jobs.update(now_us);
         let led = self.parts.ledgers.led();
         self.parts.dispatcher.note_led_groups(led);
-        let (mut permits, mut expected) = (Vec::new(), self.parts.dispatcher.take_expected());
-        for ((target, flow), mut load) in self.flows.iter_mut().zip(loads) {
+
+        let mut expected = self.parts.dispatcher.take_expected();
+        for ((target, flow), load) in self.flows.iter_mut().zip(&loads) {
             flow.waiting.set(load.wanting);
             flow.in_flight.set(load.held);
-            let Some(pace) = flow.pace else { continue };
-            flow.jobs = self.jobs.of(*target);
-            load.held += flow.jobs;
-            let ahead = flow.expected.advance(expected.remove(target), now_us);
-            // A turn that was asked for in advance waits for its fire.
-            let is_early = ahead > 0 && load.wanting == 0;
-            let begin = if is_early { 0 } else { flow.take_turns(now_us) };
-            flow.expected.note_begun(begin as usize);
-            if begin > 0 {
-                permits.push((*target, begin));
-            }
-            let bridged = flow.bridge(pace, led, now_us);
-            if bridged > 0 && load.wanting > begin as usize {
-                permits.push((*target, bridged));
-            }
-            let wanting = load.wanting.max(ahead);
-            if let Some(ask) = flow.ask(TargetLoad { wanting, ..load }, begin, now_us) {
-                (flow.is_asking, flow.asked, flow.satisfied_at_us) = (true, (ask.wanted, now_us), None);
-                flow.open_since_us.get_or_insert(now_us);
-                (flow.told, flow.told_jobs) = (load.held + begin as usize, flow.jobs);
-                let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
-                asking.push(Box::pin(async move { (target, asked.await) }));
-            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.is_empty() && flow.jobs == 0 {
-                flow.bridge.left = 0;
-                flow.turns.extend(own_part(pace, led, now_us));
-            }
-            let turn = flow.turns.front().filter(|_| !is_early);
-            next_us = next_us.min(turn.map_or(u64::MAX, |turns| turns.next_us));
-            next_us = next_us.min(flow.expected.next_us().unwrap_or(u64::MAX));
-            next_us = next_us.min(flow.satisfied_at_us.filter(|at_us| *at_us > now_us).unwrap_or(u64::MAX));
-            next_us = next_us.min(flow.bridge_at_us().unwrap_or(u64::MAX));
-            if !flow.is_asking && (load.wanting > 0 || load.held > 0 || flow.told > 0) {
-                next_us = next_us.min(flow.ask_at_us);
+            if flow.pace.is_some() {
+                flow.jobs = self.jobs.of(*target);
+                flow.ahead = flow.expected.advance(expected.remove(target), now_us);
             }
         }
-        if !permits.is_empty() {
-            self.parts.dispatcher.permit(permits);
+
+        let mut pass = Pass {
+            now_us,
+            led,
+            asking,
+            next_us: u64::MAX,
+            own_permits: Vec::new(),
+            follower_permits: Vec::new(),
+        };
+        for follower in &mut followers {
+            self.clear(follower, &mut pass);
         }
-        Duration::from_micros(next_us.saturating_sub(now_us).min(TELL_US))
+
+        for (target, load) in targets.into_iter().zip(loads) {
+            if followers.iter().all(|follower| follower.flow != target) {
+                self.give_permits(target, load, &followers, &mut pass);
+            }
+        }
+
+        if !pass.own_permits.is_empty() {
+            self.parts.dispatcher.permit(pass.own_permits);
+        }
+        if !pass.follower_permits.is_empty() {
+            self.parts.dispatcher.permit_followers(pass.follower_permits);
+        }
+        Duration::from_micros(pass.next_us.saturating_sub(now_us).min(TELL_US))
+    }
+
+    /// Applies a follower's own limits, and lowers `load.wanting` to the runs that now wait only for the host's.
+    fn clear(&mut self, follower: &mut Follower, pass: &mut Pass<'_>) {
+        let Some(flow) = self.flows.get_mut(&follower.flow) else {
+            return;
+        };
+
+        // Runs may have been deleted, or paused, since they were cleared.
+        let clearable = if flow.pace.is_some() { follower.load.wanting } else { 0 };
+        flow.cleared = flow.cleared.min(clearable);
+
+        let load = uncleared_load(follower.load, flow.cleared, flow.pace);
+        let passed = flow.advance(follower.flow, load, self.parts.ledgers.as_ref(), pass);
+        flow.cleared = (flow.cleared + passed as usize).min(clearable);
+        follower.load.wanting = flow.cleared;
+    }
+
+    /// Applies the limits of a flow that follows none, and shares its permits with its followers.
+    fn give_permits(&mut self, target: Target, own_load: TargetLoad, followers: &[Follower], pass: &mut Pass<'_>) {
+        let Some(flow) = self.flows.get_mut(&target) else {
+            return;
+        };
+        flow.cleared = 0;
+
+        let followers: Vec<&Follower> = followers.iter().filter(|follower| follower.host == target).collect();
+        let mut load = own_load;
+        for follower in &followers {
+            load.wanting += follower.load.wanting;
+            load.held += follower.load.held;
+        }
+
+        let count = flow.advance(target, load, self.parts.ledgers.as_ref(), pass);
+        if count == 0 {
+            return;
+        }
+        if followers.is_empty() {
+            return pass.own_permits.push((target, count));
+        }
+
+        let mut wanted = vec![own_load.wanting];
+        wanted.extend(followers.iter().map(|follower| follower.load.wanting));
+        let shares = share(count, &wanted, &mut flow.next_sharer);
+
+        pass.own_permits.push((target, shares[0]));
+        for (follower, &permits) in followers.iter().zip(&shares[1..]) {
+            pass.follower_permits.push((follower.flow, permits));
+            if let Some(flow) = self.flows.get_mut(&follower.flow) {
+                flow.cleared = flow.cleared.saturating_sub(permits as usize);
+            }
+        }
     }
 
     fn answered(&mut self, target: Target, grant: Option<Grant>) {
         let now_us = self.now_us();
-        let Some(flow) = self.flows.get_mut(&target) else {
-            return;
-        };
-        flow.is_asking = false;
-        let Some(grant) = grant else {
-            flow.ask_at_us = now_us + AGAIN_US;
-            flow.silent_since_us.get_or_insert(now_us);
-            return;
-        };
-        (flow.silent_since_us, flow.open_since_us) = (None, None);
-        // The bridge ends where the ledger's turns begin.
-        flow.bridge.left = { flow.bridge }.take(now_us + grant.after_us);
-        // A ledger on this node answers at once: without a pause, this loop would leave no time for anything else.
-        flow.ask_at_us = now_us + grant.again_us.max(AGAIN_US_MIN);
-        flow.satisfied_at_us = (grant.count >= flow.asked.0).then_some(now_us + AGAIN_US_MIN);
-        flow.expected.note_round_trip(now_us.saturating_sub(flow.asked.1));
-        flow.told += grant.count as usize;
-        if grant.count > 0 {
-            flow.turns.push_back(Turns {
-                left: grant.count,
-                next_us: now_us + grant.after_us,
-                interval_us: grant.interval_us,
-            });
+        if let Some(flow) = self.flows.get_mut(&target) {
+            flow.answered(grant, now_us);
         }
     }
-}
-
-impl Flow {
-    fn new(name: &str, pace: Option<Pace>, metrics: &Metrics) -> Self {
-        Self {
-            name: name.to_owned(),
-            waiting: metrics.flow_waiting.of(name),
-            in_flight: metrics.flow_in_flight.of(name),
-            pace,
-            turns: VecDeque::new(),
-            ask_at_us: 0,
-            satisfied_at_us: None,
-            asked: (0, 0),
-            expected: ExpectedFires::default(),
-            told: 0,
-            jobs: 0,
-            told_jobs: 0,
-            is_asking: false,
-            silent_since_us: None,
-            open_since_us: None,
-            bridge: Turns::default(),
-            bridge_from_us: 0,
-            last_us: None,
-        }
-    }
-
-    fn change(&mut self, pace: Option<Pace>) {
-        if self.pace == pace {
-            return;
-        }
-        // Turns that were given at another rate do not fit the new one.
-        let rate = |pace: Option<Pace>| pace.map(|pace| pace.rate);
-        if rate(self.pace) != rate(pace) {
-            (self.turns, self.bridge) = Default::default();
-        }
-        (self.pace, self.ask_at_us) = (pace, 0);
-    }
-
-    /// Takes the turns whose time has come.
-    fn take_turns(&mut self, now_us: u64) -> u32 {
-        let mut come = 0;
-        for turns in self.turns.iter_mut().filter(|turns| turns.next_us <= now_us) {
-            come += turns.take(now_us);
-            self.last_us = Some(turns.next_us - turns.interval_us);
-        }
-        self.turns.retain(|turns| turns.left > 0);
-        come
-    }
-
-    /// What to ask for now, if anything. `begin` callbacks begin at this moment.
-    fn ask(&self, load: TargetLoad, begin: u32, now_us: u64) -> Option<Ask> {
-        let given = begin as usize + self.turns.iter().map(|turns| turns.left as usize).sum::<usize>();
-        let wanted = load.wanting.saturating_sub(given);
-        let held = load.held + given;
-        // With fewer on the way, there is room for more at once, here or on another node.
-        let is_counted = self.pace.is_some_and(|pace| pace.concurrency.is_some());
-        let has_ended = is_counted && held < self.told;
-        let is_new = wanted > 0 && self.satisfied_at_us.is_some_and(|at_us| now_us >= at_us);
-        let is_due = is_new || now_us >= self.ask_at_us && (wanted > 0 || held > 0 || self.told > 0);
-        (!self.is_asking && (is_due || has_ended || self.jobs > self.told_jobs)).then(|| Ask {
-            wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
-            held: u32::try_from(held).unwrap_or(u32::MAX),
-            last_ago_us: self.last_us.map(|last_us| now_us.saturating_sub(last_us)),
-        })
-    }
-
-    /// When the bridge has its next turn, or begins.
-    fn bridge_at_us(&self) -> Option<u64> {
-        if self.bridge.left > 0 {
-            return Some(self.bridge.next_us);
-        }
-        let begins_us = self.open_since_us.map(|since_us| since_us + BRIDGE_AFTER_US);
-        begins_us.filter(|begins_us| *begins_us >= self.bridge_from_us)
-    }
-
-    /// Takes the turns of the bridge whose time has come. Only the ledger knows how many callbacks are on their way, so a flow with
-    /// a concurrency has none.
-    fn bridge(&mut self, pace: Pace, (led, all): (usize, usize), now_us: u64) -> u32 {
-        if self.bridge_at_us().is_none_or(|at_us| now_us < at_us) {
-            return 0;
-        }
-        let rate = pace.rate.filter(|_| pace.concurrency.is_none() && led > 0);
-        let whole_us = rate.map_or(u64::MAX, Rate::interval_us);
-        if self.bridge.left == 0 {
-            // The others share the part of the ledger's node, which leads about as many groups as this one.
-            let surviving = all.saturating_sub(led).max(led);
-            self.bridge.interval_us = whole_us.saturating_mul(surviving as u64) / led.max(1) as u64;
-            self.bridge.left = u32::try_from(BRIDGE_US / whole_us).unwrap_or(u32::MAX);
-            self.bridge.next_us = (now_us - BRIDGE_AFTER_US).saturating_add(self.bridge.interval_us);
-            self.bridge_from_us = now_us + BRIDGE_EVERY_US;
-        }
-        if rate.is_none() {
-            self.bridge.left = 0;
-        }
-        self.bridge.take(now_us)
-    }
-
-    fn is_alone(&self, now_us: u64) -> bool {
-        self.silent_since_us
-            .is_some_and(|since_us| now_us >= since_us + ALONE_US)
-    }
-}
-
-/// One callback at this node's part of the rate, for a time without the ledger. All nodes together stay below the whole. A flow without
-/// a rate goes on slowly.
-fn own_part(pace: Pace, (led, all): (usize, usize), now_us: u64) -> Option<Turns> {
-    let interval_us = pace.rate.map_or(TELL_US, Rate::interval_us);
-    let times = (all as u64).checked_div(led as u64)?;
-    Some(Turns {
-        left: 1,
-        next_us: now_us + interval_us.saturating_mul(times),
-        interval_us,
-    })
 }

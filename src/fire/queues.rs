@@ -20,6 +20,7 @@ use self::share::{Share, Standing};
 
 mod allowance;
 mod batches;
+mod followers;
 mod health;
 mod share;
 mod succession;
@@ -99,6 +100,10 @@ pub struct Queues<K, T> {
     permits: usize,
     /// Flows whose items begin only with a flow permit, and how many they have.
     flow_permits: FastMap<K, u32>,
+    /// The flows with limits of their own.
+    limited: BTreeSet<K>,
+    /// The host of each busy flow that also obeys its host's limits (`queues/followers.rs`).
+    followers: BTreeMap<K, K>,
 }
 
 /// What a flow has.
@@ -125,6 +130,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             in_flight: 0,
             permits: 0,
             flow_permits: FastMap::default(),
+            limited: BTreeSet::new(),
+            followers: BTreeMap::new(),
         }
     }
 
@@ -269,13 +276,17 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.counts_connecting || self.needs_permit(target) || has_quota()
     }
 
-    /// From now on the items of these flows, and no others, begin only with a flow permit.
-    pub fn limit(&mut self, targets: &BTreeSet<K>) {
+    /// From now on the items of these flows and of their followers, and no others, begin only with a flow permit.
+    pub fn limit(&mut self, limited: &BTreeSet<K>) {
+        self.limited.clone_from(limited);
+        let mut targets = limited.clone();
+        targets.extend(self.limited_followers().map(|(follower, _)| follower));
+
         let freed = self.flow_permits.keys().filter(|target| !targets.contains(target));
         let changed: BTreeSet<K> = freed.copied().chain(targets.iter().copied()).collect();
         self.flow_permits.retain(|target, _| targets.contains(target));
         for target in targets {
-            self.flow_permits.entry(*target).or_insert(0);
+            self.flow_permits.entry(target).or_insert(0);
         }
         for target in changed {
             self.change(target, |_| ());
@@ -407,6 +418,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             self.ready.extend(new_key);
         }
         if queue.waiting.is_empty() && queue.in_flight == 0 {
+            self.stop_following(target);
             self.remember_idle(target);
         }
         Some(result)

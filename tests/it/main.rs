@@ -29,6 +29,7 @@ mod fields;
 mod firing;
 mod first_start;
 mod flows;
+mod followers;
 mod front;
 mod fuzz;
 mod gate;

@@ -11,9 +11,17 @@ use crate::queues::FlowOwner;
 use crate::window::Next;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
+use xcron_core::flow::is_timers_flow;
 use xcron_core::target::{Target, target_in};
 use xcron_storage::store::StoreError;
 use xcron_types::id::Namespace;
+
+/// What the queues must know about the flow of a fire.
+struct FlowFacts {
+    owner: FlowOwner<Target>,
+    /// Whether the limits of the flow's host apply to it too.
+    follows_host: bool,
+}
 
 impl Dispatcher {
     /// Like [`Self::queue_of`], but accepts fires from several groups. A store error stops the node.
@@ -37,12 +45,12 @@ impl Dispatcher {
             self.0.parts.windows.of(group.id()),
             self.0.parts.trusted_clock.best_ms(),
         );
-        let mut owners = BTreeMap::new();
+        let mut flows = BTreeMap::new();
         let mut gone = Vec::new();
         for fire in &fires {
-            if let Entry::Vacant(vacant) = owners.entry(fire.target) {
-                let known = self.0.queues.lock().owner(fire.target);
-                match known.map_or_else(|| read_owner(group, fire), |known| Ok(Some(known)))? {
+            if let Entry::Vacant(vacant) = flows.entry(fire.target) {
+                let known = self.known_facts(fire.target);
+                match known.map_or_else(|| read_facts(group, fire), |known| Ok(Some(known)))? {
                     Some(owner) => _ = vacant.insert(owner),
                     None => gone.push(*fire),
                 }
@@ -53,12 +61,12 @@ impl Dispatcher {
         }
         fires.retain(|fire| !gone.contains(fire));
         let over_share: Option<Vec<_>> = window.with(|window| {
-            let refused = |(target, owner): &(&Target, &FlowOwner<_>)| !window.admit(**target, &owner.namespace);
-            owners.iter().filter(refused).collect()
+            let refused = |(target, facts): &(&Target, &FlowFacts)| !window.admit(**target, &facts.owner.namespace);
+            flows.iter().filter(refused).collect()
         });
-        self.push(&fires, &owners);
+        self.push(&fires, &flows);
         self.start_allowed();
-        for (target, owner) in over_share.unwrap_or_default() {
+        for (target, FlowFacts { owner, .. }) in over_share.unwrap_or_default() {
             let waiting = self
                 .0
                 .queues
@@ -72,12 +80,24 @@ impl Dispatcher {
         Ok(())
     }
 
-    fn push(&self, fires: &[Queued], owners: &BTreeMap<Target, FlowOwner<Target>>) {
+    fn known_facts(&self, flow: Target) -> Option<FlowFacts> {
+        let queues = self.0.queues.lock();
+        Some(FlowFacts {
+            owner: queues.owner(flow)?,
+            follows_host: queues.followed_host(flow).is_some(),
+        })
+    }
+
+    fn push(&self, fires: &[Queued], flows: &BTreeMap<Target, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled = 0;
         for &fire in fires {
-            let (target, owner) = (fire.target, &owners[&fire.target]);
-            queues.push_for(target, owner, fire.into());
+            let target = fire.target;
+            let facts = &flows[&target];
+            queues.push_for(target, &facts.owner, fire.into());
+            if facts.follows_host {
+                queues.follow_host(target);
+            }
             throttled += u64::from(queues.needs_permit(target));
         }
         if throttled > 0 {
@@ -89,7 +109,7 @@ impl Dispatcher {
 
 /// Reads from the fire's task the namespace and host whose share of the concurrency permits the fire's flow uses.
 /// Returns `None` if the task was deleted.
-fn read_owner(group: &Group, fire: &Queued) -> Result<Option<FlowOwner<Target>>, StoreError> {
+fn read_facts(group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreError> {
     Ok(group.store().task(fire.key)?.map(|task| {
         let namespace = task.id.namespace();
         let host = if task.definition.flow.is_some() && !fire.is_result {
@@ -99,6 +119,9 @@ fn read_owner(group: &Group, fire: &Queued) -> Result<Option<FlowOwner<Target>>,
             fire.target
         };
         let namespace = namespace.into();
-        FlowOwner { namespace, host }
+        FlowFacts {
+            owner: FlowOwner { namespace, host },
+            follows_host: !fire.is_result && task.definition.flow.as_deref().is_some_and(is_timers_flow),
+        }
     }))
 }

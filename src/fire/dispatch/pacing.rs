@@ -31,7 +31,12 @@ impl Dispatcher {
 
     pub(super) fn pacing(&self, flow: Target) -> Pacing {
         let queues = self.0.queues.lock();
-        let precedence = if queues.needs_permit(flow) && self.0.explicit_flows.lock().contains(&flow) {
+        let has_concurrency = || {
+            let explicit = self.0.explicit_flows.lock();
+            explicit.contains(&flow) || queues.followed_host(flow).is_some_and(|host| explicit.contains(&host))
+        };
+
+        let precedence = if queues.needs_permit(flow) && has_concurrency() {
             Precedence::Exempt
         } else if queues.counts(flow).1 <= QUIET_FLOW_MAX && !queues.is_silent(flow) {
             Precedence::Priority

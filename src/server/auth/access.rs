@@ -384,9 +384,8 @@ pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), Ap
 /// Whether an SDK sets the limits of its timers' flow, for which an application has only the scope `write`. Such a token could
 /// avoid these limits anyway, by naming another flow in its tasks. Setting limits does not end a pause.
 fn limits_own_timers(endpoint: &Endpoint, request: &Request) -> bool {
-    let hash = request.uri().path().strip_prefix("/v1/flows/timers-");
-    endpoint.operation.id == "putFlow"
-        && hash.is_some_and(|hash| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let name = request.uri().path().strip_prefix("/v1/flows/");
+    endpoint.operation.id == "putFlow" && name.is_some_and(xcron_core::flow::is_timers_flow)
 }
 
 /// Writes the namespace into the query string, unless it stands there already.

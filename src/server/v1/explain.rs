@@ -16,7 +16,7 @@ use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
 use xcron_core::explain::{explain, explain_due, opening_dues, schedule};
 use xcron_core::features::calendars::running_out_warning;
-use xcron_core::flow::{flow_key_of, parts_of};
+use xcron_core::flow::{governing_flow_keys, parts_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::reason::Reason;
@@ -192,13 +192,13 @@ pub(super) async fn explanation(
 /// Explains a hold on all runs, or the limits of the task's flow and namespace.
 fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
-    let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
-    let (directory, (_, name)) = (api.directory.known()?, parts_of(&key));
+    let keys = governing_flow_keys(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
+    let directory = api.directory.known()?;
     if directory.holds_firing() {
         let told = language.t("All runs in the cluster are on hold until an operator resumes them.");
         return Some(told.into());
     }
-    let of_flow = directory.flows.get(&key).map(|limits| limits.in_words(name, language));
+    let of_flows = (keys.iter()).filter_map(|key| Some(directory.flows.get(key)?.in_words(parts_of(key).1, language)));
     let quota = directory.fire_quota(view.task.id.namespace());
     let rate = (quota.attempts_per_second).map(|most| language.t("begin at most {}").with(format!("{most}/s")));
     let at_once = (quota.callbacks_in_flight).map(|most| language.t("run at most {} at a time").with(most));
@@ -207,10 +207,7 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
         let told = language.t("Under the namespace's quota, callbacks {}, so runs may be delayed.");
         String::from(told.with(limits.join(&language.t(", and ").to_string())))
     });
-    of_flow
-        .into_iter()
-        .chain(of_quota)
-        .reduce(|flow, quota| format!("{flow} {quota}"))
+    of_flows.chain(of_quota).reduce(|flow, quota| format!("{flow} {quota}"))
 }
 
 /// Names the adaptive limit, if the task has a run that is due and the limit is holding back runs of its flow.

@@ -15,7 +15,7 @@ use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
-use xcron_core::flow::{flow_key_of, parts_of};
+use xcron_core::flow::{governing_flow_keys, parts_of};
 use xcron_core::form::{details, read};
 use xcron_core::op::Skipped;
 use xcron_core::op::job::JobTicket;
@@ -241,16 +241,18 @@ async fn tested_task(
     }
     let directory = fresh(api, limit).await?;
     directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
-    let flow = flow_key_of(&id, definition.flow.as_deref(), &definition.callback.url);
+    let flows = governing_flow_keys(&id, definition.flow.as_deref(), &definition.callback.url);
     if directory.holds_firing() {
         return Err(ApiError::new(
             Code::DeliveryPaused,
             "the test call was not sent: all runs are on hold",
         ));
     }
-    if directory.flows.get(&flow).is_some_and(|limits| limits.pause.is_some()) {
-        let message = format!("the test call was not sent: {} is paused", parts_of(&flow).1);
-        return Err(ApiError::new(Code::DeliveryPaused, message));
+    for flow in &flows {
+        if directory.flows.get(flow).is_some_and(|limits| limits.pause.is_some()) {
+            let message = format!("the test call was not sent: {} is paused", parts_of(flow).1);
+            return Err(ApiError::new(Code::DeliveryPaused, message));
+        }
     }
     let (created_ms, state) = stored.map_or_else(
         || (now_ms, TaskState::new(now_ms, target_of(&definition.callback.url))),

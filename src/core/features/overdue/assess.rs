@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::directory::Directory;
 use crate::features::overdue::item::{Cause, Owed};
 use crate::features::periods::owed::owed_periods;
-use crate::flow::{flow_key_of, parts_of};
+use crate::flow::{governing_flow_keys, parts_of};
 use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 
@@ -47,6 +47,25 @@ pub struct Assessment<'a> {
     pub(super) owed: Vec<(Owed, u64)>,
 }
 
+/// What keeps all runs of a task from being sent, if anything.
+fn obstacle(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
+    if directory.is_frozen() {
+        return Some(Cause::Frozen);
+    }
+    if directory.holds_firing() {
+        return Some(Cause::Held);
+    }
+    if directory.flows.is_empty() {
+        return None;
+    }
+
+    let Task { id, definition, .. } = task?;
+    let keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
+    let is_paused = |key: &&String| directory.flows.get(*key).is_some_and(|limits| limits.pause.is_some());
+    let paused = keys.iter().find(is_paused)?;
+    Some(Cause::FlowPaused(parts_of(paused).1.to_owned()))
+}
+
 /// The earliest time for the next attempt of a persistent run, if that is too far away to call the run's recovery prompt.
 fn long_rest_end_ms(state: &TaskState, fire: FireKey, now_ms: u64) -> Option<u64> {
     const LONG_REST_MS: u64 = 60_000;
@@ -75,17 +94,10 @@ impl<'a> Assessment<'a> {
                 owed_runs(state, context.now_ms).filter(|run| has_plain_dues || run.fire.trigger != Trigger::Schedule),
             );
         }
-        let flows = &context.directory.flows;
-        let flow =
-            task.filter(|_| !items.is_empty() && !flows.is_empty())
-                .and_then(|Task { id, definition, .. }| {
-                    flows.get_key_value(&flow_key_of(id, definition.flow.as_deref(), &definition.callback.url))
-                });
-        let obstacle = match flow {
-            _ if context.directory.is_frozen() => Some(Cause::Frozen),
-            _ if context.directory.holds_firing() => Some(Cause::Held),
-            Some((key, limits)) if limits.pause.is_some() => Some(Cause::FlowPaused(parts_of(key).1.to_owned())),
-            _ => None,
+        let obstacle = if items.is_empty() {
+            None
+        } else {
+            obstacle(task, &context.directory)
         };
         let job_excuse_ms = task.map_or(0, |task| job_excuse_ms(task, state));
         let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
