@@ -47,7 +47,7 @@ pub struct FlowParts {
     pub clock: Arc<dyn Clock>,
 }
 
-/// What one pass over the limited flows works with, and what it has decided so far.
+/// The inputs and the results of one pass over the limited flows.
 struct Pass<'a> {
     now_us: u64,
     /// How many groups this node leads, and how many there are.

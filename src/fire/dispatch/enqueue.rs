@@ -16,7 +16,7 @@ use xcron_core::target::{Target, target_in};
 use xcron_storage::store::StoreError;
 use xcron_types::id::Namespace;
 
-/// What the queues must know about the flow of a fire.
+/// The properties of a flow that decide how its fires are queued.
 struct FlowFacts {
     owner: FlowOwner<Target>,
     /// Whether the limits of the flow's host apply to it too.

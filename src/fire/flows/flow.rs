@@ -45,9 +45,9 @@ pub(super) struct Flow {
     pub(super) expected: ExpectedFires,
     /// How many of the expected fires it should ask for now.
     pub(super) ahead: usize,
-    /// What it had when it asked last. If it has less now, others can have that.
+    /// The slots that this node held at its last request to the ledger. If it holds fewer now, other nodes can have them.
     told: usize,
-    /// Its running jobs, and how many it had when it asked last. If a new leadership has brought more, the ledger must know at once.
+    /// The flow's running jobs on this node. If they exceed `told_jobs`, the number at the last request, the ledger must know at once.
     pub(super) jobs: usize,
     told_jobs: usize,
     is_asking: bool,
@@ -224,7 +224,7 @@ impl Flow {
         come
     }
 
-    /// What to ask for now, if anything. `begin` callbacks begin at this moment.
+    /// The request that is due to the ledger now, if any. `begin` callbacks begin at this moment.
     fn ask(&self, load: TargetLoad, begin: u32, now_us: u64) -> Option<Ask> {
         let given = begin as usize + self.turns.iter().map(|turns| turns.left as usize).sum::<usize>();
         let wanted = load.wanting.saturating_sub(given);
@@ -256,7 +256,8 @@ impl Flow {
         if self.bridge_at_us().is_none_or(|at_us| now_us < at_us) {
             return 0;
         }
-        let rate = pace.rate.filter(|_| pace.concurrency.is_none() && led > 0);
+        let may_bridge = pace.concurrency.is_none() && led > 0;
+        let rate = if may_bridge { pace.rate } else { None };
         let whole_us = rate.map_or(u64::MAX, Rate::interval_us);
         if self.bridge.left == 0 {
             // The others share the part of the ledger's node, which leads about as many groups as this one.

@@ -47,7 +47,7 @@ pub struct Assessment<'a> {
     pub(super) owed: Vec<(Owed, u64)>,
 }
 
-/// What keeps all runs of a task from being sent, if anything.
+/// The freeze, hold or paused flow that keeps all runs of a task from being sent, if there is one.
 fn obstacle(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
     if directory.is_frozen() {
         return Some(Cause::Frozen);
