@@ -3,26 +3,45 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from support import eventually
 
-from world import APP, STACK, World
+from world import APP, DATABASE, STACK, World
 
 RECEIVER = {"callbacks", "failover", "jobs"}
-DATABASE = {"protocol", "store", "timers", "trial"}
+TIMERS = {"capacity", "protocol", "store", "timers", "trial", "wakeups"}
+# These topics restart the application for each test, which takes too long for the gate.
+RESTARTS = {"limits", "moves"}
 DRILLS = {"stuck", "trial"}
 
 
-def pytest_ignore_collect(collection_path):
-    if collection_path.stem == "test_python_sql":
+def topics_of(mode: str) -> set[str]:
+    """Returns the topics that `mode` runs on this stack. A topic is a file's name without `test_`."""
+    if mode == "burst":
+        return {mode}
+    if not STACK.has_timers:
+        return set() if mode == "drills" else RECEIVER
+    if mode == "drills" or STACK.drills_only:
+        return DRILLS
+
+    topics = RECEIVER | TIMERS
+    if mode == "full":
+        topics |= RESTARTS | DRILLS
+    if APP == "django":
         # These tests need a database but no application, so they run with one stack only.
-        return APP != "django" or os.environ["CONFORMANCE_MODE"] not in ("gate", "full")
-    suite, drills = (RECEIVER | DATABASE, DRILLS) if STACK.has_timers else (RECEIVER, set())
-    if STACK.drills_only:
-        suite = drills
-    modes = {"gate": suite, "full": suite | drills, "drills": drills, "burst": {"burst"}}
+        topics.add("python_sql")
+    if DATABASE == "sqlite":
+        # A hung handler holds SQLite's only write lock, so no other handler can run.
+        topics.remove("capacity")
+    return topics
+
+
+def pytest_ignore_collect(collection_path):
     topic = collection_path.stem.removeprefix("test_")
-    return (
-        topic in RECEIVER | DATABASE | DRILLS | {"burst"} and topic not in modes[os.environ["CONFORMANCE_MODE"]]
-    ) or None
+    if topic.startswith("python_"):
+        topic = "python_sql"
+    if collection_path.match("test_*.py") and topic not in topics_of(os.environ["CONFORMANCE_MODE"]):
+        return True
+    return None
 
 
 @pytest.fixture
@@ -47,6 +66,19 @@ def world(opened):
     opened.start_apps()
     yield opened
     print(opened.apps[0].log.read_text()[-3000:])
+
+
+@pytest.fixture
+def reconciler(world):
+    return eventually(lambda: list(world.client.list_tasks(id_prefix="timers-reconcile-")))[0]["id"]
+
+
+@pytest.fixture
+def unaided(world, reconciler):
+    """`reconcile` would hide a callback that was wasted."""
+    world.client.pause_task(reconciler)
+    yield
+    world.client.resume_task(reconciler)
 
 
 @pytest.fixture

@@ -1,5 +1,6 @@
 """Real database servers, each with its own folder and port."""
 
+import hashlib
 import os
 import re
 import shutil
@@ -15,6 +16,15 @@ from apps.drivers import connect
 from matrix import tool
 
 MANUAL = (Path(__file__).parents[2] / "doc/timers.md").read_text()
+FINGERPRINT_QUERIES = {
+    "postgresql": "SELECT system_identifier, current_database(), current_schema() FROM pg_control_system()",
+    "mysql": "SELECT @@hostname, @@port, DATABASE()",
+    "sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
+}
+
+
+def digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 class Database:
@@ -42,6 +52,31 @@ class Database:
     def task_of(self, name):
         rows = self(f"SELECT token, arms FROM xcron_timers WHERE id = '{name}'")
         return "timer-{}-{}".format(*rows[0]) if rows else None
+
+    def fingerprint(self) -> str:
+        (values,) = self(FINGERPRINT_QUERIES[self.url.partition(":")[0]])
+        return digest("\n".join([*map(str, values), "xcron_timers"]))
+
+    def create_tables(self) -> None:
+        for statement in [*self.schema, "CREATE TABLE effects (name VARCHAR(255), what VARCHAR(16))"]:
+            self(statement)
+
+    def create_sibling(self, name: str) -> "Database":
+        """Creates another database with empty tables, on the same server."""
+        sibling = Database(f"{self.url.rpartition('/')[0]}/{name}")
+        if self.url.startswith("sqlite"):
+            sibling("PRAGMA journal_mode = WAL")
+        else:
+            with closing(connect(self.url, autocommit=True)) as connection:
+                connection.cursor().execute(f"CREATE DATABASE {name}")
+
+        sibling.create_tables()
+        return sibling
+
+    def copy_rows_to(self, other: "Database") -> None:
+        for table in "xcron_timers", "xcron_runs", "effects":
+            for row in self(f"SELECT * FROM {table}"):
+                other(f"INSERT INTO {table} VALUES {row}")
 
 
 @contextmanager
@@ -77,6 +112,5 @@ def serve(kind):
             command.append("--mysqlx=off" if kind == "mysql" else "--skip-grant-tables")
             start(f"mysql://root@{address}/", signal.SIGKILL, *command)("CREATE DATABASE shop CHARACTER SET utf8mb4")
             database = Database(f"mysql://root@{address}/shop")
-        for statement in [*database.schema, "CREATE TABLE effects (name VARCHAR(255), what VARCHAR(16))"]:
-            database(statement)
+        database.create_tables()
         yield database

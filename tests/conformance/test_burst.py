@@ -24,21 +24,20 @@ def store_timers(world: World) -> float:
     ((definition,),) = world.sql("SELECT definition FROM xcron_timers")
     assert json.loads(definition)["body"]["ms"] == HANDLER_MS
     # The pause makes all timers start together, however long it takes to store them.
-    eventually(lambda: world.client.get_flow(model["flow"])["concurrency"])
-    world.client.pause_flow(model["flow"])
-    shared, rows = {"flow": model["flow"], "schedule": {"after": "3s"}}, []
+    world.client.pause_flow(world.timers_flow)
+    shared, rows = {"flow": model["flow"], "retry": "persistent", "schedule": {"after": "3s"}}, []
     for start in range(0, TIMERS, 1000):
         tasks = []
         for number in range(start, min(start + 1000, TIMERS)):
             key, token = f"burst-{number}", uuid.uuid4().hex
             rows.append((key, token, definition))
-            callback = model["callback"] | {"body": {"key": key, "token": token}}
+            callback = model["callback"] | {"body": model["callback"]["body"] | {"key": key, "token": token}}
             tasks.append(shared | {"id": f"timer-{token}-0", "name": key, "callback": callback})
         eventually(lambda tasks=tasks: not any(result.get("problem") for result in world.client.batch(tasks)))
     due_ms = int(time.time() * 1000)
     values = ", ".join(str((*row, due_ms, 0, due_ms + 30_000)) for row in rows)
     world.sql(f"INSERT INTO xcron_timers (id, token, definition, due_ms, arms, check_ms) VALUES {values}")
-    world.client.resume_flow(model["flow"])
+    world.client.resume_flow(world.timers_flow)
     return time.time()
 
 

@@ -9,24 +9,11 @@ import pytest
 from support import eventually
 
 from apps.drivers import connect
+from orders import HOUR, armed, is_released, make_overdue, next_check_ms
 from test_callbacks import send
 from test_jobs import start
 from test_store import credit
 from world import DATABASE, World
-
-HOUR = 3_600_000
-
-
-def armed(world: World, name: str, **order: object) -> str:
-    """Places an order that is due in an hour, and returns its task once the row and xcron agree on one."""
-    world.post("/place", name=name, after_ms=HOUR, **order).raise_for_status()
-    eventually(lambda: world.sql(f"SELECT 1 FROM xcron_timers WHERE id = '{name}' AND check_ms > due_ms"))
-    return world.sql.task_of(name)
-
-
-def make_overdue(world: World, name: str) -> None:
-    world.sql(f"UPDATE xcron_timers SET due_ms = 1000, check_ms = 1 WHERE id = '{name}'")
-    world.reconcile()
 
 
 def failing(world: World, name: str, retry: object) -> str:
@@ -37,11 +24,14 @@ def failing(world: World, name: str, retry: object) -> str:
     return task
 
 
-def test_a_distant_retry_is_brought_forward_in_the_same_task(world: World, name: str) -> None:
+def test_a_task_that_is_retrying_is_left_alone(world: World, name: str) -> None:
     task = failing(world, name, {"initial_delay": "5h", "max_delay": "5h"})
+    planned = world.client.get_task(task)["retrying"]
+
     make_overdue(world, name)
-    eventually(lambda: world.client.get_task(task)["retrying"][0]["attempts"] > 1)
-    assert world.sql.task_of(name) == task
+    eventually(lambda: next_check_ms(world, name) > 1)
+
+    assert (world.sql.task_of(name), world.client.get_task(task)["retrying"]) == (task, planned)
 
 
 def test_a_failed_timer_is_redriven_and_stays_open(world: World, name: str) -> None:
@@ -68,16 +58,24 @@ def test_a_timer_that_is_retrying_at_another_url_moves(world: World, name: str) 
     eventually(lambda: world.sql.effects(name) == ["placed", "released"])
 
 
-def test_timers_have_a_limited_flow_of_their_own(world: World, name: str) -> None:
-    flow = world.client.get_task(armed(world, name))["flow"]
-    assert eventually(lambda: world.client.get_flow(flow)["concurrency"]) == 3
+def test_the_lost_task_of_a_very_late_timer_is_replaced_after_three_minutes(world: World, name: str) -> None:
+    task = armed(world, name)
+    world.client.pause_task(task)
+    make_overdue(world, name)
+    eventually(lambda: next_check_ms(world, name) > 1)
+
+    world.client.delete_task(task)
+    world.sql(f"UPDATE xcron_timers SET check_ms = check_ms - 180000 WHERE id = '{name}'")
+    world.reconcile()
+
+    assert is_released(world, name)
 
 
 def test_the_retry_of_a_handler_that_committed_by_itself_is_no_success(world: World, name: str) -> None:
     world.sql(f"INSERT INTO xcron_timers VALUES ('xcron-running-c0ffee', '', '', 0, 0, {int(time.time() * 2000)})")
     statuses = [world.call_timers(key=name, token=token).status_code for token in ("c0ffee", "decade")]
     world.sql("DELETE FROM xcron_timers WHERE id = 'xcron-running-c0ffee'")
-    assert statuses == [500, 200]
+    assert statuses == [500, 204]
 
 
 # SQLite has no row locks.
@@ -86,7 +84,10 @@ if DATABASE != "sqlite":
     def test_a_callback_gives_up_on_a_locked_key(world: World, name: str) -> None:
         with closing(connect(world.sql.url)) as migration:
             migration.cursor().execute(f"INSERT INTO xcron_timers VALUES ('{name}', 'a', '', 0, 0, 0)")
-            assert world.call_timers(key=name, token="a").status_code == 409
+            response = world.call_timers(key=name, token="a")
+
+        assert (response.status_code, response.headers.get("xcron-busy")) == (409, None)
+        assert response.headers["xcron-handler-ms"].isdigit()
 
 
 def test_a_renewal_leaves_the_row_of_the_run_alone(

@@ -46,9 +46,9 @@ def let_pass(world: World, minutes: int) -> None:
 def test_a_failing_handler_is_reported_within_20_minutes(
     frozen: World, alerts: list[dict[str, Any]], record: Callable[[str], None]
 ) -> None:
-    orders = {"order-default": {}, "order-patient": {"retry": "patient"}}
+    orders = {"order-quick": {"retry": "quick"}, "order-default": {}, "order-patient": {"retry": "patient"}}
     for key, options in orders.items():
-        frozen.post("/place", name=key, after_ms=0, then={"name": "stuck", "fail": "raise"}, **options)
+        frozen.post("/place", name=key, after_ms=0, then={"name": f"{key}-release", "fail": "raise"}, **options)
     frozen.reconcile()
     tasks = [frozen.sql.task_of(key) for key in orders]
     for _ in range(16):
@@ -63,9 +63,13 @@ def test_a_failing_handler_is_reported_within_20_minutes(
     record("a failing handler was reported within 20 minutes")
     assert [key for key in orders if key not in str(alerts)] == [], "an alert names the timer's key"
 
-    attempts = len(frozen.events("stuck"))
+    attempts = {key: len(frozen.events(f"{key}-release")) for key in orders}
     for _ in range(8):
         let_pass(frozen, 45)
-    assert len(frozen.events("stuck")) >= attempts + 8 * len(orders)
+    retries = {key: len(frozen.events(f"{key}-release")) - attempts[key] for key in orders}
+    assert all(retries.values())
+    assert retries["order-quick"] >= 8, "each check redrives a task that has failed"
+    assert [frozen.sql.task_of(key) for key in orders] == tasks
+    assert not list(frozen.client.list_failed(open=True, task=tasks[1])), "a persistent task does not give up"
     assert eventually(lambda: list(frozen.client.list_failed(open=True, task=tasks[0])))
     assert sum(tasks[0] in str(message) for message in alerts) == 1, "a redrive raises no new alert"

@@ -6,25 +6,7 @@ import uuid
 import pytest
 from support import eventually
 
-HOUR = 3_600_000
-
-
-@pytest.fixture
-def reconciler(world):
-    return eventually(lambda: list(world.client.list_tasks(id_prefix="timers-reconcile-")))[0]["id"]
-
-
-@pytest.fixture
-def unaided(world, reconciler):
-    """`reconcile` would hide a callback that was wasted."""
-    world.client.pause_task(reconciler)
-    yield
-    world.client.resume_task(reconciler)
-
-
-def is_released(world, name):
-    eventually(lambda: not world.sql.task_of(name))
-    return world.sql.effects(name).count("released") == 1
+from orders import HOUR, is_released
 
 
 def tasks_of(world, name):

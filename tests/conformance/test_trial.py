@@ -14,6 +14,8 @@ from support import PATIENCE, eventually
 from world import DATABASE
 
 ORDERS = int(os.environ.get("CONFORMANCE_ORDERS", "150"))
+# In SQLite, `schedule` does not wait for the task of a timer that is over three intervals of `reconcile` away.
+LONGEST_MS = 10_000 if DATABASE == "sqlite" else 3000
 
 
 class Customers:
@@ -29,7 +31,7 @@ class Customers:
         # In SQLite, a slow transaction stops all others.
         delays = [0] * 9 + [20 if DATABASE == "sqlite" else 400]
         while not self.stop.wait(0.05):
-            name, after_ms = f"trial-{dice.getrandbits(64)}", dice.choice([0, 100, 300, 600, 3000])
+            name, after_ms = f"trial-{dice.getrandbits(64)}", dice.choice([0, 100, 300, 600, LONGEST_MS])
             due, fail = time.monotonic() + after_ms / 1000, dice.choice([None] * 9 + ["raise"])
             if fail:
                 self.rolled_back.add(name)

@@ -39,6 +39,7 @@ class Proxy(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), None)
         self.ports, self.turns, self.lost = [httpx.URL(url).port for url in urls], itertools.count(), lost
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
+        self.busy_responses = 0
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -61,6 +62,8 @@ class Proxy(socketserver.ThreadingTCPServer):
         while data := (source := select.select([client, server], [], [])[0][0]).recv(1 << 16):
             if source is server and loses:
                 return
+            if source is server and b"xcron-busy: true" in data.lower():
+                self.busy_responses += 1
             if source is client and self.lost is not None and (mark := data.partition(b'"lose-')[2].partition(b'"')[0]):
                 loses = mark not in self.lost
                 self.lost.add(mark)
@@ -96,19 +99,23 @@ class Instance:
 
 
 class World(ExitStack):
-    def open(self, folder, proxied=True, instances=2, on_test_clock=False, **variables):
+    def open(self, folder, proxied=True, instances=2, nodes=3, on_test_clock=False, **variables):
         self.folder, self.lost = folder, set()
         (folder / "events").touch()
         self.sql = self.enter_context(databases.serve(DATABASE))
         if on_test_clock:
             self.nodes, instances = [self.enter_context(DevNode(datetime.now(UTC).replace(microsecond=0)))], 1
         else:
-            self.nodes = self.enter_context(cluster(folder, 3))
+            self.nodes = self.enter_context(cluster(folder, nodes))
         apis = [node.url for node in self.nodes]
         self.client = self.enter_context(xcron.Client(apis, retries=10))
         (self.secret,) = self.client.get_secrets("shop")
         urls = [f"http://{self.enter_context(reserved_address())}" for _ in range(instances)]
-        self.url = self.enter_context(Proxy(urls)).url if instances > 1 else urls[0]
+        self.balancer = self.enter_context(Proxy(urls))
+        self.url = self.balancer.url if proxied or instances > 1 else urls[0]
+        url_hash = databases.digest(self.url + "/xcron/timers")
+        self.timers_flow = f"timers-{url_hash}"
+        self.reconciler = f"timers-reconcile-{url_hash}"
         environment = os.environ | {
             "APP_URL": self.url,
             "XCRON_API": ",".join(self.enter_context(Proxy([api], self.lost)).url if proxied else api for api in apis),
@@ -121,6 +128,13 @@ class World(ExitStack):
         for app in self.apps:
             self.callback(app.kill)
         return self
+
+    def open_one_process(self, folder: Path, **variables: str) -> "World":
+        """Opens a world with one node, in which every callback reaches the same process."""
+        return self.open(folder, instances=1, nodes=1, GUNICORN_CMD_ARGS="--workers=1", **variables)
+
+    def timers_limit(self) -> int | None:
+        return self.client.get_flow(self.timers_flow)["concurrency"]
 
     def start_apps(self):
         for app in self.apps:

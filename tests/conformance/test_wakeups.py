@@ -1,0 +1,114 @@
+"""The task that wakes a timer, and the responses to its callback, as doc/design/timers.md specifies them."""
+
+import uuid
+
+import pytest
+from support import eventually
+
+from orders import HOUR, armed, callback_body, next_check_ms
+from world import DATABASE, World
+
+NEVER_MS = 253402300799000
+OTHER_DATABASE = "0123456789abcdef"
+
+
+@pytest.mark.parametrize("handler", ["release", "price"])
+def test_a_task_names_its_handler_and_database(world: World, name: str, handler: str) -> None:
+    task = world.client.get_task(armed(world, name, handler=handler))
+
+    token = task["id"].split("-")[1]
+    body = {"key": name, "token": token, "handler": handler, "database": world.sql.fingerprint()}
+    assert (task["flow"], task["callback"]["body"]) == (f"{world.timers_flow}:{handler}", body)
+
+
+def test_a_new_application_has_no_fixed_limit(world: World, reconciler: str) -> None:
+    assert world.client.get_task(reconciler)["labels"] == {"xcron-default-limit": "none"}
+    assert world.timers_limit() is None
+
+
+def test_retries_are_persistent_by_default(world: World, name: str) -> None:
+    assert world.client.get_task(armed(world, name))["retry"]["persistent"]
+
+
+def test_a_replacement_has_the_options_of_the_first_task(world: World, name: str) -> None:
+    first = world.client.get_task(armed(world, name, flow="own", retry="none", overdue_after_ms=120_000))
+
+    world.client.delete_task(first["id"])
+    world.sql(f"UPDATE xcron_timers SET check_ms = 0 WHERE id = '{name}'")
+    world.reconcile()
+    eventually(lambda: next_check_ms(world, name))
+
+    for task in first, world.client.get_task(world.sql.task_of(name)):
+        assert (task["flow"], task["retry"]["max_attempts"], task["overdue_after"]) == ("own", 1, "2m")
+        assert task["callback"]["body"] == first["callback"]["body"] | {"own_flow": True}
+
+
+@pytest.mark.parametrize(("fail", "status"), [(None, 200), ("raise", 500)])
+def test_a_response_includes_the_time_of_its_handler(world: World, name: str, fail: str | None, status: int) -> None:
+    response = world.call_timers(**callback_body(world, name, then={"name": name, "ms": 60, "fail": fail}))
+
+    assert (response.status_code, response.headers.get("xcron-busy")) == (status, None)
+    assert int(response.headers["xcron-handler-ms"]) >= 50
+
+
+def test_a_cancelled_timer_responds_204(world: World, name: str) -> None:
+    body = callback_body(world, name)
+    world.post("/pay", name=name).raise_for_status()
+
+    response = world.call_timers(**body)
+
+    assert (response.status_code, world.sql.effects(name)) == (204, ["paid", "placed"])
+    assert response.headers["xcron-handler-ms"].isdigit()
+
+
+def test_the_callback_of_an_older_sdk_runs_once(world: World, name: str) -> None:
+    token = callback_body(world, name)["token"]
+
+    statuses = [world.call_timers(key=name, token=token).status_code for _ in range(2)]
+
+    assert (statuses, world.sql.effects(name)) == ([200, 204], ["placed", "released"])
+
+
+def test_reconcile_records_the_database(world: World) -> None:
+    world.reconcile()
+
+    row_id = f"xcron-database-{world.sql.fingerprint()}"
+    rows = world.sql(f"SELECT holder, generation, check_ms FROM xcron_runs WHERE id = '{row_id}'")
+    assert rows == [("", 0, NEVER_MS)]
+
+
+def test_a_callback_for_another_database_fails_until_that_one_is_recorded(world: World, name: str) -> None:
+    body = {"key": name, "token": name, "handler": "release", "database": name[:16]}
+    assert world.call_timers(**body).status_code == 500
+
+    world.sql(f"INSERT INTO xcron_runs VALUES ('xcron-database-{name[:16]}', '', 0, {NEVER_MS})")
+    assert world.call_timers(**body).status_code == 204
+
+
+def test_the_same_key_does_not_hide_the_wrong_database(world: World, name: str) -> None:
+    body = callback_body(world, name) | {"token": name, "database": OTHER_DATABASE}
+
+    assert (world.call_timers(**body).status_code, world.sql.effects(name)) == (500, ["placed"])
+
+
+def test_a_callback_that_finds_its_token_runs_whatever_its_database(world: World, name: str) -> None:
+    body = callback_body(world, name) | {"database": OTHER_DATABASE}
+
+    assert (world.call_timers(**body).status_code, world.sql.effects(name)) == (200, ["placed", "released"])
+
+
+if DATABASE == "sqlite":
+
+    def test_a_distant_timer_gets_its_task_outside_the_transaction(world: World, unaided: None) -> None:
+        def place_without_waiting() -> str | None:
+            """The first `schedule` after each setup still waits for xcron."""
+            name = uuid.uuid4().hex
+            world.post("/place", name=name, after_ms=HOUR).raise_for_status()
+            return None if next_check_ms(world, name) else name
+
+        name = eventually(place_without_waiting)
+        task = eventually(lambda: next(world.client.list_tasks(search=name), None))
+
+        world.reconcile()
+        eventually(lambda: next_check_ms(world, name))
+        assert world.sql.task_of(name) == task["id"]
