@@ -1,13 +1,9 @@
 """The Python SDK in this process, on a real database: wrappers, migrations, isolation levels and lost transactions."""
 
-import re
-import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
-from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,49 +15,14 @@ from dbutils.pooled_db import PooledDB
 from opentelemetry.instrumentation.dbapi import instrument_connection
 from support import PATIENCE, eventually
 from xcron.sqlalchemy import add_tables
-from xcron.testing import offline
 
-from apps.drivers import connect
+from python_shop import HOUR, Shop
 from world import DATABASE, World
-
-HOUR = timedelta(hours=1)
-
-
-class Shop(ExitStack):
-    """Timers in a table of their own, which the applications' `reconcile` does not read."""
-
-    def __init__(self, world: World) -> None:
-        super().__init__()
-        self.world, self.table, self.connect = world, f"t{uuid.uuid4().hex}", partial(connect, world.sql.url)
-
-    def open(self, database: Callable[[], Any] | None = None) -> None:
-        self.database = database or self.connect
-        self.timers = xcron.Timers(self.world.client, self.database, url="", sign_with="shop", table=self.table)
-        self.fire = self.enter_context(offline(self.timers))
-        self.enter_context(self.timers)
-
-    def run(self, handler: Callable[[Any, xcron.Timer], object]) -> bool:
-        self.timers.create_table()
-        self.timers.handler("release")(handler)
-        with closing(self.database()) as tx:
-            self.timers.schedule(tx, "key", "release", after=HOUR)
-            tx.commit()
-        return self.fire("key")
-
-    def keys(self) -> list[str]:
-        return [key for (key,) in self.world.sql(f"SELECT id FROM {self.table}")]
-
-    def engine(self, **options: object) -> sqlalchemy.Engine:
-        url = self.world.sql.url.replace("mysql:", "mysql+pymysql:").replace("postgresql:", "postgresql+psycopg:")
-        engine = sqlalchemy.create_engine(url, **options)
-        self.callback(engine.dispose)
-        return engine
 
 
 @pytest.fixture
 def shop(opened: World) -> Iterator[Shop]:
     with Shop(opened) as shop:
-        shop.open()
         yield shop
 
 
@@ -85,20 +46,6 @@ def test_a_rollback_is_noticed_although_a_payment_has_deleted_the_key(shop: Shop
     with pytest.raises(xcron.XcronError, match="ended inside its handler"):
         shop.run(release)
     assert shop.world.sql.effects(name) == []
-
-
-if DATABASE in ("mysql", "mariadb"):
-
-    def test_autocommit_commits_nothing_after_a_rollback(shop: Shop, name: str) -> None:
-        def release(tx: Any, _: xcron.Timer) -> None:
-            tx.rollback()
-            tx.cursor().execute(f"INSERT INTO effects VALUES ('{name}', 'released')")
-
-        shop.open(partial(shop.connect, autocommit=True))
-        shop.database = shop.connect
-        with pytest.raises(xcron.XcronError, match="ended inside its handler"):
-            shop.run(release)
-        assert (shop.world.sql.effects(name), shop.keys()) == ([], ["key"])
 
 
 def test_a_handler_can_schedule_its_own_key_again(shop: Shop) -> None:
@@ -136,14 +83,12 @@ def test_creating_an_existing_table_waits_for_no_order(shop: Shop, pool: ThreadP
         assert pool.submit(shop.timers.create_table).exception(PATIENCE) is None
 
 
-def test_alembic_keeps_existing_tables(shop: Shop) -> None:
-    if DATABASE in ("mysql", "mariadb"):
-        # Alembic assumes that an index named after its column belongs to a foreign key, and ignores that index.
-        readme = (Path(__file__).parents[2] / "src/sdk/python/README.md").read_text()
-        for statement in re.findall(r"ALTER TABLE \w+ RENAME INDEX [^;]+", readme):
-            shop.world.sql(statement)
+def test_alembic_keeps_the_tables_of_the_manual_and_of_the_sdk(shop: Shop) -> None:
+    shop.timers.create_table()
     add_tables(models := sqlalchemy.MetaData())
-    options = {"include_name": lambda name, kind, _: kind != "table" or name.startswith("xcron_")}
+    add_tables(models, timers=shop.table)
+
+    options = {"include_name": lambda name, kind, _: kind != "table" or name in models.tables}
     with shop.engine().connect() as connection:
         changes = compare_metadata(MigrationContext.configure(connection, opts=options), models)
     # SQLite allows NULL in a primary key, as the README mentions.
@@ -153,24 +98,6 @@ def test_alembic_keeps_existing_tables(shop: Shop) -> None:
 
 # SQLite has one writer at a time, and so neither isolation levels nor row locks.
 if DATABASE != "sqlite":
-
-    def test_hanging_handlers_take_no_more_than_the_limit(
-        shop: Shop, pool: ThreadPoolExecutor, gate: Path, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        monkeypatch.setattr("xcron._overrun.SLOW_SECS", 0)
-        began = []
-        shop.timers.create_table()
-        shop.timers.handler("hang")(lambda _, timer: began.append(timer) or eventually(gate.exists))
-        with closing(shop.connect()) as tx:
-            for key in "abcd":
-                shop.timers.schedule(tx, key, "hang", after=HOUR)
-            tx.commit()
-        hanging = pool.map(shop.fire, "abc")
-        eventually(lambda: len(began) == 3)
-        with pytest.raises(xcron.XcronError, match="all handlers are busy"):
-            shop.fire("d")
-        gate.touch()
-        assert (all(hanging), shop.fire("d")) == (True, True)
 
     def test_a_handler_keeps_the_lock_timeout_of_its_application(shop: Shop) -> None:
         show = "SHOW lock_timeout" if DATABASE == "postgresql" else "SELECT @@innodb_lock_wait_timeout"

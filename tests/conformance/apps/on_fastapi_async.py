@@ -34,6 +34,10 @@ class AsyncShop(Shop):
         await self.effect(tx, timer.key, "released")
         return await run_in_threadpool(self.work, timer.body or {})
 
+    async def price(self, tx: Any, timer: xcron.Timer) -> Response | None:
+        await self.effect(tx, timer.key, "priced")
+        return await run_in_threadpool(self.work, timer.body or {})
+
     async def create(self, task: dict[str, Any]) -> str:
         return await run_in_threadpool(super().create, task)
 
@@ -41,7 +45,7 @@ class AsyncShop(Shop):
         async with self.loose() if order.get("loose") else self.begin() as tx:
             await self.effect(tx, order["name"], "placed")
             if options := timer_options(order):
-                await self.timers.schedule(tx, order["name"], "release", **options)
+                await self.timers.schedule(tx, order["name"], **options)
             await run_in_threadpool(self.work, order)
 
     async def pay(self, order: dict[str, Any]) -> None:

@@ -12,6 +12,8 @@ URL, SHORT = os.environ["DATABASE_URL"], timedelta(seconds=3)
 EVERY = timedelta(seconds=int(os.environ.get("RECONCILE_SECS", "3")))
 POOL_SIZE = int(os.environ.get("POOL_SIZE", "0"))
 ENGINE_OPTIONS = {"pool_size": POOL_SIZE, "max_overflow": 0, "pool_timeout": 2} if POOL_SIZE else {}
+CONCURRENCY = int(os.environ.get("TIMERS_CONCURRENCY") or 0) or None
+TIMERS_OPTIONS = {"reconcile_every": EVERY, "concurrency": CONCURRENCY}
 ADD_EFFECT = "INSERT INTO effects VALUES (:name, :what)"
 
 
@@ -19,8 +21,8 @@ def recipe(heading: str, drivers: dict[str, str], edits: dict[str, str]) -> dict
     """Runs a recipe of the SDK's README with the suite's settings. The suite registers its own `release`."""
     scheme, _, rest = URL.partition(":")
     os.environ["DATABASE_URL"] = f"{scheme}+{drivers[scheme]}:{rest}"
-    source, names = EXAMPLES[heading], {"__name__": __name__, "EVERY": EVERY}
-    for old, new in (edits | {"sign_with=": "reconcile_every=EVERY, sign_with=", '"release"': '"unused"'}).items():
+    source, names = EXAMPLES[heading], {"__name__": __name__, "TIMERS_OPTIONS": TIMERS_OPTIONS}
+    for old, new in (edits | {"sign_with=": "**TIMERS_OPTIONS, sign_with=", '"release"': '"unused"'}).items():
         assert old in source
         source = source.replace(old, new)
     exec(source, names)
@@ -29,6 +31,10 @@ def recipe(heading: str, drivers: dict[str, str], edits: dict[str, str]) -> dict
 
 def timer_options(order: dict[str, Any]) -> dict[str, Any] | None:
     options = {"body": order.get("then"), "flow": order.get("flow"), "retry": order.get("retry")}
+    options["handler"] = order.get("handler", "release")
+    if "overdue_after_ms" in order:
+        options["overdue_after"] = timedelta(milliseconds=order["overdue_after_ms"])
+
     if "at" in order:
         return options | {"at": datetime.fromisoformat(order["at"])}
     return options | {"after": timedelta(milliseconds=order["after_ms"])} if "after_ms" in order else None
@@ -48,10 +54,9 @@ class Shop:
         self.client.list_calendars()
         self.receiver = xcron.Receiver(os.environ["WEBHOOK_SECRET"], origins=os.environ["XCRON_API"], store=self.store)
         url = os.environ["APP_URL"] + "/xcron/timers"
-        self.timers = timers or xcron.Timers(
-            self.client, self.database, url=url, sign_with="shop", reconcile_every=EVERY
-        )
+        self.timers = timers or xcron.Timers(self.client, self.database, url=url, sign_with="shop", **TIMERS_OPTIONS)
         self.timers.handler("release")(self.release)
+        self.timers.handler("price")(self.price)
         self.callbacks = {"work": self.handle, "credit": self.credit, "timers": self.timers.receive}
 
     def work(self, order, job=None):
@@ -78,6 +83,10 @@ class Shop:
         self.effect(tx, timer.key, "released")
         return self.work(timer.body or {})
 
+    def price(self, tx: Any, timer: xcron.Timer) -> object:
+        self.effect(tx, timer.key, "priced")
+        return self.work(timer.body or {})
+
     def act(self, action, order):
         try:
             return {"create": self.create, "place": self.place, "pay": self.pay}[action](order) or "", 200
@@ -91,7 +100,7 @@ class Shop:
         with self.loose() if order.get("loose") else self.begin() as tx:
             self.effect(tx, order["name"], "placed")
             if options := timer_options(order):
-                self.timers.schedule(tx, order["name"], "release", **options)
+                self.timers.schedule(tx, order["name"], **options)
             self.work(order)
 
     def pay(self, order):

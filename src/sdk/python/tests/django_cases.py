@@ -4,8 +4,8 @@ import json
 from contextlib import suppress
 from datetime import timedelta
 
-from django.db import IntegrityError, connection, connections
-from django.test import TestCase
+from django.db import IntegrityError, connection, connections, transaction
+from django.test import TestCase, TransactionTestCase
 from shop.models import Order
 from shop.orders import pay, place, timers
 from support import signed
@@ -51,6 +51,12 @@ class Cases(TestCase):
         timers.schedule(connection, "key", "swallow", after=HOUR)
         self.assertRaisesMessage(xcron.XcronError, "swallowed", self.fire, "key")
 
+    def test_a_mark_for_rollback_is_a_failure(self) -> None:
+        timers.handler("mark")(lambda *_: transaction.set_rollback(True))
+
+        timers.schedule(connection, "key", "mark", after=HOUR)
+        self.assertRaisesMessage(xcron.XcronError, "ended inside its handler", self.fire, "key")
+
     def test_a_second_database_has_its_own_timers(self) -> None:
         self.second.handler("release")(print)
         self.second.schedule(connections["orders"], "key", "release", after=HOUR)
@@ -59,3 +65,20 @@ class Cases(TestCase):
     def test_the_connection_of_another_database_is_refused(self) -> None:
         with self.assertRaisesMessage(xcron.DatabaseSetupError, "connections['orders']"):
             self.second.schedule(connection, "key", "release", after=HOUR)
+
+
+class CommittingCases(TransactionTestCase):
+    def test_nothing_commits_after_sqlite_has_rolled_back(self) -> None:
+        @timers.handler("conflict")
+        def conflict(*_: object) -> None:
+            with suppress(IntegrityError):
+                connection.cursor().execute("INSERT OR ROLLBACK INTO shop_order (state) VALUES (NULL)")
+            with transaction.atomic():
+                Order.objects.create()
+
+        fire = self.enterContext(offline(timers))
+        with transaction.atomic():
+            timers.schedule(connection, "key", "conflict", after=HOUR)
+
+        self.assertRaisesMessage(xcron.XcronError, "ended inside its handler", fire, "key")
+        assert not Order.objects.exists()

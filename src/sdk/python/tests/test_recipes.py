@@ -10,6 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import flask
 import httpx
 import pytest
 from readme import EXAMPLES
@@ -21,6 +22,21 @@ import xcron.flask
 from xcron.testing import DevNode, offline
 
 HOUR = timedelta(hours=1)
+DJANGO_SETTINGS = """
+SECRET_KEY, ROOT_URLCONF, INSTALLED_APPS = "test", "urls", ["xcron.django", "shop"]
+def sqlite(*names):
+    shared = {"ENGINE": "django.db.backends.sqlite3"}
+    return {name: shared | {"NAME": name, "TEST": {"DEPENDENCIES": []}} for name in names}
+"""
+REPLICA_SETTINGS = """
+class Router:
+    def db_for_read(self, model, **hints):
+        return "replica"
+    def db_for_write(self, model, **hints):
+        return PRIMARY
+DATABASES = {"default": {}} | sqlite(PRIMARY, "replica")
+DATABASE_ROUTERS = [Router()]
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -76,6 +92,32 @@ def test_only_the_unpaid_order_is_released(
         http.post("/reconcile").raise_for_status()
         xcron_node.advance("1h")
         assert [http.post(path).json() for path in ("/pay/1", "/pay/2")] == [True, False]
+
+
+def test_each_shard_runs_its_own_timers(xcron_node: DevNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    released = []
+    names = {
+        "os": os,
+        "xcron": xcron,
+        "callback": xcron.flask.callback,
+        "app": flask.Flask("shop"),
+        "client": xcron_node.client,
+        "receiver": xcron.Receiver(xcron_node.client.get_secrets("shop")),
+        "engines": {shard: create_engine(f"sqlite:///{tmp_path}/{shard}") for shard in ("east", "west")},
+        "release": lambda tx, timer: released.append((timer.key, tx.engine)),
+    }
+    monkeypatch.setenv("APP_URL", xcron_node.serve(names["app"]))
+    exec(EXAMPLES["Shards and tenants"], names)
+
+    for shard, timers in names["timers"].items():
+        timers.create_table()
+        with timers, names["engines"][shard].begin() as tx:
+            timers.schedule(tx, shard, "release", after=HOUR)
+        # On a busy machine, `schedule` may have given up on the node.
+        timers.reconcile()
+    xcron_node.advance("2h")
+
+    assert sorted(released) == list(names["engines"].items())
 
 
 def test_an_order_without_a_timer_can_be_paid(flask_shop: SimpleNamespace) -> None:
@@ -197,23 +239,33 @@ def test_async_timers_refuse_a_blocking_handler(async_shop: SimpleNamespace) -> 
         async_shop.timers.handler("blocking")(print)
 
 
-def test_the_django_recipe(tmp_path: Path) -> None:
+def run_django_tests(folder: Path, cases: str, settings: str) -> str:
+    """Runs the README's project with more tests from the file `cases`, and returns Django's report."""
     files = {
         "shop/__init__.py": "",
         "shop/models.py": EXAMPLES["shop/models.py"],
         "shop/orders.py": EXAMPLES["shop/orders.py"],
         "shop/tests.py": EXAMPLES["shop/tests.py"],
-        "shop/test_more.py": (Path(__file__).parent / "django_cases.py").read_text(),
+        "shop/test_more.py": (Path(__file__).parent / cases).read_text(),
         "support.py": (Path(__file__).parent / "support.py").read_text(),
         "urls.py": EXAMPLES["urls.py"],
-        "settings.py": """
-SECRET_KEY, ROOT_URLCONF, INSTALLED_APPS = "test", "urls", ["xcron.django", "shop"]
-DATABASES = {name: {"ENGINE": "django.db.backends.sqlite3", "NAME": name} for name in ("default", "orders")}
-""",
+        "settings.py": DJANGO_SETTINGS + settings,
     }
-    (tmp_path / "shop").mkdir()
+    (folder / "shop").mkdir()
     for name, source in files.items():
-        (tmp_path / name).write_text(source)
+        (folder / name).write_text(source)
+
     command = [sys.executable, "-m", "django", "test", "--settings=settings"]
-    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
-    assert (result.returncode, "Ran 6 tests" in result.stderr) == (0, True), result.stderr
+    result = subprocess.run(command, cwd=folder, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+    return result.stderr
+
+
+def test_the_django_recipe(tmp_path: Path) -> None:
+    assert "Ran 8 tests" in run_django_tests(tmp_path, "django_cases.py", "DATABASES = sqlite('default', 'orders')")
+
+
+@pytest.mark.parametrize("primary", ["default", "primary"])
+def test_the_django_recipe_with_a_replica(tmp_path: Path, primary: str) -> None:
+    settings = f"PRIMARY = {primary!r}{REPLICA_SETTINGS}"
+    assert "Ran 4 tests" in run_django_tests(tmp_path, "django_replica_cases.py", settings)

@@ -10,8 +10,9 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from ._bridge import drive, wait
 from ._client import AsyncClient, Client
 from ._connection import is_async
+from ._guards import forbid_commit
 from ._timers import Timer, Timers
-from ._transactions import Adapter, Database, forbid_commit
+from ._transactions import Adapter, Database
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -56,6 +57,7 @@ class AsyncTimers:
         reconcile_every: timedelta = timedelta(seconds=30),
         table: str = "xcron_timers",
         concurrency: int | None = None,
+        process_concurrency: int | None = None,
         handler_timeout: timedelta = timedelta(minutes=1),
     ) -> None:
         """`database` is the `begin` of an `async_sessionmaker` or an `AsyncEngine`.
@@ -71,6 +73,7 @@ class AsyncTimers:
             reconcile_every=reconcile_every,
             table=table,
             concurrency=concurrency,
+            process_concurrency=process_concurrency,
         )
 
     def handler(self, name: str) -> Callable[[H], H]:

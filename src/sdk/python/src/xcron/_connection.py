@@ -80,24 +80,25 @@ class Connection:
         if hasattr(tx, "get_bind"):
             tx = wait(tx.connection())
         self._outer = tx
-        if hasattr(tx, "exec_driver_sql"):
+        self.is_sqlalchemy = hasattr(tx, "exec_driver_sql")
+        if self.is_sqlalchemy:
             pooled = wait(tx.get_raw_connection()) if is_async(tx) else tx.connection
             # asyncpg has no autocommit setting, so SQLAlchemy's adapter keeps one.
-            self._driver = pooled.dbapi_connection if tx.dialect.driver == "asyncpg" else pooled.driver_connection
-            self.dialect = _DIALECTS.get(tx.dialect.name) or _unwrap(self._driver)[1]
+            self.driver = pooled.dbapi_connection if tx.dialect.driver == "asyncpg" else pooled.driver_connection
+            self.dialect = _DIALECTS.get(tx.dialect.name) or _unwrap(self.driver)[1]
             self._style = tx.dialect.paramstyle
         elif "django" in _modules(tx):
             tx.ensure_connection()
-            (self._driver, self.dialect), self._style = _unwrap(tx.connection), "format"
+            (self.driver, self.dialect), self._style = _unwrap(tx.connection), "format"
         else:
-            self._driver, self.dialect = _unwrap(tx)
+            self.driver, self.dialect = _unwrap(tx)
             self._style = "qmark" if self.dialect == "sqlite" else "format"
 
     def run(self, statement: str, *values: object) -> list[Row]:
         """Executes a statement and returns its rows. Each `?` in the statement stands for one of `values`."""
         marker, numbers = {"qmark": "?", "numeric_dollar": "${}"}.get(self._style, "%s"), itertools.count(1)
         statement = re.sub(r"\?", lambda _: marker.format(next(numbers)), statement)
-        if hasattr(self._outer, "exec_driver_sql"):
+        if self.is_sqlalchemy:
             result = wait(self._outer.exec_driver_sql(statement, values))
             return [tuple(row) for row in result] if result.returns_rows else []
         with closing(self._outer.cursor()) as cursor:
@@ -105,13 +106,26 @@ class Connection:
             rows = cursor.fetchall() if cursor.description else []
             return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
 
+    def is_shared(self) -> bool:
+        """Whether SQLAlchemy gives this same connection to every caller, as some test setups do."""
+        return self.is_sqlalchemy and type(self._outer.engine.pool).__name__ == "StaticPool"
+
+    def is_released(self) -> bool:
+        """Whether SQLAlchemy has returned the driver's connection to its pool, where others may be using it."""
+        return self.is_sqlalchemy and bool(self._outer.closed)
+
+    def has_autocommit(self) -> bool:
+        """Whether a connection to PostgreSQL or MySQL commits each statement outside BEGIN and COMMIT."""
+        driver = self.driver
+        return bool(driver.get_autocommit() if hasattr(driver, "get_autocommit") else driver.autocommit)
+
     def is_transactional(self) -> bool:
         """Whether writes on this connection belong to a transaction, instead of being autocommitted."""
-        driver = self._driver
+        driver = self.driver
         if self.dialect == "sqlite":
             begins_itself = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
             return bool(driver.in_transaction or begins_itself)
-        if not (driver.get_autocommit() if hasattr(driver, "get_autocommit") else driver.autocommit):
+        if not self.has_autocommit():
             return True
         if self.dialect == "postgresql" and hasattr(driver, "info"):
             return bool(driver.info.transaction_status != 0)

@@ -3,9 +3,9 @@
 import asyncio
 import inspect
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent import futures
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from ._errors import XcronError
@@ -19,6 +19,8 @@ class Response:
 
     status: int
     body: bytes
+    headers: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """Send these too. They tell xcron how many timers the application can take."""
 
 
 class ErrorResponse(XcronError):
@@ -26,11 +28,23 @@ class ErrorResponse(XcronError):
 
 
 class BusyError(XcronError):
-    """A lock or a concurrency limit blocks the run for now. The receiver responds 409, so that xcron retries."""
+    """The process has no free slot for a timer. xcron sends the run again, without counting an attempt."""
 
 
-def respond(status: int, detail: str) -> Response:
-    return Response(status, json.dumps({"detail": detail}).encode())
+class KeyLockedError(XcronError):
+    """Another transaction holds a timer's key. The receiver responds 409, so that xcron retries."""
+
+
+def respond(status: int, detail: str, headers: Mapping[str, str] | None = None) -> Response:
+    return Response(status, json.dumps({"detail": detail}).encode(), headers or {})
+
+
+# The result of `Timers.receive` if no row has the callback's token. The header makes xcron keep this text with the run.
+NO_TIMER = respond(
+    200,
+    "nothing to do: the timer was cancelled, replaced or rolled back, or has run already",
+    {"xcron-capture": "true"},
+)
 
 
 def resolve(result: object, loop: Loop = None, is_cancelled: Callable[[], bool] | None = None) -> object:

@@ -15,6 +15,7 @@ import time
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from concurrent import futures
+from dataclasses import replace
 from datetime import timedelta
 from typing import Final, Self, TypeAlias
 
@@ -25,7 +26,7 @@ from ._bridge import loop_context
 from ._drivers import per_process, tls_context
 from ._errors import DatabaseSetupError, JobCancelledError, SignatureError, XcronError
 from ._exchange import parse_endpoints
-from ._handlers import BusyError, ErrorResponse, Loop, Response, resolve, respond
+from ._handlers import NO_TIMER, BusyError, ErrorResponse, KeyLockedError, Loop, Response, resolve, respond
 from ._job import OUTPUT_BYTES_MAX, Heartbeats, Job, clip, failure_report
 from ._process import PerProcess
 from ._reports import Origins, Reporter, report_path
@@ -67,6 +68,10 @@ _KNOWN = {
     "running": respond(409, "the run is still in progress"),
     "stale": respond(409, "a newer generation has taken over the task"),
 }
+
+
+def _serves_timers(handler: Handler) -> bool:
+    return getattr(handler, "xcron_deduplicates", None) is True
 
 
 def _failure(error: Exception, is_timer: bool = False) -> Response:
@@ -250,7 +255,14 @@ class Receiver:
             return runs
         sent_at = self._arrivals.sent_at(runs[0].headers if runs else {})
         if len(runs) == 1 and "xcron-batch" not in runs[0].headers:
-            return self._run(handler, runs[0], loop, test_calls)
+            began = time.monotonic()
+            response = self._run(handler, runs[0], loop, test_calls)
+            if not _serves_timers(handler):
+                return response
+
+            spent_ms = int((time.monotonic() - began) * 1000)
+            return replace(response, headers={**response.headers, "xcron-handler-ms": str(spent_ms)})
+
         # By default a WSGI handler stays on the request's thread, because it may use thread-locals such as a
         # connection.
         threads = self._batch_concurrency or (1 if loop else None)
@@ -264,9 +276,9 @@ class Receiver:
                     return respond(200, "test call: the handler was skipped")
                 resolve(handler(run), loop)
                 return respond(200, "test call: done")
-            if getattr(handler, "xcron_deduplicates", None) is True:
-                resolve(handler(run), loop)
-                return respond(200, "done")
+            if _serves_timers(handler):
+                result = resolve(handler(run), loop)
+                return NO_TIMER if result is NO_TIMER else respond(200, "done")
             if (claim := self._store.claim(run)) != "new":
                 return _KNOWN[claim]
             succeeded = False
@@ -276,10 +288,12 @@ class Receiver:
             finally:
                 self._finish(run, succeeded)
         except BusyError as error:
+            return respond(429, str(error), {"xcron-busy": "true"})
+        except KeyLockedError as error:
             return respond(409, str(error))
         except Exception as error:
             log.exception("run %s of task %s failed", run.id, run.task)
-            return _failure(error, getattr(handler, "xcron_deduplicates", None) is True)
+            return _failure(error, _serves_timers(handler))
         return respond(200, "done")
 
     def _finish(self, run: Run, succeeded: bool) -> None:

@@ -3,30 +3,33 @@
 import enum
 import re
 import time
-from dataclasses import dataclass
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
 from datetime import datetime
+from functools import cached_property
+from itertools import islice
 
 from ._errors import XcronError
 from ._sql import Rows
-from ._timer_tasks import EPOCH, TimerRow, TimerTasks, now_ms, to_ms
+from ._timer_tasks import EPOCH, TimerRow, TimerTasks, delete_tasks, now_ms, to_ms
 from ._transactions import Transactions
 from .types import FireRef, Task
 
 # The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request.
 PAGE_ROWS = 250
 RECONCILE_SECS_MAX = 15
-# If an overdue timer's next retry is further away than this, `reconcile` asks xcron to retry now. The value equals the
-# default retry policy's longest delay.
-RETRY_WAIT_MS_MAX = 10 * 60_000
-# The longest wait between two checks of a row. With RETRY_WAIT_MS_MAX added, attempts are less than an hour apart.
-BACKOFF_MS_MAX = 45 * 60_000
+# The longest wait between two checks of a row, so that a lost task is replaced within five minutes.
+BACKOFF_MS_MAX = 3 * 60_000
+# Limits on listing the tasks of a backlog. The tasks beyond them are read one by one.
+LIST_SECS_MAX = 7
+LIST_TASKS_MAX = 200_000
 
 
 class NextStep(enum.Enum):
     WAIT = enum.auto()
     REARM = enum.auto()
-    # Ask xcron to try the run now. This resends a failed run, or starts the next attempt of a run that is waiting to
-    # retry.
+    # Ask xcron to send a failed run again.
     REDRIVE = enum.auto()
 
 
@@ -38,25 +41,28 @@ def next_check_ms(timer: TimerRow, now: int, every_ms: int) -> int:
     return max(timer.due_ms, now) + min(max(now - timer.due_ms, every_ms), BACKOFF_MS_MAX)
 
 
-def next_step(timer: TimerRow, task: Task | None, target: tuple[str, str], now: int, every_ms: int) -> NextStep:
-    """Chooses how to repair an overdue timer's task. `target` is the URL and `sign_with` that the task should have."""
+def next_step(task: Task | None, tasks: TimerTasks, latest_ms: int) -> NextStep:
+    """Chooses how to repair an overdue timer's task. A task that is due after `latest_ms` counts as postponed."""
     if task is None:
         return NextStep.REARM
     if task["paused"]:
         return NextStep.WAIT
-    url, sign_with = target
+
     # A node may show the secret values of a query as `***`.
     pattern = re.escape(task["callback"]["url"]).replace(re.escape("=***"), "=[^&]*")
-    if not re.fullmatch(pattern, url) or task["callback"].get("sign_with") != sign_with:
+    if not re.fullmatch(pattern, tasks.url) or task["callback"].get("sign_with") != tasks.sign_with:
         return NextStep.REARM
+
     if task["retrying"]:
-        return (
-            NextStep.REDRIVE if _is_after(task["retrying"][0]["retry_at"], now + RETRY_WAIT_MS_MAX) else NextStep.WAIT
-        )
+        return NextStep.WAIT
     if task["status"] == "pending":
-        is_postponed = _is_after(task["next_due_at"], max(timer.due_ms, now) + every_ms)
-        return NextStep.REARM if is_postponed else NextStep.WAIT
-    return NextStep.REDRIVE if any(outcome.get("open") for outcome in task["outcomes"]) else NextStep.REARM
+        return NextStep.REARM if _is_after(task["next_due_at"], latest_ms) else NextStep.WAIT
+    return NextStep.REDRIVE if _open_failures(task) else NextStep.REARM
+
+
+def _open_failures(task: Task) -> list[FireRef]:
+    run_ids = [outcome["fire_id"] for outcome in task["outcomes"] if outcome.get("open")]
+    return [{"task": task["id"], "fire_id": run_id} for run_id in run_ids if run_id]
 
 
 def _is_after(timestamp: str | None, limit_ms: int) -> bool:
@@ -68,20 +74,48 @@ class Reconciliation:
     """One call of `reconcile`. No transaction stays open during a request to xcron."""
 
     database: Transactions
-    tasks: TimerTasks
+    open_tasks: Callable[[], TimerTasks]
+    fingerprint: str
     every_ms: int
     created: int = 0
     failure: str | None = None
+    # The ids of tasks that a list has shown to need no repair.
+    waiting: set[str] = field(default_factory=set)
+
+    @cached_property
+    def tasks(self) -> TimerTasks:
+        return self.open_tasks()
 
     def run(self) -> int:
-        began, deadline = now_ms(), time.monotonic() + RECONCILE_SECS_MAX
-        while time.monotonic() < deadline:
-            page = [TimerRow(*row) for row in self.database.run_internal(lambda rows: rows.due(began, PAGE_ROWS))]
-            if not page or not self._handle(page, deadline) or len(page) < PAGE_ROWS:
+        began = now_ms()
+        deadline = time.monotonic() + RECONCILE_SECS_MAX
+
+        page = self._read_page(began)
+        if len(page) == PAGE_ROWS:
+            self._list_waiting()
+
+        while page and self._handle(page, deadline):
+            if len(page) < PAGE_ROWS or time.monotonic() > deadline:
                 break
+            page = self._read_page(began)
+
         if self.failure:
             raise XcronError(self.failure)
         return self.created
+
+    def _read_page(self, before_ms: int) -> list[TimerRow]:
+        return [TimerRow(*row) for row in self.database.run_internal(lambda rows: rows.due(before_ms, PAGE_ROWS))]
+
+    def _list_waiting(self) -> None:
+        """Finds the intact tasks of a backlog. A request for each would delay repairs, and slow the handlers."""
+        deadline = time.monotonic() + LIST_SECS_MAX
+        # An incomplete list does no harm, because only a read of the task itself can show that it is lost.
+        with suppress(XcronError):
+            for task in islice(self.tasks.list_due(), LIST_TASKS_MAX):
+                if time.monotonic() > deadline:
+                    return
+                if next_step(task, self.tasks, now_ms()) is NextStep.WAIT:
+                    self.waiting.add(task["id"])
 
     def _handle(self, page: list[TimerRow], deadline: float) -> bool:
         """Repairs the tasks of a page of timers.
@@ -99,22 +133,28 @@ class Reconciliation:
             changes[timer] = timer._replace(check_ms=now_ms())
             if not timer.token:
                 continue
+            if timer.task_id in self.waiting:
+                changes[timer] = self._checked(timer)
+                continue
+
             try:
-                task = self.tasks.get(timer)
-                step = next_step(timer, task, (self.tasks.url(), self.tasks.sign_with), now_ms(), self.every_ms)
-                if task and step is NextStep.REDRIVE:
-                    redrives += self.tasks.unfinished_run(task)
+                task = self.tasks.get(timer.task_id)
             except XcronError as error:
                 self.failure = f"the task of the timer {timer.id!r} could not be read: {error}"
                 continue
+
+            step = next_step(task, self.tasks, max(timer.due_ms, now_ms()) + self.every_ms)
+            if task and step is NextStep.REDRIVE:
+                redrives += _open_failures(task)[-1:]
             if step is NextStep.REARM:
                 lost.append(timer)
             else:
                 changes[timer] = self._checked(timer)
+
         rearmed = self._rearm(lost) if lost else {}
         self.tasks.redrive(redrives)
         has_stored = self.database.run_internal(lambda rows: _store(rows, changes | rearmed))
-        self.tasks.delete(list(rearmed))
+        delete_tasks(self.tasks.client, list(rearmed))
         self.created += len(rearmed)
         return has_stored
 
@@ -124,7 +164,9 @@ class Reconciliation:
         # was read, and the timer needs no new task.
         current = set(self.database.run_internal(lambda rows: rows.read([timer.id for timer in lost])))
         renewed = {timer: self._checked(timer._replace(arms=timer.arms + 1)) for timer in lost if timer in current}
-        for timer, problem in zip(list(renewed), self.tasks.create(list(renewed.values())), strict=True):
+
+        problems = self.tasks.create(list(renewed.values()), self.fingerprint)
+        for timer, problem in zip(list(renewed), problems, strict=True):
             if problem:
                 self.failure = f"xcron has refused the timer {timer.id!r}: {problem['detail']}"
                 del renewed[timer]
@@ -137,11 +179,17 @@ class Reconciliation:
 def _store(rows: Rows, changes: dict[TimerRow, TimerRow]) -> bool:
     """Changes the rows that nobody else has changed or locked, and returns whether any could be locked."""
     locked = [TimerRow(*row) for row in rows.try_lock([timer.id for timer in changes])]
+
+    checks = {}
     for timer in changes.keys() & locked:
-        if timer.token:
-            rows.update(changes[timer])
-        else:
+        if not timer.token:
             # A row without a token is a marker, which replaces a timer's row while its handler runs. This one was left
             # behind by a handler that committed by itself and then failed.
             rows.delete(timer.id)
+        elif changes[timer].arms == timer.arms:
+            checks[timer.id] = changes[timer].check_ms
+        else:
+            rows.update(changes[timer])
+
+    rows.set_checks(checks)
     return bool(locked)

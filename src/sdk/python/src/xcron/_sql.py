@@ -1,7 +1,7 @@
 """The tables and statements of doc/timers.md."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -40,7 +40,7 @@ class Table:
         columns = "".join(f", {column} NOT NULL" for column in (*self.own_columns, "check_ms BIGINT"))
         create = f"CREATE TABLE IF NOT EXISTS {self.name} (id VARCHAR(255) PRIMARY KEY{columns}"
         if dialect == "mysql":
-            return [f"{create}, INDEX (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin"]
+            return [f"{create}, INDEX {self.name}_check (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin"]
         return [f"{create})", f"CREATE INDEX IF NOT EXISTS {self.name}_check ON {self.name} (check_ms)"]
 
 
@@ -52,16 +52,22 @@ class Rows:
     """Reads and writes one table within the transaction `tx`."""
 
     def __init__(self, tx: Any, table: Table) -> None:
-        self.connection, self._table, self._columns = Connection(tx), table, ", ".join(table.columns)
+        self.connection = tx if isinstance(tx, Connection) else Connection(tx)
         self.dialect = self.connection.dialect
+        self.table = table
+        self._columns = ", ".join(table.columns)
+
+    def in_table(self, table: Table) -> "Rows":
+        """Returns access to another table within the same transaction."""
+        return Rows(self.connection, table)
 
     def run(self, statement: str, *values: object) -> list[Row]:
-        name = self._table.name
+        name = self.table.name
         try:
             return self.connection.run(statement.format(table=name), *values)
         except Exception as error:
             if re.search(rf"no such table: {name}|{name}['\"] does(n't| not) exist", str(error)):
-                schema = ";\n".join(self._table.schema(self.dialect))
+                schema = ";\n".join(self.table.schema(self.dialect))
                 raise DatabaseSetupError(f"the table {name} is missing. Create it with:\n{schema};") from error
             raise
 
@@ -73,7 +79,7 @@ class Rows:
             self.run(f"SELECT 1 FROM pg_advisory_xact_lock({_CREATE_LOCK})")
             if self.run(_FIND_TABLE[self.dialect]):
                 return
-        for statement in self._table.schema(self.dialect):
+        for statement in self.table.schema(self.dialect):
             self.run(statement)
 
     def lock(self, row: Row) -> Row:
@@ -123,8 +129,19 @@ class Rows:
         return self.run(select, before_ms)
 
     def update(self, row: Row) -> None:
-        assignments = ", ".join(f"{column} = ?" for column in self._table.columns[1:])
+        assignments = ", ".join(f"{column} = ?" for column in self.table.columns[1:])
         self.run(f"UPDATE {{table}} SET {assignments} WHERE id = ?", *row[1:], row[0])
+
+    def set_checks(self, check_ms: Mapping[str, int]) -> None:
+        """Sets `check_ms` of many rows, given by their ids, in one statement."""
+        if not check_ms:
+            return
+
+        cases = " ".join(f"WHEN ? THEN {time:d}" for time in check_ms.values())
+        ids = ", ".join("?" * len(check_ms))
+        # MySQL may otherwise scan a small table, and wait for the locks of unrelated rows.
+        hint = " FORCE INDEX (PRIMARY)" if self.dialect == "mysql" else ""
+        self.run(f"UPDATE {{table}}{hint} SET check_ms = CASE id {cases} END WHERE id IN ({ids})", *check_ms, *check_ms)
 
     def delete(self, id: str) -> None:
         self.run("DELETE FROM {table} WHERE id = ?", id)

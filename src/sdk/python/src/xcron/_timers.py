@@ -1,43 +1,41 @@
-"""Timers that commit with the application's own writes. doc/timers.md has the protocol."""
+"""Timers that commit with the application's own writes. doc/design/timers.md has the protocol."""
 
 import inspect
 import json
 import logging
 import re
 import threading
-import time
 import uuid
-from collections import deque
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Self, TypeVar
 
+from ._admission import Slots
+from ._bridge import wait
+from ._cache import Cache
 from ._client import Client
-from ._connection import LOCK_TIMEOUT, SERIALIZATION_FAILURE, error_codes
+from ._database_check import DatabaseCheck
 from ._errors import RejectedError, XcronError
 from ._exchange import encode
-from ._handlers import BusyError, resolve
-from ._overrun import RunningHandlers
+from ._fingerprints import Fingerprints
+from ._guards import ended_error, stop_after_rollback
+from ._handlers import NO_TIMER, Response, resolve
+from ._marker import place_marker, remove_marker
 from ._process import PerProcess
-from ._reconcile import PAGE_ROWS, Reconciliation
+from ._reconcile import Reconciliation
 from ._run import Run
 from ._sql import TIMERS, Rows
-from ._timer_tasks import DEFAULT_CONCURRENCY, EPOCH, TimerRow, TimerTasks, now_ms, to_ms
+from ._timer_queues import ObsoleteTasks, UnsentTasks
+from ._timer_setup import Setup, is_final
+from ._timer_tasks import EPOCH, TimerRow, TimerTasks, now_ms, to_ms
 from ._transactions import Adapter, Database, Transactions
 
 log = logging.getLogger("xcron")
 
 DEFINITION_BYTES_MAX = 16_000
-# A marker row replaces a timer's row while its handler runs. If the handler wrongly commits the marker, `reconcile`
-# removes it after this time.
-MARKER_MS = 86_400_000
-MARKER_PREFIX = "xcron-running-"
-# Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond either,
-# the obsolete task stays in xcron, which costs one ignored callback.
-OBSOLETE_MAX, COMMIT_WAIT_SECS_MAX = 10_000, 30
 _KEY = re.compile(r"[^\x00-\x1f\x7f-\x9f]{1,255}(?<! )")
 
 
@@ -53,14 +51,18 @@ H = TypeVar("H", bound=Callable[[Any, Timer], object])
 
 
 @dataclass
-class _Upkeep:
-    """The state that one process's timer calls share with its background thread."""
+class _ProcessState:
+    """The state that the threads of one process share."""
 
+    fingerprints: Fingerprints
+    check: DatabaseCheck
+    unsent: UnsentTasks
+    obsolete: ObsoleteTasks
+    slots: Slots = field(default_factory=Slots)
+    # A setup for each URL, because the URL can depend on the caller.
+    setups: Cache[str, Setup] = field(default_factory=Cache)
     started: threading.Lock = field(default_factory=threading.Lock)
     closed: threading.Event = field(default_factory=threading.Event)
-    is_down: bool = False
-    has_warned_of_limit: bool = False
-    obsolete: deque[tuple[TimerRow, float]] = field(default_factory=lambda: deque(maxlen=OBSOLETE_MAX))
 
 
 def _checked(key: str) -> str:
@@ -87,11 +89,12 @@ class Timers:
         reconcile_every: timedelta = timedelta(seconds=30),
         table: str = "xcron_timers",
         concurrency: int | None = None,
+        process_concurrency: int | None = None,
     ) -> None:
         """`timeout` is how many seconds `schedule` waits for each node.
 
-        `concurrency` is how many handlers run at once, in all processes together. By default the timers' flow (their
-        queue in xcron) keeps its existing limit, or gets a limit of 3 if it has none.
+        `concurrency` is how many handlers run at once in all processes together, by default as many as they can take.
+        `process_concurrency` is how many run at once in this process, by default that total limit, or else 3.
         """
         if not isinstance(client, Client) or not callable(database):
             raise TypeError(
@@ -101,21 +104,29 @@ class Timers:
             raise ValueError("timeout must be positive, and reconcile_every at least a second")
         if concurrency is not None and concurrency < 1:
             raise ValueError("concurrency must be at least 1")
-        self._tasks = TimerTasks(client._with(timeout=5, retries=1), url if callable(url) else lambda: url, sign_with)
-        self._quick = replace(self._tasks, client=client._with(timeout=timeout, retries=0))
+        if process_concurrency is not None and process_concurrency < 1:
+            raise ValueError("process_concurrency must be at least 1")
+
+        self._client = client._with(timeout=5, retries=1)
+        self._quick_client = client._with(timeout=timeout, retries=0)
+        self._url = url if callable(url) else lambda: url
+        self._sign_with = sign_with
         self._database = Transactions(database, replace(TIMERS, name=table))
-        self._every, self._concurrency = reconcile_every, concurrency
+        self._every = reconcile_every
+        self._concurrency = concurrency
+        self._process_concurrency = process_concurrency
         self._has_adapter = isinstance(database, Adapter)
         # Set by `xcron.testing.offline`.
         self._is_offline = False
         self._handlers: dict[str, Callable[[Any, Timer], object]] = {}
-        self._running = PerProcess(lambda: RunningHandlers(concurrency or DEFAULT_CONCURRENCY))
-        self._upkeeps = PerProcess(_Upkeep)
-        self._upkeep()
+
+        self._states = PerProcess(self._new_state)
+        self._state()
 
     def create_table(self) -> None:
-        """Creates the table unless it exists."""
+        """Creates the timers' table and `xcron_runs`, unless they exist."""
         self._database.run_internal(Rows.create)
+        self._state().fingerprints.create_table()
 
     def handler(self, name: str) -> Callable[[H], H]:
         """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back."""
@@ -145,12 +156,15 @@ class Timers:
         retry: str | Mapping[str, object] | None = None,
         flow: str | None = None,
         labels: Mapping[str, str] | None = None,
+        overdue_after: timedelta | str | None = None,
     ) -> None:
         """Sets or replaces the timer for `key`.
 
-        Takes effect only if `tx` commits, and works even while xcron is down.
+        Takes effect only if `tx` commits, and works even while xcron is down. `overdue_after` is how long after its due
+        time xcron reports a timer that has not run.
         """
-        definition = {"handler": handler, "body": body, "retry": retry, "flow": flow, "labels": labels}
+        options = {"retry": retry, "flow": flow, "labels": labels, "overdue_after": overdue_after}
+        definition = {"handler": handler, "body": body, **options}
         if isinstance(after, timedelta) and at is None:
             definition["after_ms"] = max(0, to_ms(after))
             due_ms = now_ms() + to_ms(after)
@@ -158,6 +172,7 @@ class Timers:
             due_ms = to_ms(at - EPOCH)
         else:
             raise TypeError("pass either `after`, a timedelta, or `at`, a datetime with a time zone")
+
         # Validate the handler's name, unless this process has no handlers and only schedules timers for others.
         if self._handlers:
             self._handler(handler)
@@ -165,20 +180,24 @@ class Timers:
         if len(text) > DEFINITION_BYTES_MAX:
             raise ValueError(f"a timer's body and options have at most {DEFINITION_BYTES_MAX} bytes")
 
-        rows, upkeep = self._database.join(tx), self._upkeep()
+        rows = self._database.join(tx)
         timer = TimerRow(_checked(key), uuid.uuid4().hex, text.decode(), due_ms)
-        if not (upkeep.is_down or self._is_offline):
+        setup = None if self._is_offline else self._current_setup(self._quick_client)
+        encoded_options = encode(options)
+        if setup and self._waits_for_xcron(rows, setup, timer, encoded_options):
             timer = timer._replace(check_ms=max(due_ms, now_ms()) + to_ms(self._every))
+
         # Lock the row before creating the task, so that an early callback waits for this transaction to end.
         stored = TimerRow(*rows.lock(timer))
         try:
-            if timer.check_ms and not self._create(timer, upkeep):
+            if setup and not self._create_task(rows, setup, timer, encoded_options):
                 timer = timer._replace(check_ms=0)
         except Exception:
             # Remove the new row, because the caller may catch this error and still commit.
             if stored.token == timer.token:
                 rows.delete(key)
             raise
+
         if stored != timer:
             rows.update(timer)
         if stored.token != timer.token:
@@ -197,14 +216,16 @@ class Timers:
         self._discard(stored)
         return bool(stored.token)
 
-    def receive(self, run: Run) -> None:
+    def receive(self, run: Run) -> Response | None:
         """Handles xcron's callbacks for timers and for reconciliation. Serve this handler at `url`."""
-        self._upkeep()
         if "reconcile" in (call := run.json()):
             self.reconcile()
-            return
+            return None
+
         try:
-            self._fire(call["key"], call["token"])
+            with self._slot(call):
+                has_run = self._fire(call["key"], call["token"], call.get("database"))
+            return None if has_run else NO_TIMER
         except Exception as error:
             error.add_note(f"in the timer {call.get('key')!r}")
             raise
@@ -219,11 +240,13 @@ class Timers:
         Returns the number of tasks that were created. You need not call this, because a recurring xcron task triggers
         it.
         """
-        return Reconciliation(self._database, self._tasks, to_ms(self._every)).run()
+        fingerprint = self._state().fingerprints.record()
+        open_tasks = partial(self._current_setup(self._client).tasks, self._client)
+        return Reconciliation(self._database, open_tasks, fingerprint, to_ms(self._every)).run()
 
     def close(self) -> None:
         """Stops the background thread. Calling this is optional: no timer is lost if the process just exits."""
-        self._upkeeps.get().closed.set()
+        self._states.get().closed.set()
 
     def __enter__(self) -> Self:
         return self
@@ -236,127 +259,132 @@ class Timers:
             raise ValueError(f"there is no handler {name!r}; there are: {', '.join(self._handlers)}")
         return self._handlers[name]
 
-    def _fire(self, key: str, token: str | None = None) -> bool:
+    def _slot(self, call: Mapping[str, Any]) -> AbstractContextManager[None]:
+        if self._is_offline or call.get("own_flow"):
+            return nullcontext()
+
+        setup = self._current_setup(self._quick_client)
+        if "handler" not in call and not setup.has_handler_flows:
+            # Older nodes would count a busy response as an attempt.
+            return nullcontext()
+
+        return self._state().slots.take(call.get("handler", ""), self._process_concurrency or setup.limit)
+
+    def _fire(self, key: str, token: str | None = None, fingerprint: str | None = None) -> bool:
         """Runs the handler of the timer for `key`, and returns whether it ran.
 
         If `token` is given, the stored timer must have that token.
         """
 
         def fire(tx: Any, rows: Rows) -> bool:
-            try:
-                stored = TimerRow(*rows.lock_quickly(TimerRow(_checked(key))))
-            except Exception as error:
-                if error_codes(error) & (LOCK_TIMEOUT | SERIALIZATION_FAILURE):
-                    raise BusyError("another transaction holds the timer's key") from error
-                raise
-            if not stored.token:
-                rows.delete(key)
-            if is_current := bool(stored.token) and token in (None, stored.token):
-                self._run_handler(tx, rows, stored)
-            elif token and rows.read([MARKER_PREFIX + token]):
-                # The marker row exists only while this timer's handler runs, so a leftover one means that the handler
-                # committed on its own in an earlier attempt. Fail the run: calling the handler again could repeat its
-                # writes, and a success would hide that some may be missing.
-                raise XcronError(f"the handler of {key!r} has committed by itself: check whether its work is complete")
-            return is_current
+            timer = place_marker(rows, _checked(key), token)
+            if timer:
+                self._run_handler(tx, rows, timer)
+            elif fingerprint:
+                self._state().fingerprints.require(rows, fingerprint)
+            return timer is not None
 
-        return self._database.run(fire)
+        return self._database.run(fire, is_callback=token is not None)
 
     def _run_handler(self, tx: Any, rows: Rows, timer: TimerRow) -> None:
-        # Rename the row to a marker: if the marker is missing after the handler, the transaction was rolled back. Just
-        # deleting the row would not show that, because after a deadlock the winning `cancel` deletes it too.
-        marker = MARKER_PREFIX + timer.token
-        rename = "UPDATE {table} SET id = ?, token = '', check_ms = ? WHERE id = ?"
-        rows.run(rename, marker, now_ms() + MARKER_MS, timer.id)
         definition = json.loads(timer.definition)
         adapter = self._database.adapter
-        # Skip this process's concurrency limit for a timer that was scheduled with its own `flow` (an xcron queue),
-        # because only the limits of that flow apply to it.
-        admission = nullcontext() if definition.get("flow") else self._running.get().admit(timer.id)
-        with admission, adapter.guard(adapter.connection(tx)):
+        with adapter.guard(adapter.connection(tx)), stop_after_rollback(rows.connection, timer.id):
             result = self._handler(definition["handler"])(tx, Timer(timer.id, definition.get("body")))
             resolve(adapter.complete(result) if inspect.isawaitable(result) else result)
-        ended = f"the transaction of the timer {timer.id!r} ended inside its handler, which may have swallowed an error"
+            if hasattr(tx, "get_bind"):
+                # On an engine with autocommit, a session would write its pending objects after the SDK's commit.
+                wait(tx.flush())
+
         try:
             # Look the connection up again, because a session gets a new one after a commit or a rollback.
-            rows = self._database.rows(tx)
-            is_alive = bool(rows.read([marker]))
+            is_alive = remove_marker(self._database.rows(tx), timer)
         except Exception as error:
-            raise XcronError(ended) from error
+            raise ended_error(timer.id) from error
         if not is_alive:
-            raise XcronError(ended)
-        rows.delete(marker)
+            raise ended_error(timer.id)
 
-    def _create(self, timer: TimerRow, upkeep: _Upkeep) -> bool:
+    def _waits_for_xcron(self, rows: Rows, setup: Setup, timer: TimerRow, options: bytes) -> bool:
+        if setup.is_down:
+            return False
+        if rows.dialect != "sqlite" or setup.is_test_clock:
+            return True
+
+        # The caller holds SQLite's only write lock. It waits only if `reconcile` could not create a lost task in time,
+        # or if xcron might refuse the options.
+        is_soon = timer.due_ms < now_ms() + 3 * to_ms(self._every)
+        return is_soon or not setup.accepted_options.get(options)
+
+    def _create_task(self, rows: Rows, setup: Setup, timer: TimerRow, options: bytes) -> bool:
+        """Returns whether xcron has the task now. Does not wait for xcron if the timer's `check_ms` is 0."""
+        state = self._state()
+        fingerprint = state.fingerprints.of(rows)
+        state.check.require_reachable(rows, setup.url, fingerprint)
+
+        if not timer.check_ms:
+            if not setup.is_down:
+                state.unsent.add(setup, fingerprint, timer)
+            return False
+
         try:
-            if problem := self._quick.create([timer])[0]:
+            (problem,) = setup.tasks(self._quick_client).create([timer], fingerprint)
+            if problem:
                 raise RejectedError(problem)
         except XcronError as error:
-            if isinstance(error, RejectedError) and error.problem["retry"] == "never":
+            if is_final(error):
                 raise
-            log.warning("timers wait in the database until xcron takes them: %s", error)
-            upkeep.is_down = True
+            setup.mark_down(error)
             return False
+
+        setup.accepted_options.add(options, True)
         return True
 
     def _discard(self, timer: TimerRow) -> None:
         if timer.token and not self._is_offline:
-            self._upkeep().obsolete.append((timer._replace(definition=""), time.monotonic() + COMMIT_WAIT_SECS_MAX))
+            self._state().obsolete.add(timer)
 
-    def _upkeep(self) -> _Upkeep:
-        upkeep = self._upkeeps.get()
-        if upkeep.started.acquire(blocking=False):
-            threading.Thread(target=self._maintain, args=[upkeep], name="xcron-timers", daemon=True).start()
-        return upkeep
+    def _setup(self) -> Setup:
+        url = self._url()
+        setups = self._state().setups
+        if setup := setups.get(url):
+            return setup
 
-    def _maintain(self, upkeep: _Upkeep) -> None:
-        next_put, is_failing = 0.0, False
-        while not upkeep.closed.wait(1):
+        tasks = TimerTasks(self._client, url, self._sign_with)
+        return setups.add(url, Setup(tasks, self._every, self._concurrency))
+
+    def _current_setup(self, client: Client) -> Setup:
+        setup = self._setup()
+        if not self._is_offline:
+            setup.run_if_overdue(client)
+        return setup
+
+    def _new_state(self) -> _ProcessState:
+        fingerprints = Fingerprints(self._database)
+        return _ProcessState(
+            fingerprints=fingerprints,
+            check=DatabaseCheck(self._database, fingerprints, self._url),
+            unsent=UnsentTasks(self._client),
+            obsolete=ObsoleteTasks(self._client, self._database),
+        )
+
+    def _state(self) -> _ProcessState:
+        state = self._states.get()
+        if state.started.acquire(blocking=False):
+            threading.Thread(target=self._maintain, args=[state], name="xcron-timers", daemon=True).start()
+        return state
+
+    def _maintain(self, state: _ProcessState) -> None:
+        is_failing = False
+        while not state.closed.wait(1):
             if self._is_offline:
                 continue
+
             try:
-                if upkeep.is_down or time.monotonic() > next_put:
-                    self._put_reconciler(upkeep)
-                    next_put = time.monotonic() + 2 * self._every.total_seconds()
-                self._delete_obsolete(upkeep)
+                setup = self._setup()
+                setup.run_if_due(self._client)
+                if not setup.is_down:
+                    state.obsolete.delete_committed()
                 is_failing = False
             except Exception as error:
                 log.log(logging.DEBUG if is_failing else logging.WARNING, "the upkeep of timers failed: %s", error)
                 is_failing = True
-
-    def _put_reconciler(self, upkeep: _Upkeep) -> None:
-        try:
-            # If the node runs on a simulated test clock, do not create the recurring task that calls `reconcile`,
-            # because it would add thousands of callbacks to each simulated day.
-            if not self._tasks.client.request("GET", "/v1/clock")["frozen"]:
-                self._limit_flow(upkeep)
-                self._tasks.put_reconciler(self._every)
-        except RejectedError as error:
-            # While `is_down` is set, `schedule` only writes rows. If xcron rejects these requests permanently, the flag
-            # would stay set, and those timers would never run. So clear the flag: `schedule` then contacts xcron, and
-            # the application sees the error.
-            upkeep.is_down &= error.problem["retry"] != "never"
-            raise
-        upkeep.is_down = False
-
-    def _limit_flow(self, upkeep: _Upkeep) -> None:
-        try:
-            self._running.get().limit = self._tasks.limit_flow(self._concurrency)
-        except RejectedError as error:
-            if not upkeep.has_warned_of_limit:
-                remedy = f"xcron flow set {self._tasks.flow} --concurrency {self._concurrency or DEFAULT_CONCURRENCY}"
-                log.warning("the concurrency of timers could not be limited (%s). Run: %s", error, remedy)
-            upkeep.has_warned_of_limit = True
-
-    def _delete_obsolete(self, upkeep: _Upkeep) -> None:
-        """Deletes the tasks of cancelled and replaced timers.
-
-        DB-API has no commit hook, so this polls the rows to see which changes have committed.
-        """
-        queue = [upkeep.obsolete.popleft() for _ in range(len(upkeep.obsolete))]
-        for start in range(0, len(queue), PAGE_ROWS):
-            page = queue[start : start + PAGE_ROWS]
-            stored = self._database.run_internal(partial(Rows.read, ids=[timer.id for timer, _ in page]))
-            live = {TimerRow(*row).token for row in stored}
-            upkeep.obsolete.extend(item for item in page if item[0].token in live and item[1] > time.monotonic())
-            self._tasks.delete([timer for timer, _ in page if timer.token not in live])

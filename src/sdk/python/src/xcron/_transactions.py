@@ -14,11 +14,12 @@ from contextlib import (
     suppress,
 )
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeAlias, TypeVar, cast
 
 from ._bridge import APP_LOOP, drive, is_driven, wait
-from ._connection import SERIALIZATION_FAILURE, error_codes
-from ._errors import DatabaseSetupError, XcronError
+from ._connection import SERIALIZATION_FAILURE, Connection, error_codes
+from ._errors import DatabaseSetupError
 from ._handlers import Loop, resolve
 from ._sql import Rows, Table
 
@@ -47,28 +48,6 @@ class Adapter:
         return self.begin()
 
 
-@contextmanager
-def forbid_commit(tx: Any) -> Iterator[None]:
-    """Makes any SQLAlchemy commit inside the block fail.
-
-    A handler that committed and then failed would have consumed its timer, and could not be retried.
-    """
-    from sqlalchemy import event
-
-    def refuse(connection: Any) -> None:
-        # Roll back explicitly, because SQLAlchemy assumes that a failed commit has ended the transaction.
-        connection.connection.rollback()
-        raise XcronError("a timer's handler must not commit, because the SDK commits when it returns. Use flush()")
-
-    connection = wait(tx.connection()) if hasattr(tx, "get_bind") else tx
-    connection = getattr(connection, "sync_connection", connection)
-    event.listen(connection, "commit", refuse)
-    try:
-        yield
-    finally:
-        event.remove(connection, "commit", refuse)
-
-
 class Transactions:
     """Begins or joins the transactions that access one of the SDK's tables."""
 
@@ -93,12 +72,15 @@ class Transactions:
             )
         return rows
 
-    def run(self, work: Callable[[Any, Rows], T]) -> T:
-        """Calls `work(tx, rows)` in a new transaction, and commits unless it raises."""
+    def run(self, work: Callable[[Any, Rows], T], *, is_callback: bool = False) -> T:
+        """Calls `work(tx, rows)` in a new transaction, and commits unless it raises.
+
+        `is_callback` means that the work runs a handler, and is not nested in the transaction of a test.
+        """
         opened = self.adapter.begin()
 
         def run() -> T:
-            with self._transaction(opened) as (tx, rows):
+            with self._transaction(opened, is_callback) as (tx, rows):
                 return work(tx, rows)
 
         if hasattr(opened, "__enter__") or not isinstance(opened, AbstractAsyncContextManager) or is_driven():
@@ -132,7 +114,7 @@ class Transactions:
         return self.run(run)
 
     @contextmanager
-    def _transaction(self, opened: Any) -> Iterator[tuple[Any, Rows]]:
+    def _transaction(self, opened: Any, is_callback: bool) -> Iterator[tuple[Any, Rows]]:
         with ExitStack() as stack:
             is_connection = hasattr(opened, "commit") and (hasattr(opened, "cursor") or hasattr(opened, "execute"))
             if is_driven() and isinstance(opened, AbstractAsyncContextManager):
@@ -142,28 +124,56 @@ class Transactions:
                 # Use `closing` for a plain connection, because `with connection` behaves differently in each driver.
                 tx = stack.enter_context(closing(opened) if is_connection else opened)
             rows = self.rows(tx)
-            if is_autocommit := not rows.connection.is_transactional():
-                if rows.dialect == "mysql":
-                    # Turn autocommit off: a deadlock ends the transaction, and later writes would then commit one by
-                    # one.
-                    rows.run("SET autocommit = 0")
-                    stack.callback(rows.run, "SET autocommit = 1")
-                rows.run("BEGIN")
-            try:
-                yield tx, rows
-            except BaseException:
-                # A failed rollback must not hide the error that has caused it.
-                with suppress(Exception):
-                    if is_autocommit:
-                        rows.run("ROLLBACK")
-                    elif is_connection:
-                        # Closing a pooled connection may return it with its transaction still open.
-                        wait(tx.rollback())
-                raise
-            if is_autocommit:
-                rows.run("COMMIT")
+            connection = rows.connection
+
+            if not connection.is_transactional():
+                stack.enter_context(_without_autocommit(connection))
+            elif is_callback and connection.dialect == "mysql" and connection.has_autocommit():
+                # The application has sent BEGIN, so autocommit would apply again after a deadlock.
+                stack.enter_context(_without_autocommit(connection))
             elif is_connection:
-                wait(tx.commit())
+                stack.enter_context(_ending(tx.commit, tx.rollback))
+
+            yield tx, rows
+
+
+@contextmanager
+def _ending(commit: Callable[[], object], rollback: Callable[[], object]) -> Iterator[None]:
+    """Ends the transaction after the block. Closing a pooled connection could leave its transaction open."""
+    try:
+        yield
+    except BaseException:
+        # A failed rollback must not hide the error that has caused it.
+        with suppress(Exception):
+            wait(rollback())
+        raise
+    wait(commit())
+
+
+@contextmanager
+def _without_autocommit(connection: Connection) -> Iterator[None]:
+    """Runs the block as one transaction on a connection with autocommit.
+
+    BEGIN alone is not enough: after a deadlock or a rollback, the block's later writes would commit one by one.
+    """
+    driver = connection.driver
+    commit = partial(connection.run, "COMMIT")
+    rollback = partial(connection.run, "ROLLBACK")
+
+    with ExitStack() as stack:
+        if connection.dialect == "mysql":
+            connection.run("SET autocommit = 0")
+            stack.callback(connection.run, "SET autocommit = 1")
+        elif connection.dialect == "postgresql" and not connection.is_sqlalchemy:
+            driver.autocommit = False
+            stack.callback(setattr, driver, "autocommit", True)
+            commit, rollback = driver.commit, driver.rollback
+        else:
+            # SQLite has `stop_after_rollback` instead, and SQLAlchemy's `begin` refuses statements after a rollback.
+            connection.run("BEGIN")
+
+        with _ending(commit, rollback):
+            yield
 
 
 def _runs_loop() -> bool:

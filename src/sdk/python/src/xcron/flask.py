@@ -10,10 +10,11 @@ from typing import Any, TypeAlias
 from flask import Flask, Response, current_app, request
 
 from . import _handlers
+from ._guards import forbid_commit
 from ._job import Job
 from ._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
 from ._run import Run
-from ._transactions import Adapter, Database, forbid_commit
+from ._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
 
@@ -81,9 +82,9 @@ def database(app: Flask, db: Any, *, bind_key: str | None = None) -> Database:
     @contextmanager
     def begin() -> Iterator[Any]:
         # Each application context has its own session, and rolls it back when the context ends.
-        with app.app_context():
+        # Within the transaction's block, SQLAlchemy refuses to begin another one after a handler's rollback.
+        with app.app_context(), db.session().get_transaction() or db.session.begin():
             yield db.session
-            db.session.commit()
 
     def connection(tx: Any) -> Any:
         if bind_key is None or not hasattr(tx, "get_bind"):
@@ -114,7 +115,7 @@ def _view(handler: object, handle: Callable[[Mapping[str, str], bytes], _handler
         # Limit the read, because the sender is not authenticated yet. The receiver rejects an oversized body.
         request.max_content_length = BODY_BYTES_MAX + 1
         response = handle(dict(request.headers), request.get_data())
-        return Response(response.body, response.status, mimetype="application/json")
+        return Response(response.body, response.status, dict(response.headers), mimetype="application/json")
 
     # Flask derives the endpoint's name from the view's name.
     view.__name__ = getattr(handler, "__name__", view.__name__)

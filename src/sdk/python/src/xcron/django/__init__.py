@@ -38,13 +38,13 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
         call: Handler = async_to_sync(handler) if inspect.iscoroutinefunction(handler) else handler
 
         @wraps(handler)
-        def work(run: Run) -> None:
+        def work(run: Run) -> object:
             with _own_connections(), ExitStack() as stack:
                 for connection in connections.all():
                     # Skip the transaction for `Timers.receive` (marked by `xcron_deduplicates`), which begins its own.
                     if connection.settings_dict["ATOMIC_REQUESTS"] and not hasattr(handler, "xcron_deduplicates"):
                         stack.enter_context(_atomic(connection.alias))
-                resolve(call(run))
+                return resolve(call(run))
 
         return _view(handler, lambda headers, body: receiver.handle(work, headers, body, test_calls=test_calls))
 
@@ -93,7 +93,7 @@ def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) ->
 
     @contextmanager
     def begin() -> Iterator[Any]:
-        with _own_connections(), _atomic(using):
+        with _own_connections(), transaction.atomic(using):
             yield connections[using]
 
     return Adapter(begin, checked, _complete)
@@ -131,7 +131,9 @@ def _view(handler: object, handle: Callable[[Mapping[str, str], bytes], Response
     def view(request: HttpRequest, /, **_: object) -> HttpResponse:
         # Read the stream directly, because the size limit of `request.body` would reject a large batch.
         response = handle(dict(request.headers), request.read(BODY_BYTES_MAX + 1))
-        return HttpResponse(response.body, status=response.status, content_type="application/json")
+        return HttpResponse(
+            response.body, status=response.status, content_type="application/json", headers=dict(response.headers)
+        )
 
     view.__name__ = getattr(handler, "__name__", view.__name__)
     # Exempt the view from Django's login middleware: the signature authenticates the request.

@@ -1,0 +1,127 @@
+"""The Python SDK refuses a timer whose callback would reach another database, and disturbs no other order."""
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+
+import pytest
+import sqlalchemy
+import xcron
+from support import PATIENCE
+
+from apps.drivers import connect
+from databases import Database
+from python_shop import HOUR, Shop
+from world import DATABASE, World
+
+TENANT: ContextVar[Database] = ContextVar("tenant")
+
+
+@pytest.fixture
+def shop(opened: World) -> Iterator[Shop]:
+    with Shop(opened) as shop:
+        yield shop
+
+
+@pytest.fixture
+def tenant(opened: World, name: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Database]:
+    """A second database, which is the current one in the test's context."""
+    monkeypatch.setattr("xcron._database_check.WAIT_SECS_MAX", PATIENCE)
+    before = TENANT.set(opened.sql.create_sibling(f"t{name}"))
+    yield TENANT.get()
+    TENANT.reset(before)
+
+
+def open_timers(world: World, database: Callable[[], Any], **options: Any) -> xcron.Timers:
+    """Returns timers without a background thread, whose tasks do not come due during the tests."""
+    options = {"url": f"{world.url}/tenants", "sign_with": "shop", "reconcile_every": HOUR, **options}
+    with xcron.Timers(xcron.Client(world.nodes[0].url, namespace="tenants"), database, **options) as timers:
+        return timers
+
+
+def connect_to_current(world: World) -> Any:
+    return connect(TENANT.get(world.sql).url)
+
+
+def place(timers: xcron.Timers, url: str) -> None:
+    with closing(connect(url)) as tx:
+        try:
+            timers.schedule(tx, "key", "release", after=HOUR)
+        finally:
+            tx.commit()
+
+
+def test_a_database_that_depends_on_the_caller_is_refused(opened: World, tenant: Database) -> None:
+    timers = open_timers(opened, partial(connect_to_current, opened))
+
+    with pytest.raises(xcron.DatabaseSetupError, match="its own Timers"):
+        place(timers, tenant.url)
+    assert not tenant.task_of("key")
+
+
+def test_a_database_that_reconcile_reaches_is_accepted(opened: World, tenant: Database) -> None:
+    timers = open_timers(opened, partial(connect_to_current, opened))
+    timers.reconcile()
+
+    place(timers, tenant.url)
+    assert tenant.task_of("key")
+
+
+def test_a_url_that_depends_on_the_caller_is_accepted(opened: World, tenant: Database) -> None:
+    def url() -> str:
+        return f"{opened.url}/{'tenant' if TENANT.get(None) else 'main'}"
+
+    place(open_timers(opened, partial(connect_to_current, opened), url=url), tenant.url)
+    assert tenant.task_of("key")
+
+
+def test_a_missing_table_of_records_causes_one_warning(
+    opened: World, tenant: Database, caplog: pytest.LogCaptureFixture
+) -> None:
+    tenant("DROP TABLE xcron_runs")
+    timers = open_timers(opened, partial(connect, tenant.url))
+
+    place(timers, tenant.url)
+    timers.reconcile()
+    timers.reconcile()
+
+    assert tenant.task_of("key")
+    assert caplog.text.count("timers need the table xcron_runs") == 1
+
+
+def test_a_pool_of_one_connection_is_enough(shop: Shop) -> None:
+    engine = shop.engine(pool_size=1, max_overflow=0, pool_timeout=None)
+    timers = open_timers(shop.world, engine.begin, table=shop.table)
+    timers.create_table()
+
+    with engine.begin() as tx:
+        timers.schedule(tx, "key", "release", after=HOUR)
+    assert shop.keys() == ["key"]
+
+
+def test_a_shared_connection_is_not_committed(shop: Shop) -> None:
+    engine = shop.engine(poolclass=sqlalchemy.StaticPool)
+    timers = open_timers(shop.world, engine.begin, table=shop.table)
+    timers.create_table()
+
+    with engine.connect() as tx:
+        timers.schedule(tx, "key", "release", after=HOUR)
+    assert shop.keys() == []
+
+
+if DATABASE == "postgresql":
+
+    def test_a_role_needs_only_the_table_of_timers(opened: World, tenant: Database, name: str) -> None:
+        tenant(f"CREATE ROLE r{name} LOGIN")
+        tenant(f"GRANT ALL ON xcron_timers TO r{name}")
+        tenant("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
+        url = tenant.url.replace("root@", f"r{name}@")
+        timers = open_timers(opened, partial(connect, url))
+
+        timers.create_table()
+        timers.reconcile()
+        place(timers, url)
+
+        assert tenant.task_of("key")
