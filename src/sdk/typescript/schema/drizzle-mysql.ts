@@ -1,4 +1,5 @@
 // The tables of xcron's timers and SQL store in MySQL and MariaDB. Copy this file, and export it from your schema.
+// If the tables already exist with indexes named "check_ms", keep that name here.
 // Keys are case-sensitive, so add these statements to the migration that creates the tables:
 //   ALTER TABLE xcron_timers CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin;
 //   ALTER TABLE xcron_runs CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin;
@@ -14,7 +15,7 @@ export const xcronTimers = mysqlTable(
     arms: int("arms").notNull(),
     checkMs: bigint("check_ms", { mode: "number" }).notNull(),
   },
-  (table) => [index("check_ms").on(table.checkMs)],
+  (table) => [index("xcron_timers_check").on(table.checkMs)],
 );
 
 export const xcronRuns = mysqlTable(
@@ -25,5 +26,5 @@ export const xcronRuns = mysqlTable(
     generation: bigint("generation", { mode: "number" }).notNull(),
     checkMs: bigint("check_ms", { mode: "number" }).notNull(),
   },
-  (table) => [index("check_ms").on(table.checkMs)],
+  (table) => [index("xcron_runs_check").on(table.checkMs)],
 );

@@ -72,17 +72,29 @@ export class IncompleteListError extends XcronError {
   }
 }
 
-/** A table is missing, or a connection has no transaction. The message has the remedy. */
+/** A table is missing, or a connection has no transaction or the wrong database. The message has the remedy. */
 export class DatabaseSetupError extends XcronError {
   override name = "DatabaseSetupError";
 }
 
-/**
- * A lock or a limit blocks a callback for now. The receiver responds 409 and logs nothing, because xcron will retry.
- */
+/** A lock blocks a callback for now. The receiver responds 409 and logs nothing, because xcron will retry. */
 export class BusyError extends XcronError {
   /** The receiver checks this name rather than the class, because a bundler may load the SDK twice. */
   override name = "XcronBusyError";
+}
+
+/** The process has no free slot for a timer. The receiver responds 429, which xcron does not count as an attempt. */
+export class NoSlotError extends XcronError {
+  override name = "XcronNoSlotError";
+}
+
+/** Whether xcron has rejected a request, and would reject it again. */
+export function isFinal(error: unknown): boolean {
+  return error instanceof RejectedError && error.problem.retry === "never";
+}
+
+export function undefinedIfMissing(error: unknown): undefined {
+  if (!(error instanceof RejectedError && error.status === 404)) throw error;
 }
 
 /** Throws if a handler returned an `Error` or an HTTP error response, which is how handlers fail in most frameworks. */

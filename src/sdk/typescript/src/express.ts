@@ -26,7 +26,8 @@ async function serve(endpoint: Endpoint, request: Incoming, response: ServerResp
   const reply = body ? await endpoint(headers, body) : TOO_LARGE;
   // Discard the rest of an oversized body. Destroying the request would also lose the 413 response.
   if (!body) request.resume();
-  response.writeHead(reply.status, { "content-type": "application/json" }).end(reply.body);
+
+  response.writeHead(reply.status, { ...reply.headers, "content-type": "application/json" }).end(reply.body);
 }
 
 async function bytesOf(request: Incoming): Promise<Uint8Array | undefined> {

@@ -16,6 +16,8 @@ export function fetchHandler(
     const body = await readBody(request.body, BODY_BYTES_MAX);
     const reply = body ? await endpoint(request.headers, body) : TOO_LARGE;
     if (reply.background) waitUntil?.(reply.background);
-    return new Response(reply.body, { status: reply.status, headers: { "content-type": "application/json" } });
+
+    const headers = { ...reply.headers, "content-type": "application/json" };
+    return new Response(reply.body, { status: reply.status, headers });
   };
 }

@@ -1,6 +1,9 @@
 // Adapters that run timers and the SQL store in an ORM's own transactions, so that a handler can use its models.
 // The types describe only the methods that are called, so the SDK depends on none of these packages.
+import { XcronError } from "./errors.js";
 import type { Database, Value } from "./sql.js";
+import { ReadOnlyGuard } from "./sql-guards.js";
+import { endsWithin } from "./util.js";
 
 /**
  * The databases that the ORM adapters support. SQLite is left out, because the ORMs share one connection to it or need
@@ -8,6 +11,10 @@ import type { Database, Value } from "./sql.js";
  */
 type ServerDialect = "postgresql" | "mysql";
 type Work<Tx> = (tx: Tx) => Promise<unknown>;
+type Guard<Tx> = NonNullable<Database<Tx>["guard"]>;
+
+/** The longest delay that `setTimeout` supports. */
+const NO_TIMEOUT_MS = 2 ** 31 - 1;
 
 /** Adapts a `PrismaClient`. `options` apply to transactions that the SDK begins; the default `timeout` is a minute. */
 export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...values: Value[]): unknown }>(
@@ -15,11 +22,32 @@ export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...va
   dialect: ServerDialect,
   options: { maxWait?: number; timeout?: number } = {},
 ): Database<Tx> {
+  const timeout = options.timeout ?? 60_000;
+  const guards = new WeakMap<Tx, ReadOnlyGuard>();
+
+  // At its own timeout, Prisma would return a guarded connection to the pool. So the timeout is enforced here.
+  async function runGuarded(tx: Tx, work: Work<Tx>): Promise<unknown> {
+    const guard = new ReadOnlyGuard((statement) => tx.$queryRawUnsafe(statement));
+    guards.set(tx, guard);
+
+    const result = Promise.resolve(work(tx));
+    if (await endsWithin(result, timeout)) return result;
+
+    await guard.end();
+    throw new XcronError(`the transaction took longer than ${timeout} ms, the \`timeout\` of fromPrisma`);
+  }
+
   const database = adapter<Tx>(
+    prisma,
     dialect,
     (tx, statement, values) => tx.$queryRawUnsafe(statement, ...values),
-    (work) => prisma.$transaction(work, { timeout: 60_000, ...options }),
+    (work) =>
+      dialect === "mysql"
+        ? prisma.$transaction((tx) => runGuarded(tx, work), { ...options, timeout: NO_TIMEOUT_MS })
+        : prisma.$transaction(work, { ...options, timeout }),
+    (tx, handler) => guards.get(tx)?.around(() => handler(tx)) ?? handler(tx),
   );
+
   // Recognize a transaction by its missing `$connect`. The usual SAVEPOINT probe fails here, because Prisma prepares
   // every statement and MySQL cannot prepare that one.
   return { ...database, isTransaction: (tx) => (tx as { $connect?: unknown }).$connect === undefined };
@@ -32,6 +60,7 @@ export function fromDrizzle<Query, Tx extends { execute(query: Query): PromiseLi
   sql: (parts: TemplateStringsArray, ...values: Value[]) => Query,
 ): Database<Tx> {
   return adapter(
+    db,
     dialect,
     async (tx, statement, values) => {
       const parts = statement.split(/\$\d+|\?/);
@@ -47,10 +76,28 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
   dialect: ServerDialect,
 ): Database<Tx> {
   return adapter(
+    knex,
     dialect,
     async (tx, statement, values) => rowsOf(await tx.raw(statement.replaceAll(/\$\d+/g, "?"), values), dialect),
     (work) => knex.transaction(work),
+    (tx, handler) => {
+      const guard = new ReadOnlyGuard((statement) => tx.raw(statement, []));
+      endGuardFirst(tx, "commit", guard);
+      endGuardFirst(tx, "rollback", guard);
+      return guard.around(() => handler(tx));
+    },
   );
+}
+
+/** Knex returns the connection to its pool as soon as a handler commits or rolls back, although a handler must not. */
+function endGuardFirst(tx: object, method: "commit" | "rollback", guard: ReadOnlyGuard): void {
+  const methods = tx as Record<typeof method, (value?: unknown) => unknown>;
+  const original = methods[method].bind(tx);
+
+  methods[method] = async (value) => {
+    await Promise.allSettled([guard.end()]);
+    return original(value);
+  };
 }
 
 /** Adapts a TypeORM `DataSource`. Handlers get the transaction's `EntityManager`. */
@@ -59,6 +106,7 @@ export function fromTypeOrm<Tx extends { query(statement: string, values: Value[
   dialect: ServerDialect,
 ): Database<Tx> {
   return adapter(
+    source.manager,
     dialect,
     (tx, statement, values) => tx.query(statement, values),
     (work) => source.transaction(work),
@@ -70,21 +118,36 @@ export function fromPostgresJs<Tx extends { unsafe(statement: string, values: Va
   begin(options: string, work: Work<Tx>): Promise<unknown>;
 }): Database<Tx> {
   return adapter(
+    sql,
     "postgresql",
     (tx, statement, values) => tx.unsafe(statement, values),
     (work) => sql.begin("read write", work),
   );
 }
 
+/** `client` is the ORM's client outside any transaction, which runs statements in the same way as `Tx`. */
 function adapter<Tx>(
+  client: unknown,
   dialect: ServerDialect,
   query: Database<Tx>["query"],
   transaction: (work: Work<Tx>) => Promise<unknown>,
+  mysqlGuard?: Guard<Tx>,
 ): Database<Tx> {
   if (!["postgresql", "mysql"].includes(dialect)) {
     throw new TypeError('the dialect must be "postgresql", or "mysql" (also for MariaDB). For SQLite, use sqlite(db)');
   }
-  return { dialect, query, transaction: transaction as Database<Tx>["transaction"] };
+
+  const defaultGuard: Guard<Tx> = (tx, handler) =>
+    new ReadOnlyGuard((statement) => query(tx, statement, [])).around(() => handler(tx));
+
+  return {
+    dialect,
+    query,
+    transaction: transaction as Database<Tx>["transaction"],
+    withoutTransaction: (work) => work(client as Tx),
+    // PostgreSQL needs no guard, because it rejects every statement that follows an error.
+    ...(dialect === "mysql" && { guard: mysqlGuard ?? defaultGuard }),
+  };
 }
 
 /** `mysql2` returns `[rows, fields]`, `pg` returns `{ rows }`, and postgres.js returns the rows themselves. */

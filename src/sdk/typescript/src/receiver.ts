@@ -61,6 +61,8 @@ export interface Reply {
   status: number;
   /** The response's body, as JSON text. */
   body: string;
+  /** Headers that the response must have, from which xcron learns how many timers the application can take. */
+  headers?: Record<string, string>;
   /** Resolves when the long job, which continues after the response, has ended. Never rejects. */
   background?: Promise<void>;
 }
@@ -77,13 +79,21 @@ export const BODY_BYTES_MAX = 4 << 20;
 const CLAIM_WAIT_MAX_MS = 1_000;
 /** At shutdown: how long an aborted handler may take to stop. */
 const STOP_MAX_MS = 5_000;
+/** The result of a timer's callback that found no timer. The symbol is global because the SDK may be loaded twice. */
+export const NOTHING_TO_DO = Symbol.for("xcron.nothingToDo");
 export const TOO_LARGE = reply(413, "the body is too large for a callback");
+const TIMER_TASK = /^timer-[0-9a-f]{32}-\d+$/;
 const MALFORMED = reply(400, "this is not a callback of xcron");
 const CLOSING = reply(503, "the receiver is closing");
 const ACCEPTED = reply(202, "accepted");
 const CLAIM_REFUSED = reply(500, "no node in `reportOrigins` accepted the claim");
 const TEST_SKIPPED = reply(200, "test call: the handler was skipped");
 const TEST_UNPROVEN = reply(409, "nothing was run: a test call must have a test id, which older nodes do not send");
+/** The header makes xcron store this response, so that the run's history shows that no handler ran. */
+const NO_TIMER: Reply = {
+  ...reply(200, "nothing to do: the timer was cancelled, replaced or rolled back, or has run already"),
+  headers: { "xcron-capture": "true" },
+};
 // xcron retries after a 409, as after a 503. But a 503 would also make xcron slow down all callbacks to this receiver.
 const NOT_CLAIMED: Record<Exclude<Claim, "claimed">, Reply> = {
   done: reply(200, "already done"),
@@ -130,7 +140,7 @@ export class Receiver {
         return result;
       });
     };
-    return this.#endpoint(async (headers, body) => {
+    const endpoint = this.#endpoint(async (headers, body) => {
       if (headers.has("xcron-batch")) {
         const runs = parseBatch(headers, body);
         if (!runs) return MALFORMED;
@@ -144,6 +154,12 @@ export class Receiver {
       if (!run) return MALFORMED;
       return isUnprovenTest(headers, [run]) ? TEST_UNPROVEN : handle(run);
     });
+
+    return (headers, body) => {
+      // The task's id identifies a timer even if the application has wrapped `timers.receive` in its own function.
+      const isTimer = "xcronDeduplicates" in handler || TIMER_TASK.test(headers.get("xcron-task-id") ?? "");
+      return isTimer ? withDuration(() => endpoint(headers, body)) : endpoint(headers, body);
+    };
   }
 
   /**
@@ -224,9 +240,14 @@ export class Receiver {
 
   async #handle(run: Run, handler: Handler<unknown>): Promise<Reply> {
     try {
-      throwIfErrorResponse(await handler(run));
+      const result = await handler(run);
+      if (result === NOTHING_TO_DO) return NO_TIMER;
+      throwIfErrorResponse(result);
     } catch (error) {
-      if (isRecord(error) && error.name === "XcronBusyError") return reply(409, describe(error));
+      const name = isRecord(error) ? error.name : undefined;
+      if (name === "XcronNoSlotError") return { ...reply(429, describe(error)), headers: { "xcron-busy": "true" } };
+      if (name === "XcronBusyError") return reply(409, describe(error));
+
       this.#log(error, run);
       // Reveal the error, for the run's history, only if the sender's signature was verified.
       return reply(500, this.#verifier ? summary(error, 512) : "the handler failed");
@@ -282,6 +303,15 @@ export class Receiver {
       console.error("xcron: onError failed:", own);
     }
   }
+}
+
+/** Adds the time spent in the SDK to a reply, so that xcron can detect a queue in front of the application. */
+async function withDuration(respond: () => Promise<Reply>): Promise<Reply> {
+  const beganMs = performance.now();
+  const result = await respond();
+
+  const spentMs = Math.floor(performance.now() - beganMs);
+  return { ...result, headers: { ...result.headers, "xcron-handler-ms": String(spentMs) } };
 }
 
 function reply(status: number, message: string): Reply {

@@ -6,6 +6,7 @@ import { isRecord } from "./util.js";
 export const LOCK_TIMEOUT = ["55P03", "1205", "SQLITE_BUSY"];
 export const WRITE_CONFLICT = ["40001", "40P01", "1020", "1213", "P2034"];
 export const MISSING_TABLE = ["42P01", "1146"];
+export const ACCESS_DENIED = ["42501", "1142", "1143"];
 export const ISOLATION_ALREADY_SET = ["25001"];
 
 /**

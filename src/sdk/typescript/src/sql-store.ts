@@ -1,10 +1,11 @@
 // Detects duplicate callbacks with a table in the application's database, which all its processes share. The table has
-// three kinds of rows:
+// four kinds of rows:
 //
 // - `RUN` has the run's holder, or `done`. Nobody writes this row while the handler works, because under snapshot
 //   isolation the handler's `markDone` would then conflict with that write.
 // - `lease:RUN` is the lease that the holder renews meanwhile.
 // - `NAMESPACE/TASK` has the highest generation (fencing token) of the task.
+// - `xcron-database-FINGERPRINT` belongs to the timers, and never expires.
 import { XcronError } from "./errors.js";
 import type { Run } from "./run.js";
 import type { Database } from "./sql.js";
@@ -25,13 +26,14 @@ export interface SqlStoreOptions {
  * A row of the store's table. The row of a run, or of a run's lease, records which process holds the run. The row of a
  * task records its highest generation (fencing token). The row expires at `check_ms`.
  */
-interface Entry {
+export interface Entry {
   id: string;
   holder: string;
   generation: number;
   check_ms: number;
 }
 
+export const RUNS_TABLE = "xcron_runs";
 const DONE = "done";
 const PAGE_ROWS = 250;
 const HOUR_MS = 3_600_000;
@@ -42,6 +44,10 @@ const HOUR_MS = 3_600_000;
 const OLD_RELEASE_LEASE_MS = 300_000;
 /** Allowance for clock skew between a node and the application. */
 const SKEW_MS = 10_000;
+
+export function runsTable<Tx>(database: Database<Tx>, name: string): Table<Tx, Entry> {
+  return new Table(database, name, { holder: "VARCHAR(32)", generation: "BIGINT" });
+}
 
 function leaseOf(run: string): string {
   return `lease:${run}`;
@@ -61,7 +67,7 @@ export class SqlStore<Tx> implements RunStore {
   #isRenewing = false;
 
   constructor(database: Database<Tx>, options: SqlStoreOptions = {}) {
-    this.#table = new Table(database, options.table ?? "xcron_runs", { holder: "VARCHAR(32)", generation: "BIGINT" });
+    this.#table = runsTable(database, options.table ?? RUNS_TABLE);
     this.#leaseMs = atLeast(1_000, "leaseMs", options.leaseMs ?? 15_000);
     this.#retentionMs = atLeast(1_000, "retentionMs", options.retentionMs ?? 30 * 24 * HOUR_MS);
   }

@@ -1,4 +1,6 @@
 // The interface to the application's database, and its adapters for plain drivers. No driver is imported.
+import { guardSqlite } from "./sql-guards.js";
+
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 export type Value = string | number;
 
@@ -13,6 +15,13 @@ export interface Database<Tx> {
   readOnlyTransaction?<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Whether `tx` is a transaction rather than a pool. Without this method, the SDK asks the database. */
   isTransaction?(tx: Tx): boolean;
+  /**
+   * Runs `work`, which only reads, without beginning a transaction. Provide this if the adapter has one connection,
+   * because `schedule` otherwise calls `transaction` while its caller's transaction is open.
+   */
+  withoutTransaction?<T>(work: (connection: Tx) => Promise<T>): Promise<T>;
+  /** Runs a timer's handler, so that none of its statements commits by itself after an error has rolled `tx` back. */
+  guard?(tx: Tx, handler: (tx: Tx) => Promise<void>): Promise<void>;
 }
 
 export interface PostgresClient {
@@ -38,25 +47,31 @@ export interface SqliteConnection {
 export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
   connect(): Promise<Tx & PooledPostgres>;
 }): Database<Tx> {
+  async function withClient<T>(work: (client: Tx, discard: () => void) => Promise<T>): Promise<T> {
+    const client = await pool.connect();
+    let isBroken = false;
+    const discard = (): void => void (isBroken = true);
+
+    // Without a listener, a lost connection would end the process.
+    client.on("error", discard);
+    try {
+      return await work(client, discard);
+    } finally {
+      client.off("error", discard);
+      client.release(isBroken);
+    }
+  }
+
+  async function run(tx: Tx, statement: string): Promise<void> {
+    if ((await tx.query(statement)).command !== statement) throw new Error("an error has aborted the transaction");
+  }
+
   return {
     dialect: "postgresql",
     query: async (tx, statement, values) => (await tx.query(statement, values)).rows,
-    async transaction(work) {
-      const tx = await pool.connect();
-      let isBroken = false;
-      // Without a listener, a lost connection would end the process.
-      const broke = (): void => void (isBroken = true);
-      tx.on("error", broke);
-      const run = async (statement: string): Promise<void> => {
-        if ((await tx.query(statement)).command !== statement) throw new Error("an error has aborted the transaction");
-      };
-      try {
-        return await atomically(run, "BEGIN", () => work(tx), broke);
-      } finally {
-        tx.off("error", broke);
-        tx.release(isBroken);
-      }
-    },
+    transaction: (work) =>
+      withClient((tx, discard) => atomically((statement) => run(tx, statement), "BEGIN", () => work(tx), discard)),
+    withoutTransaction: withClient,
   };
 }
 
@@ -82,6 +97,10 @@ export function mysql<Tx extends MysqlConnection & { release(): void; destroy():
         tx.release();
       }
     },
+    async withoutTransaction(work) {
+      const connection = await pool.getConnection();
+      return work(connection).finally(() => connection.release());
+    },
   };
 }
 
@@ -103,6 +122,8 @@ export function sqlite<Tx extends SqliteConnection>(db: Tx): Database<Tx> {
       tx.prepare(statement)[/^SELECT| RETURNING /.test(statement) ? "all" : "run"](...values),
     transaction: (work) => enqueue("BEGIN IMMEDIATE", work),
     readOnlyTransaction: (work) => enqueue("BEGIN DEFERRED", work),
+    withoutTransaction: (work) => work(db),
+    guard: guardSqlite,
   };
 }
 

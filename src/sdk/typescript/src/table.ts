@@ -147,11 +147,7 @@ export class Table<Tx, Row extends Keyed> {
    */
   async lockPromptly(tx: Tx, row: Row): Promise<Row> {
     const { dialect } = this.database;
-    const lock = (): Promise<Row> =>
-      this.lock(tx, row).catch((cause: unknown) => {
-        if (!hasCode(cause, [...LOCK_TIMEOUT, ...WRITE_CONFLICT])) throw cause;
-        throw new BusyError("another transaction holds the timer's key", { cause });
-      });
+    const lock = (): Promise<Row> => this.lock(tx, row).catch(throwAsBusy);
     if (dialect === "sqlite") return lock();
     const setting = dialect === "mysql" ? "@@innodb_lock_wait_timeout" : "current_setting('lock_timeout')";
     const [found] = await this.#run(tx, `SELECT ${setting} AS setting`);
@@ -187,6 +183,39 @@ export class Table<Tx, Row extends Keyed> {
     await this.#run(tx, `UPDATE ${this.name} SET ${this.#assignments} WHERE id = ?`, [...this.#values(row), row.id]);
   }
 
+  /** Updates integer columns of many locked rows in one statement. */
+  async updateNumbers(tx: Tx, rows: Row[], columns: (keyof Row & string)[]): Promise<void> {
+    if (rows.length === 0) return;
+
+    const ids = rows.map(({ id }) => id);
+    const assignments = columns.map((column) => {
+      const cases = rows.map((row) => `WHEN ? THEN ${Number(row[column])}`);
+      return `${column} = CASE id ${cases.join(" ")} END`;
+    });
+
+    // MySQL would scan a small table, and wait there for the rows that handlers have locked.
+    const table = this.database.dialect === "mysql" ? `${this.name} FORCE INDEX (PRIMARY)` : this.name;
+    const statement = `UPDATE ${table} SET ${assignments.join(", ")} WHERE id IN (${markers(ids)})`;
+    await this.#run(tx, statement, [...columns.flatMap(() => ids), ...ids]);
+  }
+
+  /**
+   * A shortcut for `lockPromptly` and `replace` that takes one statement instead of five. Returns the row as it was.
+   * Does nothing unless the row has the `expected` values, is not locked, and is in PostgreSQL: InnoDB would take a gap
+   * lock for a missing row.
+   */
+  async tryReplace(tx: Tx, expected: Partial<Row> & { id: string }, row: Row): Promise<Row | undefined> {
+    if (this.database.dialect !== "postgresql") return undefined;
+
+    const conditions = Object.keys(expected).map((column) => `${column} = ?`);
+    const select = `SELECT ${this.#columns} FROM ${this.name} WHERE ${conditions.join(" AND ")} FOR UPDATE SKIP LOCKED`;
+    const update = `UPDATE ${this.name} SET id = ?, ${this.#assignments} FROM found WHERE ${this.name}.id = found.id`;
+    const statement = `WITH found AS (${select}), moved AS (${update} RETURNING 1) SELECT * FROM found`;
+
+    const values = [...Object.values<Value>(expected), row.id, ...this.#values(row)];
+    return (await this.#rows(tx, statement, values).catch(throwAsBusy))[0];
+  }
+
   /** Overwrites the row `id` with a row that has another id. */
   async replace(tx: Tx, id: string, row: Row): Promise<void> {
     const statement = `UPDATE ${this.name} SET id = ?, ${this.#assignments} WHERE id = ?`;
@@ -195,6 +224,28 @@ export class Table<Tx, Row extends Keyed> {
 
   async delete(tx: Tx, id: string): Promise<void> {
     await this.#run(tx, `DELETE FROM ${this.name} WHERE id = ?`, [id]);
+  }
+
+  /** Deletes a row, and returns whether it existed. */
+  async deleteIfPresent(tx: Tx, id: string): Promise<boolean> {
+    if (this.database.dialect === "postgresql") {
+      // The statement is a SELECT because TypeORM returns the rows of a DELETE in another shape.
+      const statement = `WITH deleted AS (DELETE FROM ${this.name} WHERE id = ? RETURNING id) SELECT id FROM deleted`;
+      return (await this.#run(tx, statement, [id])).length > 0;
+    }
+
+    const exists = (await this.read(tx, [id])).length > 0;
+    if (exists) await this.delete(tx, id);
+    return exists;
+  }
+
+  /** Returns the values of SQL expressions as text. NULL becomes the empty text. */
+  async evaluate(tx: Tx, expressions: string[]): Promise<string[]> {
+    const columns = expressions.map((expression, index) => `${expression} AS c${index}`);
+    const [row = {}] = await this.#run(tx, `SELECT ${columns.join(", ")}`);
+
+    const cells = Object.values(row);
+    return expressions.map((_, index) => textOf(cells[index] ?? ""));
   }
 
   #values(row: Row): Value[] {
@@ -209,7 +260,7 @@ export class Table<Tx, Row extends Keyed> {
     const columns = this.#types.map(([column, type]) => `, ${column} ${type} NOT NULL`).join("");
     const create = `CREATE TABLE IF NOT EXISTS ${this.name} (id VARCHAR(255) PRIMARY KEY${columns}`;
     return this.database.dialect === "mysql"
-      ? [`${create}, INDEX (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin`]
+      ? [`${create}, INDEX ${this.name}_check (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin`]
       : [`${create})`, `CREATE INDEX IF NOT EXISTS ${this.name}_check ON ${this.name} (check_ms)`];
   }
 
@@ -221,8 +272,7 @@ export class Table<Tx, Row extends Keyed> {
       const columns = [["id", "VARCHAR"] as const, ...this.#types].map(([column, type], position) => {
         // If the new name is unrecognizable, the column's position identifies it.
         const cell = cells.find(([name]) => letters(name) === letters(column)) ?? cells[position];
-        // A BIGINT may come as a string or a bigint, and text with a binary collation as bytes.
-        const text = cell?.[1] instanceof Uint8Array ? decode(cell[1]) : String(cell?.[1]);
+        const text = textOf(cell?.[1]);
         const value = type.includes("INT") ? Number(text) : text;
         if (!cell || Number.isNaN(value)) throw new TypeError(`a Database's \`query\` returned a row without ${column}`);
         return [column, value];
@@ -243,6 +293,17 @@ export class Table<Tx, Row extends Keyed> {
       throw new DatabaseSetupError(`the table ${this.name} is missing. Create it with:\n${schema};`, { cause });
     }
   }
+}
+
+/** A BIGINT may come as a string or a bigint, and text with a binary collation as bytes. */
+function textOf(cell: unknown): string {
+  return cell instanceof Uint8Array ? decode(cell) : String(cell);
+}
+
+/** Rethrows an error, as a `BusyError` if another transaction has caused it. */
+function throwAsBusy(cause: unknown): never {
+  if (!hasCode(cause, [...LOCK_TIMEOUT, ...WRITE_CONFLICT])) throw cause;
+  throw new BusyError("another transaction holds the timer's key", { cause });
 }
 
 function markers(values: unknown[]): string {

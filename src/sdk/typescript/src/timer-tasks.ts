@@ -1,9 +1,10 @@
 // The database rows of timers, and the xcron tasks that call the application when each timer is due.
 import type { Xcron } from "./client.js";
-import { describe, RejectedError, XcronError } from "./errors.js";
+import { digest } from "./digest.js";
+import { undefinedIfMissing, XcronError } from "./errors.js";
 import type { CallOptions } from "./sender.js";
 import type { NewTask, Problem, Schedule, Schemas, Task } from "./types.js";
-import { clip, encode } from "./util.js";
+import { clip } from "./util.js";
 
 export interface TimerRow {
   id: string;
@@ -20,7 +21,7 @@ export interface TimerRow {
   check_ms: number;
 }
 
-export type TaskOptions = Pick<NewTask, "retry" | "flow" | "labels">;
+export type TaskOptions = Pick<NewTask, "retry" | "flow" | "labels" | "overdue_after">;
 
 export interface TimerDefinition extends TaskOptions {
   handler: string;
@@ -28,38 +29,73 @@ export interface TimerDefinition extends TaskOptions {
   after_ms?: number;
 }
 
+export interface Target {
+  url: string;
+  sign_with: string;
+}
+
+/** What a timer's task depends on, besides its row. */
+export interface TaskContext {
+  /** The fingerprint of the row's database. */
+  database: string;
+  hasHandlerFlows: boolean;
+}
+
 /** The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request. */
 export const PAGE_ROWS = 250;
-/** The default number of concurrent handlers. Leaves the application two connections in a pool of five. */
-const DEFAULT_CONCURRENCY = 3;
-const IN_BACKGROUND: CallOptions = { timeoutMs: 5_000, retries: 1 };
+/** The most labels that xcron accepts on a task. */
+const LABELS_MAX = 8;
+/** The most task ids that `reconcile` keeps in memory. */
+const LISTED_MAX = 200_000;
+export const IN_BACKGROUND: CallOptions = { timeoutMs: 5_000, retries: 1 };
 
 export function taskId({ token, arms }: TimerRow): string {
   return `timer-${token}-${arms}`;
 }
 
-function undefinedIfMissing(error: unknown): undefined {
-  if (!(error instanceof RejectedError && error.status === 404)) throw error;
+/** Returns a row that is not a timer, after validating its key. */
+export function blank(key: unknown): TimerRow {
+  // Reject trailing spaces: MySQL ignores them in comparisons, so two different keys would collide.
+  if (typeof key !== "string" || !/^[^\p{Cc}\p{Cs}]{1,255}(?<! )$/u.test(key)) {
+    throw new TypeError("a timer's key has 1 to 255 characters, without control characters or a trailing space");
+  }
+  return { id: key, token: "", definition: "", due_ms: 0, arms: 0, check_ms: 0 };
 }
 
 export class TimerTasks {
-  /** The concurrency limit of the timers' flow (their queue in xcron), as `register` last read or set it. */
-  concurrency: number;
-  #hasWarnedOfLimit = false;
-
   constructor(
     readonly client: Xcron,
-    readonly target: () => { url: string; sign_with: string },
+    readonly target: () => Target,
     readonly onError: (error: unknown) => void,
-    readonly configuredConcurrency: number | undefined,
-  ) {
-    this.concurrency = configuredConcurrency ?? DEFAULT_CONCURRENCY;
+  ) {}
+
+  /** Returns the task that wakes a timer. */
+  async define(timer: TimerRow, { database, hasHandlerFlows }: TaskContext): Promise<NewTask> {
+    const { handler, after_ms, retry, flow, labels, overdue_after } = JSON.parse(timer.definition) as TimerDefinition;
+    const target = this.target();
+
+    const sharedFlow = `timers-${await digest(target.url)}`;
+    const suffix = /^[\w.-]{1,40}$/.test(handler) ? handler : await digest(handler);
+    const defaults = hasHandlerFlows ? { flow: `${sharedFlow}:${suffix}`, retry: "persistent" } : { flow: sharedFlow };
+
+    const body: Record<string, unknown> = { key: timer.id, token: timer.token, database };
+    if (hasHandlerFlows) body.handler = handler;
+    if (flow) body.own_flow = true;
+
+    return {
+      id: taskId(timer),
+      name: taskName(timer),
+      schedule: scheduleOf(timer, after_ms),
+      callback: { ...target, body },
+      retry: retry ?? defaults.retry,
+      flow: flow ?? defaults.flow,
+      labels: await withKeyLabel(labels ?? {}, timer.id),
+      overdue_after,
+    } as NewTask;
   }
 
-  /** Creates the timers' tasks. Returns each timer's problem, or `undefined` if xcron now has its task. */
-  async create(timers: TimerRow[], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
-    const flow = `timers-${await this.#urlHash()}`;
-    const tasks = timers.map((timer) => this.#task(timer, flow));
+  /** Creates the tasks. Returns each task's problem, or `undefined` if xcron now has it. */
+  async create(tasks: NewTask[], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
     const problems = await this.#batch(tasks, options);
     // xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
     const late = tasks.filter((_, index) => problems[index]?.code === "past");
@@ -78,12 +114,29 @@ export class TimerTasks {
     return this.client.tasks.get(taskId(timer), {}, IN_BACKGROUND).catch(undefinedIfMissing);
   }
 
-  async runsInProgress(timer: TimerRow): Promise<Schemas["FireInProgress"][]> {
-    const pages = this.client.tasks.history(taskId(timer), { page_size: 1 }, IN_BACKGROUND).pages();
-    return (await pages.next().catch(undefinedIfMissing))?.value?.in_progress ?? [];
+  /**
+   * Returns the ids of this application's tasks that are due and still pending. The result may be incomplete, so it
+   * proves nothing about a task that it lacks.
+   */
+  async listWaiting(withinMs: number): Promise<Set<string>> {
+    const ids = new Set<string>();
+    const endMs = Date.now() + withinMs;
+    const filter = { id_prefix: "timer-", due_before: new Date().toISOString(), page_size: 1_000 };
+
+    try {
+      for await (const { tasks } of this.client.tasks.list(filter, IN_BACKGROUND).pages()) {
+        for (const { id, status, callback } of tasks) {
+          if (status === "pending" && this.isOurTarget(callback)) ids.add(id);
+        }
+        if (ids.size >= LISTED_MAX || Date.now() > endMs) break;
+      }
+    } catch (cause) {
+      this.onError(new XcronError("the waiting timers could not be listed, so each is checked by itself", { cause }));
+    }
+    return ids;
   }
 
-  /** Sends failed or retrying runs now. A refusal is only logged, because the run may just have ended. */
+  /** Sends failed runs again. A refusal is only logged, because someone else may just have done so. */
   async redrive(fires: Schemas["FireRef"][]): Promise<void> {
     if (fires.length === 0) return;
     const [refused] = (await this.client.runs.redrive({ fires }, IN_BACKGROUND)).refused;
@@ -93,6 +146,8 @@ export class TimerTasks {
   /** Whether a task's callback reaches this application. A node shows the secrets in a URL as `***`. */
   isOurTarget({ url, sign_with }: Task["callback"]): boolean {
     const target = this.target();
+    if (url === target.url) return sign_with === target.sign_with;
+
     const [theirs, ours] = [new URL(url), new URL(target.url)];
     const masked = [...theirs.searchParams].filter(([, value]) => value === "***").map(([name]) => name);
     const visible = ({ origin, pathname, searchParams }: URL): string =>
@@ -100,72 +155,30 @@ export class TimerTasks {
     return sign_with === target.sign_with && visible(theirs) === visible(ours);
   }
 
-  /** Sets the timers' concurrency limit in xcron, and creates or replaces the recurring task that calls `reconcile`. */
-  async register(everyMs: number): Promise<void> {
-    // If the node has a test clock, do not create the task that calls `reconcile`. That task would add thousands of
-    // callbacks to each simulated day.
-    if ((await this.client.request<Schemas["ClockReading"]>("GET", "/v1/clock", IN_BACKGROUND)).frozen) return;
-    const [hash, every] = [await this.#urlHash(), `${everyMs}ms`];
-    await this.#limit(`timers-${hash}`, this.configuredConcurrency);
-    // Using the last_success placeholder makes a successful run close the task's earlier failures.
-    const callback = { ...this.target(), template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
-    // While the application is down, one run keeps retrying. That raises one alert instead of one for each run.
-    const retry = { max_attempts: 1_000, initial_delay: every, factor: 1, max_delay: "7d" };
-    await this.client.tasks.put(
-      `timers-reconcile-${hash}`,
-      { schedule: { every }, callback, overlap: "skip", retry },
-      { ...IN_BACKGROUND, revive: true },
-    );
-  }
-
-  /**
-   * Sets the concurrency limit of the timers' flow (their queue in xcron). An existing limit is replaced only if
-   * `configured` is given. A flow that `xcron apply` manages is never changed.
-   */
-  async #limit(name: string, configured: number | undefined): Promise<void> {
-    try {
-      const flow = await this.client.flows.get(name, IN_BACKGROUND).catch(undefinedIfMissing);
-      if (flow?.owner) {
-        // A lower local limit would refuse timers that xcron sends, and use up their attempts.
-        this.concurrency = flow.concurrency ?? Infinity;
-        return;
-      }
-      const concurrency = configured ?? flow?.concurrency ?? DEFAULT_CONCURRENCY;
-      this.concurrency = concurrency;
-      if (flow?.concurrency === concurrency) return;
-      await this.client.flows.put(name, { concurrency, rate: flow?.rate ?? null }, IN_BACKGROUND);
-    } catch (cause) {
-      if (!(cause instanceof RejectedError) || cause.status >= 500) throw cause;
-      if (this.#hasWarnedOfLimit) return;
-      this.#hasWarnedOfLimit = true;
-      const remedy = `xcron flow set ${name} --concurrency ${configured ?? DEFAULT_CONCURRENCY}`;
-      this.onError(new XcronError(`the timers' concurrency limit was not set (${describe(cause)}). Run: ${remedy}`));
-    }
-  }
-
-  /** Hashes the callback URL, to identify the application in the names of its flow and its reconciler task. */
-  async #urlHash(): Promise<string> {
-    const digest = new DataView(await crypto.subtle.digest("SHA-256", encode(this.target().url)));
-    return digest.getBigUint64(0).toString(16).padStart(16, "0");
-  }
-
   async #batch(items: Schemas["BatchItem"][], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
     const results = items.length > 0 ? await this.client.tasks.batch(items, options) : [];
     return results.map(({ problem }) => problem ?? undefined);
   }
+}
 
-  #task(timer: TimerRow, defaultFlow: string): NewTask {
-    const { after_ms, retry, flow, labels } = JSON.parse(timer.definition) as TimerDefinition;
-    const schedule: Schedule =
-      after_ms === undefined
-        ? { at: new Date(timer.due_ms).toISOString() }
-        : { after: `${timer.arms === 0 ? after_ms : Math.max(timer.due_ms - Date.now(), 0)}ms` };
-    const callback = { ...this.target(), body: { key: timer.id, token: timer.token } };
-    // A task that is created again for an overdue timer runs at once, so its schedule no longer shows the timer's
-    // original due time. Put that time in the task's name.
-    const isLate = timer.arms > 0 && timer.due_ms < Date.now();
-    const due = new Date(timer.due_ms).toISOString().replace(/\.\d+/, "");
-    const name = isLate ? `${clip(timer.id, 100)} (due ${due})` : clip(timer.id, 128);
-    return { id: taskId(timer), name, schedule, callback, retry, flow: flow ?? defaultFlow, labels } as NewTask;
-  }
+/** Adds the label with which xcron finds a timer by its key, unless the application's own labels leave no room. */
+async function withKeyLabel(labels: Record<string, string>, key: string): Promise<Record<string, string>> {
+  if (Object.keys(labels).length >= LABELS_MAX) return labels;
+
+  return { "xcron-key": await digest(key), ...labels };
+}
+
+function scheduleOf(timer: TimerRow, afterMs: number | undefined): Schedule {
+  if (afterMs === undefined) return { at: new Date(timer.due_ms).toISOString() };
+
+  return { after: `${timer.arms === 0 ? afterMs : Math.max(timer.due_ms - Date.now(), 0)}ms` };
+}
+
+/** A replacement for an overdue timer runs at once, so only its name can show the timer's original due time. */
+function taskName(timer: TimerRow): string {
+  const isLate = timer.arms > 0 && timer.due_ms < Date.now();
+  if (!isLate) return clip(timer.id, 128);
+
+  const due = new Date(timer.due_ms).toISOString().replace(/\.\d+/, "");
+  return `${clip(timer.id, 100)} (due ${due})`;
 }

@@ -6,6 +6,7 @@ import Sqlite from "libsql";
 import { expect, onTestFinished, test } from "vitest";
 import { sqlite, Timers } from "xcron";
 import { serve, sharedNode } from "./support.js";
+import { inMemory, openTimers } from "./timers.js";
 
 const node = sharedNode();
 
@@ -35,4 +36,21 @@ test("creating an existing table does not wait for a writer", async () => {
 test("looking for overdue timers does not wait for a writer", async () => {
   const timers = await timersBesideWriter();
   await expect(timers.reconcile()).resolves.toBe(0);
+});
+
+test.for([
+  ["OR ROLLBACK", 500, []],
+  ["OR ABORT", 200, [{ id: "after" }]],
+] as const)("a handler that catches the error of INSERT %s responds %i", async ([clause, status, written]) => {
+  const { place, release, call, rows, taskOf } = await openTimers(node, inMemory());
+  await rows("CREATE TABLE effects (id TEXT NOT NULL)");
+  await place("key");
+
+  release.mockImplementation((tx) => {
+    expect(() => tx.prepare(`INSERT ${clause} INTO effects VALUES (NULL)`).run()).toThrow("NOT NULL");
+    tx.exec("INSERT INTO effects VALUES ('after')");
+  });
+  const reply = await call((await taskOf("key")).callback.body);
+
+  expect([reply.status, await rows("SELECT id FROM effects")]).toEqual([status, written]);
 });

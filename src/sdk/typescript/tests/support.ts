@@ -50,13 +50,13 @@ export async function kill(child: ChildProcess) {
 }
 
 /** One node on the real clock for all tests of a file. */
-export function sharedNode() {
+export function sharedNode(flags: string[] = []) {
   const node = {} as { url: string; xcron: Xcron };
   let data: string;
   let child: ReturnType<typeof spawnNode>;
   beforeAll(async () => {
     data = mkdtempSync(join(tmpdir(), "xcron-sdk-"));
-    child = spawnNode(["--data", join(data, "node"), "--listen", "127.0.0.1:0", "--groups", "2"]);
+    child = spawnNode(["--data", join(data, "node"), "--listen", "127.0.0.1:0", "--groups", "2", ...flags]);
     const [line] = await once(createInterface(child.stdout), "line");
     node.url = /http:\/\/[\d.]+:\d+/.exec(line)?.[0] ?? line;
     node.xcron = new Xcron({ endpoints: node.url, token: "", namespace: "default" });

@@ -15,6 +15,11 @@ function connect(options = "") {
   return fromKnex(db, "postgresql");
 }
 
+/** Returns the flow whose limits apply to all handlers. */
+async function timersFlowOf(task: string) {
+  return String((await node.xcron.tasks.get(task)).flow).replace(":release", "");
+}
+
 /** Schedules the timer `key` for much later. `fire` makes its callback now, and returns the status. */
 async function scheduled(handler: TimerHandler<Knex.Transaction>, options: Partial<TimersOptions> = {}, path = "/") {
   const [database, onError] = [connect("-c lock_timeout=77s"), vi.fn()];
@@ -52,26 +57,22 @@ test("a hung handler keeps its place in the concurrency limit", async () => {
   await rows("INSERT INTO xcron_timers SELECT 'next', 'a', definition, due_ms, arms, check_ms FROM xcron_timers");
   const hung = fire();
   await began.opened;
-  const clock = vi.spyOn(performance, "now").mockReturnValue(performance.now() + 60_000);
-  const meanwhile = await fire({ key: "next", token: "a" }).finally(() => clock.mockRestore());
+  const meanwhile = await fire({ key: "next", token: "a" });
   ended.open();
-  expect([meanwhile, await hung, await fire({ key: "next", token: "a" })]).toEqual([409, 200, 200]);
+  expect([meanwhile, await hung, await fire({ key: "next", token: "a" })]).toEqual([429, 200, 200]);
 });
 
 test.for([2, undefined])("the limit %s of a flow that apply manages replaces the option", async (concurrency) => {
   const [began, ended] = [gate(), gate()];
   const handler = vi.fn().mockImplementationOnce(() => (began.open(), ended.opened));
   const { fire, task } = await scheduled(handler, { concurrency: 1, reconcileEveryMs: 1_000 }, `/owned-${concurrency}`);
-  const { flow } = await node.xcron.tasks.get(task);
-  await eventually(async () => expect((await node.xcron.flows.get(String(flow))).concurrency).toBe(1));
+  const flow = await timersFlowOf(task);
+  await eventually(async () => expect((await node.xcron.flows.get(flow)).concurrency).toBe(1));
   await node.xcron.request("PUT", `/v1/flows/${flow}`, { query: { owner: "ops" }, body: { concurrency, rate: "9/s" } });
   await rows("INSERT INTO xcron_timers SELECT 'next', 'a', definition, due_ms, arms, check_ms FROM xcron_timers");
   const hung = fire();
   await began.opened;
-  const now = performance.now.bind(performance);
-  const clock = vi.spyOn(performance, "now").mockImplementation(() => now() + 60_000);
   onTestFinished(async () => {
-    clock.mockRestore();
     ended.open();
     await hung;
   });
@@ -90,7 +91,7 @@ test("a handler may schedule its own key again", async () => {
 
 test("a callback gives up on a locked key without logging an error", async () => {
   const { database, schedule, fire, onError } = await scheduled(() => {});
-  expect(await database.transaction((tx) => schedule(tx).then(fire))).toBe(409);
+  expect(await database.transaction((tx) => schedule(tx).then(() => fire()))).toBe(409);
   expect(onError).not.toHaveBeenCalled();
 });
 
@@ -100,10 +101,10 @@ test("a handler keeps the application's lock timeout", async () => {
   expect(seen).toHaveBeenCalledWith([{ lock_timeout: "77s" }]);
 });
 
-test.for([undefined, 7])("the option concurrency: %s limits the timers' flow", async (concurrency) => {
+test.for([undefined, 7])("the option concurrency: %s is the limit of the timers' flow", async (concurrency) => {
   const { task } = await scheduled(() => {}, { concurrency }, `/${concurrency}`);
-  const { flow } = await node.xcron.tasks.get(task);
-  await eventually(async () => expect((await node.xcron.flows.get(String(flow))).concurrency).toBe(concurrency ?? 3));
+  const flow = await timersFlowOf(task);
+  await eventually(async () => expect((await node.xcron.flows.get(flow)).concurrency).toBe(concurrency ?? null));
 });
 
 test.for(["", "/timers?token=secret&a=b"])("reconcile keeps a task whose URL ends in '%s'", async (path) => {

@@ -4,11 +4,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Database, type Endpoint, type Job, type NewTask, Receiver, SqlStore, Timers, Xcron } from "xcron";
 
 type Work = { name: string; ms?: number; gate?: string; watch?: boolean; fail?: string };
-export type Order = Work & NewTask & { at?: string; after_ms?: number; then?: Work; loose?: boolean };
+type Timer = { at?: string; after_ms?: number; handler?: string; overdue_after_ms?: number; then?: Work };
+export type Order = Work & NewTask & Timer & { loose?: boolean };
 export type Effect = { name: string; what: string };
 export type Shop = ReturnType<typeof openShop>;
 
-const { APP_URL, WEBHOOK_SECRET, POOL_SIZE, RECONCILE_SECS = 3, EVENTS = "" } = process.env;
+const { APP_URL, WEBHOOK_SECRET, POOL_SIZE, TIMERS_CONCURRENCY, RECONCILE_SECS = 3, EVENTS = "" } = process.env;
 export const url = process.env.DATABASE_URL ?? "";
 export const dialect = url.startsWith("mysql") ? "mysql" : "postgresql";
 export const poolSize = Number(POOL_SIZE ?? 10);
@@ -28,13 +29,18 @@ export function openShop<Tx>(database: Database<Tx>, loose: unknown, record: (tx
   const [xcron, store] = [new Xcron(), new SqlStore(database, { leaseMs: 3_000 })];
   const receiver = new Receiver({ secret: WEBHOOK_SECRET, store, batchConcurrency: 1 });
   const reconcileEveryMs = Number(RECONCILE_SECS) * 1_000;
-  const timers = new Timers(xcron, database, { url: `${APP_URL}/xcron/timers`, signWith: "shop", reconcileEveryMs });
+  const concurrency = TIMERS_CONCURRENCY ? Number(TIMERS_CONCURRENCY) : undefined;
+  const target = { url: `${APP_URL}/xcron/timers`, signWith: "shop" };
+  const timers = new Timers(xcron, database, { ...target, reconcileEveryMs, concurrency });
   process.on("SIGTERM", () => receiver.close(3_000).then(() => process.exit()));
 
-  timers.handler<Work | undefined>("release", async (tx, { key, body }) => {
-    await record(tx, { name: key, what: "released" });
-    return body && work(body);
-  });
+  for (const [handler, what] of Object.entries({ release: "released", price: "priced" })) {
+    timers.handler<Work | undefined>(handler, async (tx, { key, body }) => {
+      await record(tx, { name: key, what });
+      return body && work(body);
+    });
+  }
+
   const endpoints: Record<string, Endpoint> = {
     work: receiver.handler<Work>((run) => work(run.body)),
     job: receiver.job<Work>((job) => work(job.body, job)),
@@ -50,12 +56,15 @@ export function openShop<Tx>(database: Database<Tx>, loose: unknown, record: (tx
 
   /** Serves `/create`, `/place` and `/pay`. */
   async function act(action: string, order: Order): Promise<{ status: number; text: string }> {
-    const { name, at, after_ms: afterMs, flow, retry, then: body } = order;
+    const { name, at, after_ms: afterMs, handler = "release", flow, retry, then: body } = order;
+    const overdue_after = order.overdue_after_ms ? `${order.overdue_after_ms}ms` : undefined;
+    const options = { flow, retry, body, overdue_after };
+
     const change = async (tx: Tx) => {
       if (action === "place") await record(tx, { name, what: "placed" });
       else if (await timers.cancel(tx, name)) await record(tx, { name, what: "paid" });
-      if (at) await timers.schedule(tx, name, "release", { at: new Date(at), flow, retry, body });
-      else if (afterMs !== undefined) await timers.schedule(tx, name, "release", { afterMs, flow, retry, body });
+      if (at) await timers.schedule(tx, name, handler, { ...options, at: new Date(at) });
+      else if (afterMs !== undefined) await timers.schedule(tx, name, handler, { ...options, afterMs });
       await work(order);
     };
     try {
