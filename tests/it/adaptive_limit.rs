@@ -80,12 +80,18 @@ async fn the_explanation_names_the_limit_only_for_a_task_that_is_due() {
 async fn the_attempt_of_a_held_run_starts_when_the_limit_admits_it() {
     let (place, (listener, callback)) = (Place::new(), busy_target().await);
     let node = place.node().start().await;
+    let began_ms = wall_ms();
     hold_burst(&node, &callback).await;
-    // Recorded times are rounded to milliseconds, so keep this instant apart from the starts before and after it.
+
+    // Recorded times are rounded to milliseconds, so keep this instant apart from the starts before it.
     tokio::time::sleep(Duration::from_millis(20)).await;
     let still_held_at = rfc3339_ms(wall_ms());
-    tokio::time::sleep(Duration::from_millis(20)).await;
+
+    // The time that an attempt needs to reach the queue counts as part of its request, and moves its start back. A busy
+    // machine can stretch that time, but not beyond the time that the burst took to be queued.
+    tokio::time::sleep(Duration::from_millis(wall_ms() - began_ms)).await;
     let _sink = Sink::accept_from(listener);
+
     let mut started_later = 0;
     for number in 0..TASKS {
         let started_at = eventually("the attempt is recorded", async || {
