@@ -21,7 +21,7 @@ maven() {
 
 # Writes the examples of ../README.md into the current folder. Each example names its file in its first line.
 write_examples() {
-    mkdir -p src/{main,test}/java/shop src/main/resources
+    mkdir -p src/{main,test}/java/{shop,sharded} src/main/resources
     awk '/^```/ { file = "" } file { print > file } /^(\/\/|#|--) (src\/[^ ]+|xcron\.yaml)$/ { file = $2 }' ../README.md
 }
 

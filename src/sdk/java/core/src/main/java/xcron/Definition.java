@@ -65,6 +65,11 @@ public final class Definition {
         return with("/retry", policy);
     }
 
+    /** Sets how long after its due time an unfinished run is reported as overdue. Default: 15 minutes. */
+    public Definition overdueAfter(Duration delay) {
+        return with("/overdue_after", delay);
+    }
+
     public Definition longJob(Duration timeout, Duration heartbeat) {
         return with("/callback/completion/timeout", timeout).with("/callback/completion/heartbeat", heartbeat);
     }

@@ -1,10 +1,14 @@
 package xcron;
 
 import java.sql.Connection;
+import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 
 /** The supported databases, and how each handles locks. MariaDB counts as MySQL. */
 enum Dialect {
@@ -31,6 +35,19 @@ enum Dialect {
         try (Statement statement = tx.createStatement();
                 ResultSet result = statement.execute(sql) ? statement.getResultSet() : null) {
             return result != null && result.next() ? result.getString(1) : null;
+        }
+    }
+
+    /** Runs a query, and returns the values of its first row. NULL becomes an empty string. */
+    static List<String> firstRow(Connection tx, String sql) throws SQLException {
+        try (PreparedStatement statement = tx.prepareStatement(sql); ResultSet result = statement.executeQuery()) {
+            result.next();
+
+            List<String> values = new ArrayList<>();
+            for (int column = 1; column <= result.getMetaData().getColumnCount(); column++) {
+                values.add(Objects.toString(result.getString(column), ""));
+            }
+            return values;
         }
     }
 

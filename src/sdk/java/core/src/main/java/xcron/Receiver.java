@@ -11,6 +11,7 @@ import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BiConsumer;
 import java.util.function.Function;
 import java.util.stream.Stream;
 
@@ -61,10 +62,19 @@ public final class Receiver {
     }
 
     /**
-     * Verifies and handles a callback. {@code body} must be the bytes as received. The handler of a long job keeps
-     * running after this method returns.
+     * Handles a callback for a server that sends no response headers. {@link Timers} then cannot tell xcron that they
+     * are busy, so they keep a fixed limit in all instances together.
      */
     public Reply handle(Handler handler, Map<String, String> requestHeaders, byte[] body) {
+        return handle(handler, requestHeaders, body, null);
+    }
+
+    /**
+     * Verifies and handles a callback. {@code body} must be the bytes as received, and {@code setHeader} sets a header
+     * of the response. The handler of a long job keeps running after this method returns.
+     */
+    public Reply handle(
+            Handler handler, Map<String, String> requestHeaders, byte[] body, BiConsumer<String, String> setHeader) {
         Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
         headers.putAll(requestHeaders);
         if (body.length > BODY_BYTES_MAX) {
@@ -89,6 +99,7 @@ public final class Receiver {
             List<Run> runs = Run.read(headers::get, body);
             if (!headers.containsKey("xcron-batch")) {
                 Run run = runs.get(0);
+                run.setTimerResponse(new TimerResponse(setHeader));
                 return run(handler, run, headers.containsKey("xcron-report-url") ? new Job(reports, run) : null);
             }
             String timeout = headers.getOrDefault("xcron-timeout", "");
@@ -134,7 +145,7 @@ public final class Receiver {
                 case NEW -> job == null ? call(handler, run) : start(handler, run, job);
             };
         } catch (XcronException.Busy e) {
-            return reply(409, e.getMessage());
+            return reply(e.status, e.getMessage());
         } catch (Throwable e) {
             // Timers attach their key as a suppressed exception, so that the handler's exception keeps its type.
             String where = Stream.of(e.getSuppressed()).filter(XcronException.class::isInstance)
@@ -154,7 +165,7 @@ public final class Receiver {
         } finally {
             finish(handler, run, succeeded);
         }
-        return reply(200, "done");
+        return reply(200, run.timerResponse().detail());
     }
 
     private Reply start(Handler handler, Run run, Job job) {

@@ -24,6 +24,7 @@ public final class Run {
     private final JsonNode body;
     private final Function<String, String> headers;
     private final JobState jobState = new JobState();
+    private TimerResponse timerResponse = new TimerResponse(null);
 
     private Run(JsonNode item, Function<String, String> headers) {
         id = name(item.path("id").textValue());
@@ -122,6 +123,14 @@ public final class Run {
             throw new CancellationException("the run was cancelled or has timed out, or the receiver is closing");
         }
         jobState.setProgress(fraction, message);
+    }
+
+    TimerResponse timerResponse() {
+        return timerResponse;
+    }
+
+    void setTimerResponse(TimerResponse response) {
+        timerResponse = response;
     }
 
     JobState jobState() {

@@ -35,15 +35,16 @@ public final class SqlStore implements RunStore, AutoCloseable {
      * with the id "namespace/task" records the task's highest generation (fencing token). The row expires at
      * {@code checkMs}.
      */
-    private record Entry(String id, String holder, long generation, long checkMs) implements Table.Row {
+    record Entry(String id, String holder, long generation, long checkMs) implements Table.Row {
         @Override
         public List<Object> values() {
             return List.of(holder, generation, checkMs);
         }
     }
 
-    private final Table<Entry> table = new Table<>("xcron_runs", "holder VARCHAR(32), generation BIGINT",
+    static final Table<Entry> TABLE = new Table<>("xcron_runs", "holder VARCHAR(32), generation BIGINT",
             row -> new Entry(row.getString(1), row.getString(2), row.getLong(3), row.getLong(4)));
+
     private final String holder = Texts.randomId();
     private final Set<String> held = ConcurrentHashMap.newKeySet();
     private final Database database;
@@ -70,12 +71,12 @@ public final class SqlStore implements RunStore, AutoCloseable {
 
     /** Creates the table unless it exists. */
     public void createTable() throws Exception {
-        database.transaction(table::create);
+        database.transaction(TABLE::create);
     }
 
     /** Fails if the table is missing. */
     public void checkTable() throws Exception {
-        database.transaction(tx -> table.due(tx, 0));
+        database.transaction(tx -> TABLE.due(tx, 0));
     }
 
     @Override
@@ -94,7 +95,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
         }
         Entry known = lock(tx, run.id());
         if (known.holder.equals(DONE)) {
-            table.delete(tx, leased.id);
+            TABLE.delete(tx, leased.id);
             return Claim.DONE;
         }
         // If the run has a holder but no matching lease row, the holder is a process with SDK 0.3.0, which writes no
@@ -103,15 +104,15 @@ public final class SqlStore implements RunStore, AutoCloseable {
             return Claim.RUNNING;
         }
         Entry task = new Entry(run.namespace() + "/" + run.task(), "", run.generation(), in(RETENTION));
-        Entry stored = table.lock(tx, task);
+        Entry stored = TABLE.lock(tx, task);
         if (stored.generation > run.generation() && !wasSentAfter(run, stored.checkMs - RETENTION.toMillis())) {
             return Claim.STALE;
         }
         if (!stored.equals(task)) {
-            table.update(tx, task);
+            TABLE.update(tx, task);
         }
-        table.update(tx, new Entry(leased.id, holder, 0, in(lease)));
-        table.update(tx, new Entry(run.id(), holder, 0, Math.max(in(lease), in(OLD_RELEASE_LEASE))));
+        TABLE.update(tx, new Entry(leased.id, holder, 0, in(lease)));
+        TABLE.update(tx, new Entry(run.id(), holder, 0, Math.max(in(lease), in(OLD_RELEASE_LEASE))));
         return Claim.NEW;
     }
 
@@ -134,15 +135,15 @@ public final class SqlStore implements RunStore, AutoCloseable {
             // PostgreSQL rejects every statement after an error, so markDone fails if the handler swallowed one.
             case POSTGRESQL -> handler.handle(run);
             case MYSQL -> {
-                Entry marker = table.lock(tx, new Entry(Table.markerId(Texts.randomId()), "", 0, in(RETENTION)));
+                Entry marker = TABLE.lock(tx, new Entry(Table.markerId(Texts.randomId()), "", 0, in(RETENTION)));
                 handler.handle(run);
-                table.removeMarker(tx, marker.id);
+                TABLE.removeMarker(tx, marker.id);
             }
             case SQLITE -> {
                 // Detect a rollback with a savepoint, because writing a marker row would lock the database for the
                 // whole job.
                 Dialect.execute(tx, "SAVEPOINT xcron_running");
-                handler.handle(run);
+                RollbackGuard.run(tx, () -> handler.handle(run));
                 Dialect.execute(tx, "RELEASE xcron_running");
             }
         }
@@ -160,7 +161,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
         if (lock(tx, run.id()).holder.equals(DONE)) {
             throw new XcronException("run " + run.id() + " is already done", null);
         }
-        table.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
+        TABLE.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
     }
 
     @Override
@@ -169,16 +170,16 @@ public final class SqlStore implements RunStore, AutoCloseable {
             database.transaction(tx -> {
                 Entry leased = lock(tx, LEASE_PREFIX + run.id());
                 if (leased.holder.equals(holder) || leased.holder.isEmpty()) {
-                    table.delete(tx, leased.id);
+                    TABLE.delete(tx, leased.id);
                 } else if (!succeeded) {
                     // Another process has taken the run over, and must find the run's row unchanged.
                     return null;
                 }
                 String current = lock(tx, run.id()).holder;
                 if (succeeded && !current.equals(DONE)) {
-                    table.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
+                    TABLE.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
                 } else if (current.equals(holder)) {
-                    table.delete(tx, run.id());
+                    TABLE.delete(tx, run.id());
                 }
                 return null;
             });
@@ -193,7 +194,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
     }
 
     private Entry lock(Connection tx, String id) throws SQLException {
-        return table.lock(tx, new Entry(id, "", 0, 0));
+        return TABLE.lock(tx, new Entry(id, "", 0, 0));
     }
 
     private static List<String> leaseIds(Collection<String> runs) {
@@ -209,9 +210,9 @@ public final class SqlStore implements RunStore, AutoCloseable {
     }
 
     private Void renew(Connection tx) throws SQLException {
-        for (Entry entry : table.tryLock(tx, leaseIds(held))) {
+        for (Entry entry : TABLE.tryLock(tx, leaseIds(held))) {
             if (entry.holder.equals(holder)) {
-                table.update(tx, new Entry(entry.id, holder, 0, in(lease)));
+                TABLE.update(tx, new Entry(entry.id, holder, 0, in(lease)));
             }
         }
         return null;
@@ -220,13 +221,13 @@ public final class SqlStore implements RunStore, AutoCloseable {
     private boolean prune(Connection tx) throws SQLException {
         // Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
         long beforeMs = in(Duration.ofHours(-1));
-        List<String> due = Table.ids(table.due(tx, beforeMs));
-        List<String> live = table.read(tx, leaseIds(due), "").stream()
+        List<String> due = Table.ids(TABLE.due(tx, beforeMs));
+        List<String> live = TABLE.read(tx, leaseIds(due), "").stream()
                 .filter(entry -> entry.checkMs >= beforeMs).map(Entry::id).toList();
-        List<Entry> expired = table.tryLock(tx, due.stream().filter(id -> !live.contains(LEASE_PREFIX + id)).toList());
+        List<Entry> expired = TABLE.tryLock(tx, due.stream().filter(id -> !live.contains(LEASE_PREFIX + id)).toList());
         for (Entry entry : expired) {
             if (entry.checkMs < beforeMs) {
-                table.delete(tx, entry.id);
+                TABLE.delete(tx, entry.id);
             }
         }
         return due.size() == Table.PAGE_ROWS && !expired.isEmpty();

@@ -5,6 +5,7 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
 import java.util.stream.Stream;
@@ -81,15 +82,14 @@ final class Table<R extends Table.Row> {
     }
 
     void removeMarker(Connection tx, String id) throws SQLException {
-        String message = "the handler's transaction was rolled back: do not swallow a database error";
-        try {
-            if (read(tx, List.of(id), "").isEmpty()) {
-                throw new XcronException(message, null);
+        try (PreparedStatement statement = tx.prepareStatement("DELETE FROM " + name + " WHERE id = ?")) {
+            statement.setString(1, id);
+            if (statement.executeUpdate() == 0) {
+                throw new XcronException(RollbackGuard.MESSAGE, null);
             }
         } catch (SQLException e) {
-            throw new XcronException(message, e);
+            throw new XcronException(RollbackGuard.MESSAGE, e);
         }
-        delete(tx, id);
     }
 
     /**
@@ -131,8 +131,27 @@ final class Table<R extends Table.Row> {
     }
 
     void update(Connection tx, R row) throws SQLException {
-        List<Object> values = Stream.concat(row.values().stream(), Stream.of(row.id())).toList();
-        run(tx, "UPDATE " + name + " SET " + String.join(" = ?, ", names) + " = ? WHERE id = ?", values);
+        updateAll(tx, List.of(row));
+    }
+
+    /** Updates rows that the transaction has locked. A batch lets the driver save round trips. */
+    void updateAll(Connection tx, List<R> rows) throws SQLException {
+        String update = "UPDATE " + name + " SET " + String.join(" = ?, ", names) + " = ? WHERE id = ?";
+        try (PreparedStatement statement = tx.prepareStatement(update)) {
+            for (R row : rows) {
+                bind(statement, row.values());
+                statement.setString(names.size() + 1, row.id());
+                statement.addBatch();
+            }
+            statement.executeBatch();
+        }
+    }
+
+    /** Updates and returns the one matching row, unless another transaction has locked it. Needs PostgreSQL. */
+    List<R> updateUnlocked(Connection tx, String assignments, String condition, List<?> values) throws SQLException {
+        String unlocked = "SELECT id FROM " + name + " WHERE " + condition + " FOR UPDATE SKIP LOCKED";
+        String update = "UPDATE " + name + " SET " + assignments + " WHERE id = (" + unlocked + ")";
+        return run(tx, update + " RETURNING " + columns, values);
     }
 
     /** Like {@link #update}, but also changes the id of the row. */
@@ -141,7 +160,7 @@ final class Table<R extends Table.Row> {
         run(tx, "UPDATE " + name + " SET id = ?, " + String.join(" = ?, ", names) + " = ? WHERE id = ?", values);
     }
 
-    static List<String> ids(List<? extends Row> rows) {
+    static List<String> ids(Collection<? extends Row> rows) {
         return rows.stream().map(Row::id).toList();
     }
 
@@ -161,15 +180,19 @@ final class Table<R extends Table.Row> {
         String create = "CREATE TABLE IF NOT EXISTS " + name + " (id VARCHAR(255) PRIMARY KEY, "
                 + String.join(" NOT NULL, ", types) + " NOT NULL";
         return Dialect.of(tx) == Dialect.MYSQL
-                ? List.of(create + ", INDEX (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin")
+                ? List.of(create + ", INDEX " + name + "_check (check_ms)) ENGINE = InnoDB COLLATE = utf8mb4_bin")
                 : List.of(create + ")", "CREATE INDEX IF NOT EXISTS " + name + "_check ON " + name + " (check_ms)");
+    }
+
+    private static void bind(PreparedStatement statement, List<?> values) throws SQLException {
+        for (int index = 0; index < values.size(); index++) {
+            statement.setObject(index + 1, values.get(index));
+        }
     }
 
     private List<R> run(Connection tx, String sql, List<?> values) throws SQLException {
         try (PreparedStatement statement = tx.prepareStatement(sql)) {
-            for (int index = 0; index < values.size(); index++) {
-                statement.setObject(index + 1, values.get(index));
-            }
+            bind(statement, values);
             List<R> rows = new ArrayList<>();
             try (ResultSet result = statement.execute() ? statement.getResultSet() : null) {
                 while (result != null && result.next()) {

@@ -24,6 +24,11 @@ final class Texts {
         }
     }
 
+    /** The short digest that names flows and databases in the timers' protocol. */
+    static String digest(String text) {
+        return sha256(text).substring(0, 16);
+    }
+
     /** Truncates the text to at most {@code size} bytes of UTF-8, dropping any partial character. */
     static String clip(String text, int size) {
         byte[] bytes = text.getBytes(StandardCharsets.UTF_8);

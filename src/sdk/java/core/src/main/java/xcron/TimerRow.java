@@ -19,11 +19,11 @@ import java.util.Map;
  */
 record TimerRow(String id, String token, String definition, long dueMs, int arms, long checkMs) implements Table.Row {
     private static final int DEFINITION_BYTES_MAX = 16_000;
-    /**
-     * The longest wait between two checks of a row. Below an hour, so that a stuck timer is attempted at least hourly.
-     */
-    private static final long BACKOFF_MS_MAX = Duration.ofMinutes(45).toMillis();
-    private static final List<String> OPTIONS = List.of("retry", "flow", "labels");
+    private static final int LABELS_MAX = 8;
+    private static final String KEY_LABEL = "xcron-key";
+    /** The longest wait between two checks of a row, so that a lost task is replaced within five minutes. */
+    private static final long BACKOFF_MS_MAX = Duration.ofMinutes(3).toMillis();
+    private static final List<String> OPTIONS = List.of("retry", "flow", "labels", "overdue_after");
 
     static TimerRow blank(String key) {
         // Reject trailing spaces: MySQL ignores them in comparisons, so two different keys would collide.
@@ -35,10 +35,10 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
     }
 
     /**
-     * Returns the row that replaces this one while its handler runs; see {@link Table#markerId}. If a handler commits
-     * the marker and then fails, the marker is removed a day later.
+     * Returns the row that replaces a timer's row while its handler runs; see {@link Table#markerId}. If a handler
+     * commits the marker and then fails, the marker is removed a day later.
      */
-    TimerRow marker() {
+    static TimerRow marker(String token) {
         long removalMs = System.currentTimeMillis() + Duration.ofDays(1).toMillis();
         return new TimerRow(Table.markerId(token), "", "", 0, 0, removalMs);
     }
@@ -87,11 +87,16 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         return (ObjectNode) Json.parse(definition.getBytes(StandardCharsets.UTF_8));
     }
 
+    /** Identifies the parts of the definition that xcron validates, other than the due time. */
+    String optionsDigest() {
+        return Texts.digest(parsed().retain(OPTIONS).toString());
+    }
+
     String taskId() {
         return "timer-" + token + "-" + arms;
     }
 
-    /** Builds the timer's xcron task, without the callback's URL and signing secret. */
+    /** Builds the part of the timer's task that the row determines. {@link TimerTasks#define} adds the rest. */
     Definition task() {
         ObjectNode stored = parsed();
         long afterMs = arms == 0 ? stored.path("after_ms").asLong() : dueMs - System.currentTimeMillis();
@@ -101,7 +106,19 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
         // alerts show it.
         String name = arms == 0 || afterMs >= 0 ? Texts.clip(id, 128)
                 : Texts.clip(id, 100) + " (due " + Instant.ofEpochSecond(dueMs / 1_000) + ")";
-        return new Definition(stored.retain(OPTIONS).setAll(when.fields()))
+        Definition task = new Definition(stored.retain(OPTIONS).setAll(when.fields()))
                 .with("/id", taskId()).with("/name", name).body(Map.of("key", id, "token", token));
+        return withKeyLabel(task);
+    }
+
+    /** Adds the label that lets xcron find a task by its timer's key, unless the timer's own labels leave no room. */
+    private Definition withKeyLabel(Definition task) {
+        JsonNode labels = task.fields().path("labels");
+        if (!task.fields().hasNonNull("labels")) {
+            return task.with("/labels", Map.of(KEY_LABEL, Texts.digest(id)));
+        }
+
+        boolean hasRoom = labels.isObject() && labels.size() < LABELS_MAX && !labels.has(KEY_LABEL);
+        return hasRoom ? task.with("/labels/" + KEY_LABEL, Texts.digest(id)) : task;
     }
 }

@@ -1,11 +1,13 @@
 package xcron;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.function.Function;
+import java.util.Optional;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
@@ -13,36 +15,66 @@ import java.util.stream.Stream;
 
 /** Manages the xcron tasks that call the application when each timer is due. */
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
-    static final int DEFAULT_CONCURRENCY = 3;
+    /** The label of reconcile's task that shows whether a process still needs the flow's default limit. */
+    static final String DEFAULT_LIMIT_LABEL = "xcron-default-limit";
 
-    /**
-     * Creates the timers' tasks. Returns xcron's error for each timer whose task was not created, by the timer's key.
-     */
-    Map<String, Problem> create(List<TimerRow> timers) {
-        Map<String, Problem> problems = create(timers, TimerRow::task);
+    private static final Pattern PLAIN_HANDLER_NAME = Pattern.compile("[A-Za-z0-9._-]{1,40}");
+
+    /** Builds the task of a timer whose row is in the database with this fingerprint. */
+    Definition define(TimerRow timer, String fingerprint, boolean hasHandlerFlows) {
+        Definition task = timer.task().to(url.get(), signWith).with("/callback/body/database", fingerprint);
+        String handler = timer.parsed().path("handler").asText();
+        if (hasHandlerFlows) {
+            task = task.with("/callback/body/handler", handler);
+        }
+        if (hasHandlerFlows && !task.fields().hasNonNull("retry")) {
+            task = task.retry("persistent");
+        }
+
+        if (task.fields().hasNonNull("flow")) {
+            return task.with("/callback/body/own_flow", true);
+        }
+        if (!hasHandlerFlows) {
+            return task.with("/flow", flow());
+        }
+
+        String suffix = PLAIN_HANDLER_NAME.matcher(handler).matches() ? handler : Texts.digest(handler);
+        return task.with("/flow", flow() + ":" + suffix);
+    }
+
+    /** Creates timers' tasks. Returns xcron's error for each task that was not created, by the timer's key. */
+    Map<String, Problem> create(List<Definition> tasks) {
+        Map<String, Problem> problems = createOnce(tasks);
+
         // xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
-        List<TimerRow> late = timers.stream()
-                .filter(timer -> problems.containsKey(timer.id()) && problems.get(timer.id()).code().equals("past"))
-                .toList();
-        late.forEach(timer -> problems.remove(timer.id()));
-        problems.putAll(create(late, timer -> timer.task().with("/schedule", Map.of("after", "0s"))));
+        List<Definition> late = new ArrayList<>();
+        for (Definition task : tasks) {
+            Problem problem = problems.get(keyOf(task));
+            if (problem != null && problem.code().equals("past")) {
+                problems.remove(keyOf(task));
+                late.add(task.with("/schedule", Map.of("after", "0s")));
+            }
+        }
+
+        problems.putAll(createOnce(late));
         return problems;
     }
 
-    private Map<String, Problem> create(List<TimerRow> timers, Function<TimerRow, Definition> task) {
-        JsonNode results = batch(timers.stream().map(task).map(this::withCallback).toList());
+    private Map<String, Problem> createOnce(List<Definition> tasks) {
+        JsonNode results = batch(tasks.stream().map(Definition::fields).toList());
+
         Map<String, Problem> problems = new HashMap<>();
-        for (int index = 0; index < timers.size(); index++) {
+        for (int index = 0; index < tasks.size(); index++) {
             JsonNode problem = results.path(index).path("problem");
             if (problem.isObject() && !problem.path("code").asText().equals("id_taken")) {
-                problems.put(timers.get(index).id(), Json.as(problem, Problem.class));
+                problems.put(keyOf(tasks.get(index)), Json.as(problem, Problem.class));
             }
         }
         return problems;
     }
 
-    private JsonNode withCallback(Definition task) {
-        return (task.fields().hasNonNull("flow") ? task : task.with("/flow", flow())).to(url.get(), signWith).fields();
+    private static String keyOf(Definition task) {
+        return task.fields().at("/callback/body/key").asText();
     }
 
     /** Whether the task calls this application at its current URL. */
@@ -53,16 +85,13 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return url.get().matches(shown) && task.at("/callback/sign_with").asText().equals(signWith);
     }
 
-    /**
-     * The name of the flow (an xcron queue with its own limits) that limits how many of this application's timers run
-     * at once.
-     */
+    /** The name of the flow (an xcron queue) whose limits and pause apply to the timers of all handlers. */
     String flow() {
-        return "timers-" + urlDigest();
+        return "timers-" + Texts.digest(url.get());
     }
 
-    private String urlDigest() {
-        return Texts.sha256(url.get()).substring(0, 16);
+    private String reconcilerId() {
+        return "timers-reconcile-" + Texts.digest(url.get());
     }
 
     void delete(List<TimerRow> timers) {
@@ -73,25 +102,23 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return client.call("GET", "/v1/clock", null).path("frozen").asBoolean();
     }
 
-    /**
-     * Sets the concurrency limit of the timers' flow (their queue in xcron), and returns the limit in force. With a
-     * null {@code concurrency}, a limit that an operator has set stays. A flow with an owner, such as one that
-     * {@code xcron apply} manages, is never changed.
-     */
-    int limitFlow(Integer concurrency) {
-        String path = Xcron.path("flows", flow());
-        JsonNode stored = client.call("GET", path, null);
-        if (stored.hasNonNull("owner")) {
-            return stored.path("concurrency").asInt(Integer.MAX_VALUE);
-        }
-        int wanted = concurrency == null ? stored.path("concurrency").asInt(DEFAULT_CONCURRENCY) : concurrency;
-        if (wanted != stored.path("concurrency").asInt()) {
-            client.call("PUT", path, Json.object().put("concurrency", wanted).set("rate", stored.get("rate")));
-        }
-        return wanted;
+    JsonNode readFlow() {
+        return client.call("GET", Xcron.path("flows", flow()), null);
     }
 
-    void putReconciler(Duration every) {
+    /** Sets or removes the concurrency of the stored flow, and keeps its rate. Returns the changed flow. */
+    JsonNode limitFlow(JsonNode stored, Integer concurrency) {
+        ObjectNode limits = Json.object().put("concurrency", concurrency).set("rate", stored.get("rate"));
+        client.call("PUT", Xcron.path("flows", flow()), limits);
+        return stored.<ObjectNode>deepCopy().setAll(limits);
+    }
+
+    Optional<JsonNode> readReconciler() {
+        return client.get(reconcilerId());
+    }
+
+    /** Puts the task that calls {@code reconcile}. {@code label} is its {@link #DEFAULT_LIMIT_LABEL}, or null. */
+    void putReconciler(Duration every, String label) {
         // The body uses the last_success placeholder, because xcron then treats a successful run as covering the
         // earlier failed ones, and marks those failures as resolved.
         Definition task = Definition.every(every).to(url.get(), signWith).body(Map.of("reconcile", "{{last_success}}"))
@@ -100,8 +127,11 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
                 // causes only one alert.
                 .with("/overlap", "skip").with("/retry", Map.of("max_attempts", 1_000, "factor", 1, "max_delay", "7d"))
                 .with("/retry/initial_delay", every);
-        String id = "timers-reconcile-" + urlDigest();
-        client.call("PUT", Xcron.path("tasks", id) + "?revive=true", task.fields());
+        if (label != null) {
+            task = task.with("/labels/" + DEFAULT_LIMIT_LABEL, label);
+        }
+
+        client.call("PUT", Xcron.path("tasks", reconcilerId()) + "?revive=true", task.fields());
     }
 
     private JsonNode batch(List<?> items) {

@@ -1,35 +1,23 @@
 package xcron;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
-import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
-import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.BooleanSupplier;
+import java.util.function.Function;
 import java.util.function.Supplier;
-import java.util.stream.Collectors;
 
 /**
  * Timers that commit or roll back with your own database writes. This object is also the {@link Handler} for their
- * callbacks. doc/timers.md describes the protocol.
+ * callbacks. doc/design/timers.md describes the protocol.
  */
 public final class Timers implements Handler, AutoCloseable {
-    /**
-     * Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond
-     * either, the obsolete task stays in xcron, which costs one ignored callback.
-     */
-    private static final int OBSOLETE_MAX = 10_000;
-    private static final long COMMIT_WAIT_MS_MAX = 30_000;
-
     /** Does the work of a due timer. The handler must write through {@code tx}, and neither commit nor roll back. */
     @FunctionalInterface
     public interface TimerHandler {
@@ -53,28 +41,29 @@ public final class Timers implements Handler, AutoCloseable {
         }
     }
 
+    /** How a new timer's task gets to xcron. */
+    private enum Delivery { AWAITED, QUEUED, LEFT_TO_RECONCILE }
+
     private final Map<String, TimerHandler> handlers = new ConcurrentHashMap<>();
-    /**
-     * Cancelled or replaced timers, whose tasks are deleted once the change commits. Here {@code checkMs} is the
-     * deadline for that commit.
-     */
-    private final BlockingQueue<TimerRow> obsolete = new LinkedBlockingQueue<>(OBSOLETE_MAX);
-    private final RunningTimers running = new RunningTimers();
+    private final ObsoleteTasks obsolete = new ObsoleteTasks();
+    private final Admission admission = new Admission(this::processLimit, Admission.WAIT);
     private final Database database;
     private final Database internalTransactions;
     private final Table<TimerRow> table;
+    private final Fingerprints fingerprints;
+    private final DatabaseCheck databaseCheck;
+    private final TimerCallback callback;
+    private final TimerSetup setup;
+    private final TaskQueue queue;
     /**
      * Manages the timers' tasks in xcron. Null in {@link #offline} timers, as are {@link #quick} and {@link #upkeep}.
      */
     private final TimerTasks tasks;
+    /** Like {@link #tasks}, but with the short timeout of a caller that holds a transaction open. */
     private final TimerTasks quick;
     private final Duration every;
     private final ExecutorService upkeep;
-    private volatile boolean isDown;
-    private volatile Integer concurrency;
-    private volatile BooleanSupplier isStarted = () -> true;
-    private boolean hasWarnedOfFlow;
-    private long nextPutMs;
+    private volatile Integer processConcurrency;
 
     /**
      * Creates the timers. {@code url} supplies the URL at which your application serves this object as a handler, and
@@ -94,7 +83,12 @@ public final class Timers implements Handler, AutoCloseable {
         this.tasks = tasks;
         this.quick = quick;
         every = options.reconcileEvery;
-        isDown = tasks == null;
+
+        fingerprints = new Fingerprints(options.table);
+        databaseCheck = new DatabaseCheck(database, fingerprints, () -> tasks.url().get(), options.timeout);
+        callback = new TimerCallback(table, fingerprints, this::find);
+        setup = new TimerSetup(every);
+        queue = new TaskQueue(tasks, setup);
         upkeep = tasks == null ? null
                 : Background.repeat("the upkeep of timers", Duration.ofSeconds(1), this::maintain);
     }
@@ -108,14 +102,30 @@ public final class Timers implements Handler, AutoCloseable {
     }
 
     /**
-     * Sets how many timers run at once, in all instances together. Keep the limit below the size of the connection
-     * pool. Default: the limit that an operator has given the timers' flow (their queue in xcron), or else 3.
+     * Sets how many timers run at once, in all instances together. Default: the limit that an operator has given the
+     * timers' flow (their queue in xcron), or else as many as the instances admit.
      */
     public void setConcurrency(int limit) {
+        setup.setConcurrency(requirePositive(limit, "concurrency"));
+    }
+
+    /**
+     * Sets how many timers run at once in this process. One more may run for a handler that has no call running, so
+     * keep the limit at least two below the size of the connection pool. Default: the flow's concurrency, or else 3.
+     */
+    public void setProcessConcurrency(int limit) {
+        processConcurrency = requirePositive(limit, "process concurrency");
+    }
+
+    private static int requirePositive(int limit, String name) {
         if (limit < 1) {
-            throw new IllegalArgumentException("the concurrency of timers must be at least 1");
+            throw new IllegalArgumentException("the " + name + " of timers must be at least 1");
         }
-        concurrency = limit;
+        return limit;
+    }
+
+    private int processLimit() {
+        return processConcurrency == null ? setup.limit() : processConcurrency;
     }
 
     /**
@@ -124,13 +134,14 @@ public final class Timers implements Handler, AutoCloseable {
      * constructor.
      */
     public void registerWhen(BooleanSupplier condition) {
-        isStarted = condition;
+        setup.registerWhen(condition);
     }
 
-    /** Creates the table unless it exists. Several processes may call this at once. */
+    /** Creates the timers' table and {@code xcron_runs}, unless they exist. Processes may call this at once. */
     public void createTable() throws Exception {
         if (!database.transaction(this::storesNothing)) {
             internalTransactions.transaction(table::create);
+            fingerprints.createTable(internalTransactions);
         }
     }
 
@@ -146,7 +157,7 @@ public final class Timers implements Handler, AutoCloseable {
 
     /**
      * Sets or replaces the timer for the key. Takes effect only if {@code tx} commits, and works even while xcron is
-     * down.
+     * down. Throws if {@code tx} is in another database than the one that these timers' callbacks reach.
      */
     public void schedule(Connection tx, String key, String handler, Definition when) throws SQLException {
         TimerRow unsent = TimerRow.of(key, handler, when);
@@ -157,12 +168,17 @@ public final class Timers implements Handler, AutoCloseable {
         if (!handlers.isEmpty()) {
             find(handler).check(new Timer(key, unsent.parsed().path("body")));
         }
-        TimerRow timer = isDown ? unsent : unsent.armed(0, every);
+
+        Delivery delivery = chooseDelivery(tx, unsent);
+        TimerRow timer = delivery == Delivery.AWAITED ? unsent.armed(0, every) : unsent;
         // Lock the row before creating the task, so that an early callback waits for this transaction to end.
         TimerRow stored = table.lock(tx, timer);
         boolean isNew = stored.token().equals(timer.token());
+
         try {
-            timer = timer != unsent && create(timer) ? timer : unsent;
+            if (tasks != null && !deliver(timer, databaseCheck.verify(tx), delivery)) {
+                timer = unsent;
+            }
         } catch (RuntimeException e) {
             // Remove the new row, because the caller may catch this error and still commit.
             if (isNew) {
@@ -170,11 +186,12 @@ public final class Timers implements Handler, AutoCloseable {
             }
             throw e;
         }
+
         if (!stored.equals(timer)) {
             table.update(tx, timer);
         }
         if (!isNew) {
-            discard(stored);
+            obsolete.add(stored);
         }
     }
 
@@ -188,63 +205,52 @@ public final class Timers implements Handler, AutoCloseable {
         }
         TimerRow stored = table.lock(tx, TimerRow.blank(key));
         table.delete(tx, key);
-        discard(stored);
+        obsolete.add(stored);
         return !stored.token().isEmpty();
     }
 
     @Override
     public void handle(Run run) throws Exception {
+        long beganNanos = System.nanoTime();
+        TimerResponse response = run.timerResponse();
+        if (!response.sendsHeaders()) {
+            setup.keepDefaultLimit();
+        }
+
         JsonNode call = run.body(JsonNode.class);
         if (call.has("reconcile")) {
             reconcile();
             return;
         }
-        database.transaction(tx -> {
-            TimerRow stored = lockQuickly(tx, call.path("key").asText());
-            String token = call.path("token").asText();
-            if (!stored.token().equals(token) && !table.read(tx, List.of(Table.markerId(token)), "").isEmpty()) {
-                // The marker row exists only while this timer's handler runs, so a leftover one means that the handler
-                // committed on its own in an earlier attempt. Fail the run: calling the handler again could repeat its
-                // writes, and a success would hide that some may be missing.
-                throw new XcronException("the handler has committed by itself: check that its work is complete", null);
-            }
-            if (stored.token().isEmpty()) {
-                table.delete(tx, stored.id());
-            } else if (stored.token().equals(token)) {
-                // Rename the timer's row to a marker row, whose absence after the handler reveals a rollback. The key
-                // stays locked, but the handler can schedule it again.
-                TimerRow marker = stored.marker();
-                table.replace(tx, stored.id(), marker);
-                JsonNode definition = stored.parsed();
-                Timer timer = new Timer(stored.id(), definition.path("body"));
-                if (!definition.hasNonNull("flow")) {
-                    running.admit(marker.id(), System.nanoTime());
-                }
-                try {
-                    find(definition.path("handler").asText()).handle(tx, timer);
-                } catch (Exception e) {
-                    e.addSuppressed(new XcronException("in the timer " + Json.tree(timer.key()), null));
-                    throw e;
-                } finally {
-                    running.remove(marker.id());
-                }
-                table.removeMarker(tx, marker.id());
-            }
-            return null;
-        });
+
+        try {
+            runTimer(call, response);
+        } finally {
+            response.setHeader("xcron-handler-ms", String.valueOf((System.nanoTime() - beganNanos) / 1_000_000));
+        }
     }
 
-    /**
-     * Locks the timer's row, or throws Busy after a short wait. Waiting for a long transaction would tie up a
-     * connection that the application needs.
-     */
-    private TimerRow lockQuickly(Connection tx, String key) throws Exception {
-        Dialect dialect = Dialect.of(tx);
+    private void runTimer(JsonNode call, TimerResponse response) throws Exception {
+        if (tasks != null) {
+            setup.runFromRequest(quick);
+        }
+
+        String handler = call.path("handler").asText();
+        // Older nodes would count a busy response as an attempt, so only the limit of the flow applies to them.
+        boolean isLegacy = !call.has("handler") && !setup.hasHandlerFlows();
+        boolean needsSlot = !isLegacy && !call.path("own_flow").asBoolean();
+        if (needsSlot && !admission.acquire(handler)) {
+            throw response.busy();
+        }
+
         try {
-            return dialect.withShortLockWait(tx, same -> table.lock(same, TimerRow.blank(key)));
-        } catch (SQLException e) {
-            throw dialect.isLockTimeout(e) || Dialect.isConflict(e)
-                    ? new XcronException.Busy("another transaction holds the timer's key", e) : e;
+            if (!database.transaction(tx -> callback.run(tx, call))) {
+                response.markNoRow();
+            }
+        } finally {
+            if (needsSlot) {
+                admission.release(handler);
+            }
         }
     }
 
@@ -258,9 +264,16 @@ public final class Timers implements Handler, AutoCloseable {
      * recurring xcron task triggers it.
      */
     public void reconcile() throws Exception {
-        if (tasks != null) {
-            new Reconciliation(internalTransactions, table, tasks, every).run();
+        if (tasks == null) {
+            return;
         }
+
+        String fingerprint = fingerprints.recordCurrent(internalTransactions);
+        setup.runFromRequest(tasks);
+        setup.requireFlow(tasks);
+
+        Function<TimerRow, Definition> define = timer -> tasks.define(timer, fingerprint, setup.hasHandlerFlows());
+        new Reconciliation(internalTransactions, table, tasks, every, define).run();
     }
 
     /** Stops the background thread. Calling this is optional: no timer is lost if the process just exits. */
@@ -278,70 +291,59 @@ public final class Timers implements Handler, AutoCloseable {
         return handlers.get(name);
     }
 
-    private boolean create(TimerRow timer) {
+    private Delivery chooseDelivery(Connection tx, TimerRow timer) throws SQLException {
+        if (tasks == null) {
+            return Delivery.LEFT_TO_RECONCILE;
+        }
+
+        setup.runFromRequest(quick);
+        if (setup.isDown()) {
+            return Delivery.LEFT_TO_RECONCILE;
+        }
+        if (Dialect.of(tx) != Dialect.SQLITE || setup.isOnTestClock()) {
+            return Delivery.AWAITED;
+        }
+
+        // A queued task may be lost or refused, so reconcile needs time to create it, and the options must be valid.
+        boolean isDueSoon = timer.dueMs() <= System.currentTimeMillis() + 3 * every.toMillis();
+        return isDueSoon || !setup.hasAccepted(timer) ? Delivery.AWAITED : Delivery.QUEUED;
+    }
+
+    /** Sends the timer's task on its way. Returns whether xcron has confirmed it. */
+    private boolean deliver(TimerRow timer, String fingerprint, Delivery delivery) {
+        if (delivery == Delivery.LEFT_TO_RECONCILE) {
+            return false;
+        }
+
+        Definition task = tasks.define(timer, fingerprint, setup.hasHandlerFlows());
+        if (delivery == Delivery.QUEUED) {
+            queue.add(task);
+            return false;
+        }
+
         try {
-            Problem problem = quick.create(List.of(timer)).get(timer.id());
+            Problem problem = quick.create(List.of(task)).get(timer.id());
             if (problem != null) {
                 throw new XcronException.Rejected(problem);
             }
+            setup.markAccepted(timer);
             return true;
         } catch (XcronException e) {
             if (e.isFinal()) {
                 throw e;
             }
-            Background.LOG.log(Level.WARNING, "timers wait in the database until xcron takes them: " + e.getMessage());
-            isDown = true;
+            setup.markDown(e);
             return false;
         }
     }
 
-    private void discard(TimerRow timer) {
-        if (!timer.token().isEmpty()) {
-            long untilMs = System.currentTimeMillis() + COMMIT_WAIT_MS_MAX;
-            obsolete.offer(new TimerRow(timer.id(), timer.token(), "", 0, timer.arms(), untilMs));
-        }
-    }
-
-    private void limitFlow() {
-        try {
-            running.setLimit(tasks.limitFlow(concurrency));
-        } catch (XcronException.Rejected e) {
-            Background.LOG.log(hasWarnedOfFlow ? Level.DEBUG : Level.WARNING, "the concurrency of timers was not set ("
-                    + e.getMessage() + "). Run: xcron flow set " + tasks.flow() + " --concurrency "
-                    + Objects.requireNonNullElse(concurrency, TimerTasks.DEFAULT_CONCURRENCY));
-            hasWarnedOfFlow = true;
-        }
-    }
-
     private Void maintain() throws Exception {
-        if (isStarted.getAsBoolean() && (isDown || System.currentTimeMillis() > nextPutMs)) {
-            try {
-                // If the node runs on a simulated test clock, do not create the recurring task that calls reconcile(),
-                // because it would add thousands of callbacks to each simulated day.
-                if (!tasks.isOnTestClock()) {
-                    limitFlow();
-                    tasks.putReconciler(every);
-                }
-            } catch (XcronException e) {
-                // While isDown is set, schedule() only writes rows. If xcron rejects these requests permanently, the
-                // flag would stay set, and those timers would never run. So clear the flag: schedule() then contacts
-                // xcron, and the application sees the error.
-                isDown = isDown && !e.isFinal();
-                throw e;
-            }
-            isDown = false;
-            nextPutMs = System.currentTimeMillis() + 2 * every.toMillis();
+        setup.runFromLoop(tasks);
+        if (setup.hasReadFlow() && !setup.isOnTestClock()) {
+            databaseCheck.warmUp();
         }
-        // JDBC has no commit hook, so poll the rows, and delete the tasks of timers that are gone.
-        for (int left = obsolete.size(); left > 0; left -= Table.PAGE_ROWS) {
-            List<TimerRow> page = new ArrayList<>();
-            obsolete.drainTo(page, Math.min(left, Table.PAGE_ROWS));
-            Set<String> live = internalTransactions.transaction(tx -> table.read(tx, Table.ids(page), "")).stream()
-                    .map(TimerRow::token).collect(Collectors.toSet());
-            page.stream().filter(timer -> live.contains(timer.token()) && timer.checkMs() > System.currentTimeMillis())
-                    .forEach(obsolete::offer);
-            tasks.delete(page.stream().filter(timer -> !live.contains(timer.token())).toList());
-        }
+
+        obsolete.deleteCommitted(internalTransactions, table, tasks);
         return null;
     }
 }

@@ -14,8 +14,11 @@ public class XcronException extends RuntimeException {
 
     /** A timer cannot be handled now. The receiver asks xcron to try again, and logs no error. */
     static final class Busy extends XcronException {
-        Busy(String message, Throwable cause) {
+        final int status;
+
+        Busy(int status, String message, Throwable cause) {
             super(message, cause);
+            this.status = status;
         }
     }
 

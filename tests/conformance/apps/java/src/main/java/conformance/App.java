@@ -47,6 +47,7 @@ public class App {
                 "--spring.datasource.username=root", "--spring.datasource.url=jdbc:" + url.replace(":///", ":"),
                 "--xcron.url=${APP_URL}", "--xcron.sign-with=shop", "--xcron.secret=${WEBHOOK_SECRET}",
                 "--xcron.lease=3s", "--xcron.grace=3s", "--xcron.timers.reconcile-every=${RECONCILE_SECS:3}s",
+                "--xcron.timers.concurrency=${TIMERS_CONCURRENCY:}",
                 "--spring.datasource.hikari.maximum-pool-size=${POOL_SIZE:10}",
                 "--spring.datasource.hikari.connection-timeout=" + (System.getenv("POOL_SIZE") == null ? 30000 : 2000));
     }
@@ -93,6 +94,12 @@ public class App {
         return order == null ? null : work(order, null);
     }
 
+    @XcronTimer("price")
+    ResponseEntity<?> price(Timer timer, Map<String, Object> order) {
+        effect(timer.key(), "priced");
+        return order == null ? null : work(order, null);
+    }
+
     @PostMapping("/create")
     String create(@RequestBody Map<String, Object> fields) {
         Definition task = Definition.after(Duration.ZERO);
@@ -113,8 +120,7 @@ public class App {
         transaction.executeWithoutResult(status -> {
             effect(name, "placed");
             if (when != null) {
-                timers.schedule(name, "release", when.body(order.get("then")).with("/flow", order.get("flow"))
-                        .with("/retry", order.get("retry")));
+                timers.schedule(name, (String) order.getOrDefault("handler", "release"), withOptions(when, order));
             }
             work(order, null);
         });
@@ -132,6 +138,13 @@ public class App {
     @ExceptionHandler
     ResponseEntity<String> explain(RuntimeException error) {
         return ResponseEntity.status(500).body(error.toString());
+    }
+
+    private static Definition withOptions(Definition when, Map<String, Object> order) {
+        Definition timer = when.body(order.get("then"))
+                .with("/flow", order.get("flow"))
+                .with("/retry", order.get("retry"));
+        return order.get("overdue_after_ms") instanceof Integer ms ? timer.overdueAfter(Duration.ofMillis(ms)) : timer;
     }
 
     private void effect(Object name, String what) {

@@ -85,8 +85,8 @@ final class Handlers {
             throw new IllegalStateException(method.method() + " must join the timer's transaction: "
                     + "give it a plain @Transactional");
         }
-        Timers timers = beans.getBean(XcronTimers.class).unwrap();
-        timers.handler(annotation.value(), new Timers.TimerHandler() {
+
+        Timers.TimerHandler handler = new Timers.TimerHandler() {
             @Override
             public void handle(Connection tx, Timer timer) throws Exception {
                 method.call(timer, timer::body);
@@ -96,8 +96,16 @@ final class Handlers {
             public void check(Timer timer) {
                 method.arguments(timer, timer::body);
             }
+        };
+
+        beans.getBean(XcronTimers.class).byRoute().forEach((route, timers) -> {
+            timers.handler(annotation.value(), handler);
+
+            Handler previous = routes.put(route, timers);
+            if (previous != null && previous != timers) {
+                throw new IllegalStateException("rename the handler \"" + route + "\": a shard's timers have its URL");
+            }
         });
-        routes.put(TIMERS, timers);
     }
 
     private void addJob(XcronJob job, HandlerMethod method) {

@@ -8,6 +8,8 @@ import java.security.KeyStore;
 import java.security.KeyStoreException;
 import java.security.cert.X509Certificate;
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
 import javax.net.ssl.X509TrustManager;
 import javax.sql.DataSource;
 import org.springframework.beans.factory.ObjectProvider;
@@ -25,11 +27,13 @@ import org.springframework.boot.ssl.pem.PemSslStoreDetails;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
+import xcron.Database;
 import xcron.MemoryStore;
 import xcron.RunStore;
 import xcron.SqlStore;
@@ -104,18 +108,42 @@ public class XcronAutoConfiguration {
     @Bean
     @Lazy
     XcronTimers xcronTimers(XcronProperties properties, Xcron client, SpringDatabase database, Environment environment,
-            ConfigurableApplicationContext context) throws Exception {
+            ConfigurableApplicationContext context, ObjectProvider<XcronShards<?>> declaredShards) throws Exception {
+        XcronShards<?> shards = declaredShards.getIfAvailable(XcronShards::single);
         Timers.Options options = properties.timers().options();
-        Timers timers = !properties.enabled() ? Timers.offline(database, options) : new Timers(
-                client, database, properties.urlOf(Handlers.TIMERS, environment), properties.signWith(), options);
-        timers.registerWhen(context::isRunning);
+
+        Map<String, Timers> byRoute = new HashMap<>();
+        for (String route : shards.routes()) {
+            Database shard = shards.database(route, database);
+            Timers timers = properties.enabled()
+                    ? new Timers(client, shard, properties.urlOf(route, environment), properties.signWith(), options)
+                    : Timers.offline(shard, options);
+            timers.registerWhen(context::isRunning);
+            configure(timers, properties);
+            byRoute.put(route, timers);
+        }
+        return new XcronTimers(byRoute, shards, database);
+    }
+
+    private static void configure(Timers timers, XcronProperties properties) throws Exception {
         if (properties.timers().concurrency() != null) {
             timers.setConcurrency(properties.timers().concurrency());
+        }
+        if (properties.timers().processConcurrency() != null) {
+            timers.setProcessConcurrency(properties.timers().processConcurrency());
         }
         if (properties.createTables()) {
             timers.createTable();
         }
-        return new XcronTimers(timers, database);
+    }
+
+    /** Spring creates this factory early to learn its type, so it must not need another bean yet. */
+    @Bean
+    @Conditional(HealthIndicatorFactory.IsEnabled.class)
+    @ConditionalOnProperty(name = "xcron.enabled", matchIfMissing = true)
+    @ConditionalOnMissingBean(name = {"xcronHealthIndicator", "xcronHealthContributor"})
+    static HealthIndicatorFactory xcronHealthIndicator(ObjectProvider<Xcron> client) {
+        return new HealthIndicatorFactory(new ConnectionStatus(client::getObject));
     }
 
     @Configuration(proxyBeanMethods = false)

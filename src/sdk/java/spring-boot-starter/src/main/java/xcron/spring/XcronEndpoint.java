@@ -57,7 +57,8 @@ final class XcronEndpoint
         if (handler != null) {
             Map<String, String> headers = new HashMap<>();
             Collections.list(request.getHeaderNames()).forEach(name -> headers.put(name, request.getHeader(name)));
-            reply = receiver.handle(handler, headers, request.getInputStream().readNBytes(Receiver.BODY_BYTES_MAX + 1));
+            byte[] body = request.getInputStream().readNBytes(Receiver.BODY_BYTES_MAX + 1);
+            reply = receiver.handle(handler, headers, body, response::setHeader);
         }
         response.setStatus(reply.status());
         response.setContentType("application/json");

@@ -8,7 +8,26 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.core.env.Environment;
 import xcron.Timers;
 
-/** The starter's {@code xcron.*} settings. The README describes each. */
+/**
+ * The starter's {@code xcron.*} settings. The build copies the descriptions into the configuration metadata, so they
+ * are plain text.
+ *
+ * @param enabled Whether to declare jobs, run handlers and contact xcron. Turn it off in tests that do not need xcron.
+ * @param api URLs of the xcron nodes, separated by commas.
+ * @param token API token with the scope "write".
+ * @param caFile PEM certificates to trust besides the JVM's: a path, or "classpath:ca.pem".
+ * @param namespace Namespace of the application's tasks.
+ * @param url URL at which xcron reaches the application: its load balancer, with any context path.
+ * @param signWith Name of the secret that signs the application's callbacks.
+ * @param secret Value of the signing secret, which "xcron secret NAME" prints.
+ * @param store Where finished runs are remembered, to recognise duplicates. Memory covers only one process.
+ * @param createTables Whether to create missing tables at startup.
+ * @param lease How long the SQL store reserves a run for a process that has stopped renewing its lease.
+ * @param grace How long a shutdown waits before it cancels running jobs.
+ * @param batchConcurrency How many runs of one batch are handled at once.
+ * @param uncheckedHandlers Handlers that may start despite another scheduler's annotation or return type.
+ * @param timers Settings of transactional timers.
+ */
 @ConfigurationProperties("xcron")
 record XcronProperties(
         @DefaultValue("true") boolean enabled,
@@ -30,8 +49,22 @@ record XcronProperties(
 
     enum Store { SQL, MEMORY }
 
-    /** The {@code xcron.timers.*} settings. Null means the default. */
-    record TimerSettings(Duration timeout, Duration reconcileEvery, String table, Integer concurrency) {
+    /**
+     * The {@code xcron.timers.*} settings.
+     *
+     * @param timeout How long scheduling a timer waits for each xcron node.
+     * @param reconcileEvery How often overdue timers are compared with their tasks.
+     * @param table Name of the table of timers.
+     * @param concurrency How many timers run at once in all instances together. By default, as many as they admit.
+     * @param processConcurrency How many timers run at once in this instance. Keep it at least two below the size of
+     *     the connection pool. By default, the concurrency of the timers' flow, or else 3.
+     */
+    record TimerSettings(
+            @DefaultValue("500ms") Duration timeout,
+            @DefaultValue("30s") Duration reconcileEvery,
+            @DefaultValue("xcron_timers") String table,
+            Integer concurrency,
+            Integer processConcurrency) {
         Timers.Options options() {
             return new Timers.Options(timeout, reconcileEvery, table);
         }

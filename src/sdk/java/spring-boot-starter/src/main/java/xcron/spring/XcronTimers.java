@@ -1,6 +1,7 @@
 package xcron.spring;
 
 import java.sql.SQLException;
+import java.util.Map;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import xcron.Database;
@@ -9,21 +10,23 @@ import xcron.Timers;
 
 /** Timers that commit or roll back with the current {@code @Transactional} method. */
 public class XcronTimers implements AutoCloseable {
-    private final Timers timers;
+    private final Map<String, Timers> byRoute;
+    private final XcronShards<?> shards;
     private final SpringDatabase database;
 
-    XcronTimers(Timers timers, SpringDatabase database) {
-        this.timers = timers;
+    XcronTimers(Map<String, Timers> byRoute, XcronShards<?> shards, SpringDatabase database) {
+        this.byRoute = byRoute;
+        this.shards = shards;
         this.database = database;
     }
 
     /**
      * Sets or replaces the timer for the key. {@code handler} names an {@link XcronTimer}. Works even while xcron is
-     * down.
+     * down. Behind a routing data source, it throws for a database that {@link XcronShards} does not list.
      */
     public void schedule(String key, String handler, Definition when) {
         join(tx -> {
-            timers.schedule(tx, key, handler, when);
+            unwrap().schedule(tx, key, handler, when);
             return null;
         });
     }
@@ -33,17 +36,24 @@ public class XcronTimers implements AutoCloseable {
      * lock what the handler writes, or the two can deadlock.
      */
     public boolean cancel(String key) {
-        return join(tx -> timers.cancel(tx, key));
+        return join(tx -> unwrap().cancel(tx, key));
     }
 
-    /** Returns the underlying timers, whose methods take a JDBC connection instead of using Spring's transaction. */
+    /**
+     * Returns the underlying timers, whose methods take a JDBC connection instead of using Spring's transaction. With
+     * {@link XcronShards}, these are the timers of the current shard.
+     */
     public Timers unwrap() {
-        return timers;
+        return byRoute.get(shards.currentRoute());
+    }
+
+    Map<String, Timers> byRoute() {
+        return byRoute;
     }
 
     @Override
     public void close() {
-        timers.close();
+        byRoute.values().forEach(Timers::close);
     }
 
     private <T> T join(Database.Work<T> work) {
