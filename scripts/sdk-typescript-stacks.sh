@@ -6,7 +6,7 @@ program=$(realpath -e "${1:?usage: scripts/sdk-typescript-stacks.sh PROGRAM}")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 sdk=$PWD/src/sdk/typescript apps=$PWD/tests/conformance/apps/typescript
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-typescript")
-PATH=$tools/stacks/node_modules/.bin:$tools/node_modules/.bin:$PATH$(printf ':%s' /usr/lib/postgresql/*/bin)
+PATH=$tools/stacks/node_modules/.bin:$tools/node_modules/.bin:$PATH:/usr/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)
 export NEXT_TELEMETRY_DISABLED=1 CHECKPOINT_DISABLE=1
 
 if [ ! -d "$tools/conformance" ] || ! command -v initdb >/dev/null; then
@@ -45,6 +45,10 @@ tsc
 next build recipes/next
 next build conformance/next
 
-cp "$sdk"/tests/{recipes.pg.test,postgres,support,vitest.config}.ts recipes
+cp "$sdk"/tests/{recipes.pg.test,mariadb,postgres,support,timers,vitest.config}.ts recipes
 cd recipes
+if ! command -v mariadbd >/dev/null; then
+    echo "NOT RUN: the TypeScript adapters' tests of caught errors need MariaDB"
+    rm caught-errors.test.ts
+fi
 XCRON_BIN=$program RECIPES=$PWD STACKS='prisma drizzle knex postgresjs nest next' vitest run

@@ -2,8 +2,8 @@
 // The types describe only the methods that are called, so the SDK depends on none of these packages.
 import { XcronError } from "./errors.js";
 import type { Database, Value } from "./sql.js";
-import { ReadOnlyGuard } from "./sql-guards.js";
-import { endsWithin } from "./util.js";
+import { AutocommitGuard } from "./sql-guards.js";
+import { endsWithin, sleep } from "./util.js";
 
 /**
  * The databases that the ORM adapters support. SQLite is left out, because the ORMs share one connection to it or need
@@ -15,6 +15,7 @@ type Guard<Tx> = NonNullable<Database<Tx>["guard"]>;
 
 /** The longest delay that `setTimeout` supports. */
 const NO_TIMEOUT_MS = 2 ** 31 - 1;
+const SKIPS_MAX = 100;
 
 /** Adapts a `PrismaClient`. `options` apply to transactions that the SDK begins; the default `timeout` is a minute. */
 export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...values: Value[]): unknown }>(
@@ -23,17 +24,17 @@ export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...va
   options: { maxWait?: number; timeout?: number } = {},
 ): Database<Tx> {
   const timeout = options.timeout ?? 60_000;
-  const guards = new WeakMap<Tx, ReadOnlyGuard>();
+  const guards = new WeakMap<Tx, AutocommitGuard>();
 
   // At its own timeout, Prisma would return a guarded connection to the pool. So the timeout is enforced here.
   async function runGuarded(tx: Tx, work: Work<Tx>): Promise<unknown> {
-    const guard = new ReadOnlyGuard((statement) => tx.$queryRawUnsafe(statement));
+    const guard = new AutocommitGuard((statement) => repeatIfSkipped(() => tx.$queryRawUnsafe(statement)));
     guards.set(tx, guard);
 
     const result = Promise.resolve(work(tx));
     if (await endsWithin(result, timeout)) return result;
 
-    await guard.end();
+    await guard.rollback();
     throw new XcronError(`the transaction took longer than ${timeout} ms, the \`timeout\` of fromPrisma`);
   }
 
@@ -51,6 +52,20 @@ export function fromPrisma<Tx extends { $queryRawUnsafe(statement: string, ...va
   // Recognize a transaction by its missing `$connect`. The usual SAVEPOINT probe fails here, because Prisma prepares
   // every statement and MySQL cannot prepare that one.
   return { ...database, isTransaction: (tx) => (tx as { $connect?: unknown }).$connect === undefined };
+}
+
+/**
+ * Prisma batches the statements that a transaction sends in one tick. If one of a handler's fails, Prisma skips the
+ * rest of the batch, and resolves them with `undefined`.
+ */
+async function repeatIfSkipped(execute: () => unknown): Promise<void> {
+  for (let skips = 0; skips < SKIPS_MAX; skips++) {
+    if ((await execute()) !== undefined) return;
+
+    // A statement in a tick of its own is not batched with the handler's next one.
+    await sleep(0);
+  }
+  throw new XcronError("Prisma has skipped a statement; does a handler keep sending statements that fail?");
 }
 
 /** Adapts Drizzle on `pg`, `postgres` or `mysql2`. `sql` is the template tag that `drizzle-orm` exports. */
@@ -81,7 +96,7 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
     async (tx, statement, values) => rowsOf(await tx.raw(statement.replaceAll(/\$\d+/g, "?"), values), dialect),
     (work) => knex.transaction(work),
     (tx, handler) => {
-      const guard = new ReadOnlyGuard((statement) => tx.raw(statement, []));
+      const guard = new AutocommitGuard((statement) => tx.raw(statement, []));
       endGuardFirst(tx, "commit", guard);
       endGuardFirst(tx, "rollback", guard);
       return guard.around(() => handler(tx));
@@ -90,12 +105,12 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
 }
 
 /** Knex returns the connection to its pool as soon as a handler commits or rolls back, although a handler must not. */
-function endGuardFirst(tx: object, method: "commit" | "rollback", guard: ReadOnlyGuard): void {
+function endGuardFirst(tx: object, method: "commit" | "rollback", guard: AutocommitGuard): void {
   const methods = tx as Record<typeof method, (value?: unknown) => unknown>;
   const original = methods[method].bind(tx);
 
   methods[method] = async (value) => {
-    await Promise.allSettled([guard.end()]);
+    await guard[method]();
     return original(value);
   };
 }
@@ -138,7 +153,9 @@ function adapter<Tx>(
   }
 
   const defaultGuard: Guard<Tx> = (tx, handler) =>
-    new ReadOnlyGuard((statement) => query(tx, statement, [])).around(() => handler(tx));
+    new AutocommitGuard((statement) => query(tx, statement, [])).around(() => handler(tx));
+  const guard: Guard<Tx> = (tx, handler) =>
+    isOuterTransaction(client) ? handler(tx) : (mysqlGuard ?? defaultGuard)(tx, handler);
 
   return {
     dialect,
@@ -146,8 +163,17 @@ function adapter<Tx>(
     transaction: transaction as Database<Tx>["transaction"],
     withoutTransaction: (work) => work(client as Tx),
     // PostgreSQL needs no guard, because it rejects every statement that follows an error.
-    ...(dialect === "mysql" && { guard: mysqlGuard ?? defaultGuard }),
+    ...(dialect === "mysql" && { guard }),
   };
+}
+
+/**
+ * Whether an ORM's client is itself a transaction, as in tests that roll everything back. A guard would commit it.
+ * Such a client has `rollback` in Knex and Drizzle, `queryRunner` in TypeORM, and no `$connect` in Prisma.
+ */
+function isOuterTransaction(client: unknown): boolean {
+  const { rollback, queryRunner, $queryRawUnsafe, $connect } = client as Record<string, unknown>;
+  return $queryRawUnsafe ? !$connect : Boolean(rollback ?? queryRunner);
 }
 
 /** `mysql2` returns `[rows, fields]`, `pg` returns `{ rows }`, and postgres.js returns the rows themselves. */

@@ -3,39 +3,70 @@
 import { XcronError } from "./errors.js";
 import { isRecord } from "./util.js";
 
+export const AUTOCOMMIT_OFF = "SET @xcron_autocommit = @@autocommit, autocommit = 0";
+export const AUTOCOMMIT_RESTORE = "SET autocommit = @xcron_autocommit";
+
+/** The SQLite connections on which a handler is running. */
+const guardedConnections = new WeakSet();
+
 /**
- * Makes the later transactions of a MySQL session read-only while a handler runs. The current one is not affected.
- * Turning autocommit off does not work inside an ORM's transaction, because turning it on again commits.
+ * Turns MySQL's autocommit off inside an ORM's transaction. The ORM releases the connection as soon as it commits, and
+ * turning autocommit on again commits too. So this guard ends the transaction itself, just before the ORM would.
  */
-export class ReadOnlyGuard {
+export class AutocommitGuard {
   #started: Promise<unknown> | undefined;
   #ended: Promise<void> | undefined;
 
   constructor(readonly execute: (statement: string) => unknown) {}
 
-  async around(handler: () => Promise<void>): Promise<void> {
+  async around(work: () => Promise<void>): Promise<void> {
     if (this.#ended) throw new XcronError("the transaction ended before its handler began");
-    this.#started = Promise.resolve(this.execute("SET SESSION TRANSACTION READ ONLY"));
+    this.#started = Promise.resolve(this.execute(AUTOCOMMIT_OFF));
 
     try {
       await this.#started;
-      await handler();
-    } finally {
-      await this.end();
+      await work();
+    } catch (error) {
+      await this.rollback();
+      throw error;
     }
+    await this.commit();
   }
 
-  /** Restores the session. This must happen before the ORM returns the connection to its pool. */
-  end(): Promise<void> {
-    this.#ended ??= this.#restore();
+  commit(): Promise<void> {
+    this.#ended ??= this.#commit();
     return this.#ended;
   }
 
-  async #restore(): Promise<void> {
-    if (!this.#started) return;
+  /** Never rejects, because the error that has caused the rollback says more than that of a lost connection. */
+  async rollback(): Promise<void> {
+    this.#ended ??= this.#rollback();
+    await Promise.allSettled([this.#ended]);
+  }
 
+  async #commit(): Promise<void> {
+    try {
+      await this.execute(AUTOCOMMIT_RESTORE);
+    } catch (error) {
+      await Promise.allSettled([this.#rollback()]);
+      throw error;
+    }
+  }
+
+  async #rollback(): Promise<void> {
+    if (!this.#started) return;
     await this.#started;
-    await this.execute("SET SESSION TRANSACTION READ WRITE");
+
+    // A handler that has timed out may still send statements. The session is therefore read-only until it is in a new
+    // transaction, which the ORM rolls back. That one begins with AND CHAIN, because MySQL cannot prepare BEGIN.
+    await this.execute("SET SESSION TRANSACTION READ ONLY");
+    try {
+      await this.execute("ROLLBACK");
+      await this.execute(AUTOCOMMIT_RESTORE);
+      await this.execute("ROLLBACK AND CHAIN");
+    } finally {
+      await this.execute("SET SESSION TRANSACTION READ WRITE");
+    }
   }
 }
 
@@ -56,8 +87,6 @@ export async function guardSqlite<Tx extends { exec(statement: string): unknown 
     guardedConnections.delete(db);
   }
 }
-
-const guardedConnections = new WeakSet();
 
 function beginAgain(db: { exec(statement: string): unknown }): void {
   try {

@@ -1,5 +1,5 @@
 // The interface to the application's database, and its adapters for plain drivers. No driver is imported.
-import { guardSqlite } from "./sql-guards.js";
+import { AUTOCOMMIT_OFF, AUTOCOMMIT_RESTORE, guardSqlite } from "./sql-guards.js";
 
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 export type Value = string | number;
@@ -20,7 +20,10 @@ export interface Database<Tx> {
    * because `schedule` otherwise calls `transaction` while its caller's transaction is open.
    */
   withoutTransaction?<T>(work: (connection: Tx) => Promise<T>): Promise<T>;
-  /** Runs a timer's handler, so that none of its statements commits by itself after an error has rolled `tx` back. */
+  /**
+   * Runs a timer's handler, so that none of its statements commits by itself after an error has rolled `tx` back.
+   * `handler` is the last work in `tx`, and rejects unless `tx` may commit.
+   */
   guard?(tx: Tx, handler: (tx: Tx) => Promise<void>): Promise<void>;
 }
 
@@ -86,11 +89,11 @@ export function mysql<Tx extends MysqlConnection & { release(): void; destroy():
       const tx = await pool.getConnection();
       try {
         // A deadlock ends the transaction. If `work` catches that error, autocommit would commit its later writes.
-        await tx.query("SET @xcron_autocommit = @@autocommit, autocommit = 0");
+        await tx.query(AUTOCOMMIT_OFF);
         return await atomically(tx.query.bind(tx), "BEGIN", () => work(tx), tx.destroy.bind(tx));
       } finally {
         try {
-          await tx.query("SET autocommit = @xcron_autocommit");
+          await tx.query(AUTOCOMMIT_RESTORE);
         } catch {
           tx.destroy();
         }

@@ -37,10 +37,12 @@ export class TimerTransaction<Tx> {
       }
 
       const definition = JSON.parse(timer.definition) as TimerDefinition;
-      const handle = (guarded: Tx): Promise<void> => this.handle(guarded, call.key, definition);
-      await (database.guard ? database.guard(tx, handle) : handle(tx));
+      const handle = async (guarded: Tx): Promise<void> => {
+        await this.handle(guarded, call.key, definition);
+        if (!(await this.table.deleteIfPresent(tx, marker.id).catch(throwRolledBack))) throwRolledBack();
+      };
 
-      if (!(await this.table.deleteIfPresent(tx, marker.id).catch(throwRolledBack))) throwRolledBack();
+      await (database.guard ? database.guard(tx, handle) : handle(tx));
       return true;
     });
   }
