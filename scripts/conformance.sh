@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs tests/conformance on the applications that scripts/check.sh has built.
-# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | burst | bench] [STACK-DATABASE...]
+# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE...]
 set -euo pipefail
-XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | burst | bench] [STACK-DATABASE...]}")
+XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE...]}")
 shift
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -12,7 +12,7 @@ unset XCRON_API XCRON_TOKEN XCRON_NAMESPACE
 
 at_once=$(($(nproc) * 3 / 2)) arguments=(-m pytest -q -p no:cacheprovider --tb=short tests/conformance)
 export CONFORMANCE_MODE=gate
-case ${1:-} in gate | full | drills | burst | bench) CONFORMANCE_MODE=$1 && shift ;; esac
+case ${1:-} in gate | full | drills | upgrade | burst | bench) CONFORMANCE_MODE=$1 && shift ;; esac
 case $CONFORMANCE_MODE in
 full) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-2000} ;;
 drills) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-500} ;;
@@ -44,7 +44,7 @@ if [ "$CONFORMANCE_MODE" != full ]; then
     run_pairs "$at_once" <<<"$pairs"
     exit
 fi
-# Each SQLite pair runs alone. SQLite has one write lock, which an order holds while it waits for xcron or for a CPU.
+# Each SQLite pair runs alone. SQLite has one write lock, which an order with a short timer holds while it waits for xcron.
 # Beside other pairs, the customers of test_trial.py occupy that lock, and the timers' handlers fall minutes behind.
 status=0
 sed '/-sqlite$/d' <<<"$pairs" | run_pairs "$at_once" || status=$?

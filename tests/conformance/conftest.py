@@ -10,13 +10,13 @@ from world import APP, DATABASE, STACK, World
 RECEIVER = {"callbacks", "failover", "jobs"}
 TIMERS = {"capacity", "protocol", "store", "timers", "trial", "wakeups"}
 # These topics restart the application for each test, which takes too long for the gate.
-RESTARTS = {"limits", "moves"}
+RESTARTS = {"fallback", "limits", "moves"}
 DRILLS = {"stuck", "trial"}
 
 
 def topics_of(mode: str) -> set[str]:
     """Returns the topics that `mode` runs on this stack. A topic is a file's name without `test_`."""
-    if mode == "burst":
+    if mode in ("burst", "upgrade"):
         return {mode}
     if not STACK.has_timers:
         return set() if mode == "drills" else RECEIVER
@@ -26,6 +26,8 @@ def topics_of(mode: str) -> set[str]:
     topics = RECEIVER | TIMERS
     if mode == "full":
         topics |= RESTARTS | DRILLS
+    if mode == "full" and STACK.gate == DATABASE:
+        topics.add("upgrade")
     if APP == "django":
         # These tests need a database but no application, so they run with one stack only.
         topics.add("python_sql")

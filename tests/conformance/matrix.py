@@ -44,7 +44,9 @@ def has_server(database: str) -> bool:
 
 
 def databases_of(stack: Stack, mode: str) -> list[str]:
-    if mode == "gate":
+    if mode == "upgrade" and not stack.has_timers:
+        return []
+    if mode in ("gate", "upgrade"):
         return [stack.gate] if stack.gate else []
     if mode != "full" and not stack.has_timers:
         return []

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import httpx
 from support import eventually
 
 from world import World
@@ -41,6 +42,12 @@ def is_released(world: World, name: str) -> bool:
     """Waits until the timer's row is gone, and returns whether its order was released exactly once."""
     eventually(lambda: not world.sql.task_of(name))
     return world.sql.effects(name).count("released") == 1
+
+
+def found_nothing(response: httpx.Response) -> bool:
+    """Returns whether a callback succeeded without running a handler, and has asked xcron to store its response."""
+    is_captured = response.headers.get("xcron-capture") == "true"
+    return response.status_code == 200 and is_captured and "nothing to do" in response.text
 
 
 def most_at_once(events: list[str]) -> int:

@@ -7,7 +7,7 @@ import pytest
 from support import eventually
 
 from databases import Database
-from orders import armed, callback_body, is_released
+from orders import armed, callback_body, found_nothing, is_released
 from world import World
 
 
@@ -36,7 +36,7 @@ def test_timers_follow_a_database_that_moves(world: World) -> None:
 
     world.client.patch_task(pending, schedule={"after": "0s"})
     assert is_released(world, "pending")
-    assert world.call_timers(**paid).status_code == 204
+    assert found_nothing(world.call_timers(**paid))
     assert callback_body(world, "new")["database"] == moved.fingerprint() != paid["database"]
 
 

@@ -75,7 +75,7 @@ def test_the_retry_of_a_handler_that_committed_by_itself_is_no_success(world: Wo
     world.sql(f"INSERT INTO xcron_timers VALUES ('xcron-running-c0ffee', '', '', 0, 0, {int(time.time() * 2000)})")
     statuses = [world.call_timers(key=name, token=token).status_code for token in ("c0ffee", "decade")]
     world.sql("DELETE FROM xcron_timers WHERE id = 'xcron-running-c0ffee'")
-    assert statuses == [500, 204]
+    assert statuses == [500, 200]
 
 
 # SQLite has no row locks.

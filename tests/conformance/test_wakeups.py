@@ -5,7 +5,8 @@ import uuid
 import pytest
 from support import eventually
 
-from orders import HOUR, armed, callback_body, next_check_ms
+from databases import digest
+from orders import HOUR, armed, callback_body, found_nothing, next_check_ms
 from world import DATABASE, World
 
 NEVER_MS = 253402300799000
@@ -19,6 +20,12 @@ def test_a_task_names_its_handler_and_database(world: World, name: str, handler:
     token = task["id"].split("-")[1]
     body = {"key": name, "token": token, "handler": handler, "database": world.sql.fingerprint()}
     assert (task["flow"], task["callback"]["body"]) == (f"{world.timers_flow}:{handler}", body)
+
+
+def test_a_task_has_the_digest_of_its_key_as_a_label(world: World, name: str) -> None:
+    key = f"{name} 订单"
+
+    assert world.client.get_task(armed(world, key))["labels"] == {"xcron-key": digest(key)}
 
 
 def test_a_new_application_has_no_fixed_limit(world: World, reconciler: str) -> None:
@@ -51,22 +58,26 @@ def test_a_response_includes_the_time_of_its_handler(world: World, name: str, fa
     assert int(response.headers["xcron-handler-ms"]) >= 50
 
 
-def test_a_cancelled_timer_responds_204(world: World, name: str) -> None:
+def test_a_cancelled_timer_has_nothing_to_do(world: World, name: str) -> None:
     body = callback_body(world, name)
     world.post("/pay", name=name).raise_for_status()
 
     response = world.call_timers(**body)
 
-    assert (response.status_code, world.sql.effects(name)) == (204, ["paid", "placed"])
+    assert found_nothing(response)
+    assert world.sql.effects(name) == ["paid", "placed"]
     assert response.headers["xcron-handler-ms"].isdigit()
 
 
 def test_the_callback_of_an_older_sdk_runs_once(world: World, name: str) -> None:
     token = callback_body(world, name)["token"]
 
-    statuses = [world.call_timers(key=name, token=token).status_code for _ in range(2)]
+    first = world.call_timers(key=name, token=token)
+    repeat = world.call_timers(key=name, token=token)
 
-    assert (statuses, world.sql.effects(name)) == ([200, 204], ["placed", "released"])
+    assert (first.status_code, first.headers.get("xcron-capture")) == (200, None)
+    assert found_nothing(repeat)
+    assert world.sql.effects(name) == ["placed", "released"]
 
 
 def test_reconcile_records_the_database(world: World) -> None:
@@ -82,7 +93,7 @@ def test_a_callback_for_another_database_fails_until_that_one_is_recorded(world:
     assert world.call_timers(**body).status_code == 500
 
     world.sql(f"INSERT INTO xcron_runs VALUES ('xcron-database-{name[:16]}', '', 0, {NEVER_MS})")
-    assert world.call_timers(**body).status_code == 204
+    assert found_nothing(world.call_timers(**body))
 
 
 def test_the_same_key_does_not_hide_the_wrong_database(world: World, name: str) -> None:

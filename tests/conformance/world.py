@@ -13,6 +13,7 @@ import sys
 import threading
 import uuid
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -70,18 +71,29 @@ class Proxy(socketserver.ThreadingTCPServer):
             (server if source is client else client).sendall(data)
 
 
+@dataclass(frozen=True)
+class Build:
+    """Where an instance finds its application and SDK. The default is this checkout."""
+
+    apps: Path = APPS
+    target: Path = TARGET
+    env: dict[str, str] = field(default_factory=dict)
+
+
 class Instance:
     def __init__(self, url, environment, log):
         self.url, self.environment, self.log, self.process = url, environment, log, None
+        self.build = Build()
 
     def start(self):
         if not self.process or self.process.poll() is not None:
             port = str(httpx.URL(self.url).port)
-            values = {"port": port, "python": sys.executable, "target": TARGET}
+            values = {"port": port, "python": sys.executable, "target": self.build.target}
             command = [part.format(**values) for part in STACK.command]
             own = {name: value.format(**values) for name, value in STACK.env.items()}
+            environment = self.environment | own | self.build.env | {"PORT": port}
             with self.log.open("a") as log:
-                options = {"cwd": APPS, "env": self.environment | own | {"PORT": port}, "stdout": log, "stderr": log}
+                options = {"cwd": self.build.apps, "env": environment, "stdout": log, "stderr": log}
                 self.process = subprocess.Popen(command, start_new_session=True, **options)
 
     def responds(self):

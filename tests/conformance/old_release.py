@@ -1,0 +1,58 @@
+"""Builds this suite's applications as they were in release 0.4.0, on the SDKs of that release.
+
+The frameworks and drivers are those that the SDKs' scripts have installed, so no download is needed.
+"""
+
+import os
+import shutil
+import subprocess
+import tarfile
+from pathlib import Path
+
+from matrix import TARGET
+from world import APP, Build
+
+TESTS = Path(__file__).parents[1]
+ARCHIVES = [TESTS / "releases/3fa4523/sdks.tar.gz", TESTS / "conformance/apps-0.4.0.tar.gz"]
+
+
+def build_old_release(folder: Path) -> Build:
+    for path in ARCHIVES:
+        with tarfile.open(path) as archive:
+            archive.extractall(folder)
+
+    if APP == "typescript":
+        compile_typescript(folder)
+    elif APP == "java":
+        compile_java(folder)
+
+    python_path = f"{folder}/src/sdk/python/src:{os.environ['PYTHONPATH']}"
+    return Build(apps=folder / "apps", target=folder, env={"PYTHONPATH": python_path})
+
+
+def compile_typescript(folder: Path) -> None:
+    (folder / "node_modules").symlink_to(TARGET / "sdk-typescript/node_modules")
+    compiler = folder / "node_modules/.bin/tsc"
+    app = shutil.copytree(folder / "apps/typescript", folder / "sdk-typescript/conformance")
+
+    sdk = folder / "src/sdk/typescript"
+    subprocess.run([compiler, "-p", "tsconfig.cjs.json", "--declaration", "false"], cwd=sdk, check=True)
+    subprocess.run(["node", "scripts/commonjs.js"], cwd=sdk, check=True)
+    shutil.copytree(sdk, app / "node_modules/xcron")
+
+    subprocess.run([compiler, "--noCheck", "--module", "node16", "--types", "node", "node.cts"], cwd=app, check=True)
+
+
+def compile_java(folder: Path) -> None:
+    jars = folder / "sdk-java/conformance"
+    shutil.copytree(TARGET / "sdk-java/conformance", jars, ignore=shutil.ignore_patterns("xcron*", "app.jar"))
+
+    classes = folder / "classes"
+    sources = [path for path in folder.glob("**/src/main/java/**/*.java") if path.name != "module-info.java"]
+    subprocess.run(
+        ["javac", "-parameters", "-encoding", "UTF-8", "-cp", f"{jars}/*", "-d", classes, *sources], check=True
+    )
+    for resources in folder.glob("src/sdk/java/*/src/main/resources"):
+        shutil.copytree(resources, classes, dirs_exist_ok=True)
+
+    subprocess.run(["jar", "cf", jars / "app.jar", "-C", classes, "."], check=True)

@@ -1,0 +1,30 @@
+"""An SDK keeps the limit of three while the cluster may return to a release that counts busy responses as attempts."""
+
+from pathlib import Path
+
+import pytest
+from support import eventually
+
+from orders import armed, is_released
+from world import World
+
+
+def test_the_fallback_lasts_until_the_nodes_know_the_protocol(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XCRON_ALLOW_DOWNGRADE", "true")
+    with World() as world:
+        world.open_one_process(tmp_path, RECONCILE_SECS="1").start_apps()
+        eventually(lambda: world.timers_limit() == 3)
+        early = world.client.get_task(armed(world, "early"))
+        assert early["flow"] == world.timers_flow
+        assert "retry" not in early
+
+        monkeypatch.delenv("XCRON_ALLOW_DOWNGRADE")
+        (node,) = world.nodes
+        node.kill()
+        node.start()
+        node.wait_until_ready()
+
+        eventually(lambda: world.timers_limit() is None)
+        eventually(lambda: world.client.get_task(armed(world, "late"))["flow"] == f"{world.timers_flow}:release")
+        world.client.patch_task(early["id"], schedule={"after": "0s"})
+        assert is_released(world, "early")

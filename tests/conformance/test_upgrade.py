@@ -1,0 +1,67 @@
+"""A shop under load replaces the SDK of release 0.4.0 with this one, one instance at a time."""
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from support import PATIENCE, eventually
+
+from customers import Customers
+from old_release import build_old_release
+from orders import is_released, most_at_once
+from world import Build, Instance, World
+
+OLD_LIMIT = 3
+# A new process alone would remove the limit after five intervals of `reconcile`, at a setup in the next two.
+MIXED_SECS = 10 * 3
+
+
+def upgrade(world: World, app: Instance) -> None:
+    app.process.terminate()
+    app.process.wait(PATIENCE)
+
+    app.build = Build()
+    world.start_apps()
+
+
+def handlers_at_once(world: World, name: str) -> int:
+    """Releases a backlog of slow orders, and returns the most handlers that ran at once."""
+    keys = [f"{name}-{number}" for number in range(24)]
+    due = time.monotonic() + 3
+    for key in keys:
+        after_ms = max(0, int((due - time.monotonic()) * 1000))
+        world.post("/place", name=key, after_ms=after_ms, then={"name": name, "ms": 1000}).raise_for_status()
+
+    assert all(is_released(world, key) for key in keys)
+    return most_at_once(world.events(name))
+
+
+def test_a_rolling_deploy_ends_the_old_limit(tmp_path: Path, record: Callable[[str], None]) -> None:
+    old_build = build_old_release(tmp_path / "old")
+    with World() as world:
+        first, last = world.open(tmp_path).apps
+        first.build = last.build = old_build
+        world.start_apps()
+        eventually(lambda: world.timers_limit() == OLD_LIMIT)
+        world.post("/place", name="distant", after_ms=3_600_000).raise_for_status()
+
+        with Customers(world).shopping(4) as customers:
+            customers.wait_for_orders(30)
+
+            upgrade(world, first)
+            for _ in range(MIXED_SECS * 5):
+                assert world.timers_limit() == OLD_LIMIT
+                time.sleep(0.2)
+            while_mixed = handlers_at_once(world, "mixed")
+            assert while_mixed <= OLD_LIMIT
+
+            upgrade(world, last)
+            eventually(lambda: world.timers_limit() is None)
+            afterwards = handlers_at_once(world, "new")
+            assert afterwards > OLD_LIMIT
+
+        world.client.patch_task(world.sql.task_of("distant"), schedule={"after": "0s"})
+        assert is_released(world, "distant")
+
+        record(f"{customers.check_orders()}; handlers at once: {while_mixed} during the deploy, {afterwards} after it")
+        assert list(world.client.list_failed(open=True)) == []
