@@ -62,11 +62,11 @@ public final class Receiver {
     }
 
     /**
-     * Handles a callback for a server that sends no response headers. {@link Timers} then cannot tell xcron that they
-     * are busy, so they keep a fixed limit in all instances together.
+     * Handles a callback for a server that sends no response headers. {@link Timers} still work, but xcron cannot
+     * notice that their callbacks queue in front of the application.
      */
     public Reply handle(Handler handler, Map<String, String> requestHeaders, byte[] body) {
-        return handle(handler, requestHeaders, body, null);
+        return handle(handler, requestHeaders, body, (name, value) -> { });
     }
 
     /**

@@ -24,7 +24,7 @@ public final class Run {
     private final JsonNode body;
     private final Function<String, String> headers;
     private final JobState jobState = new JobState();
-    private TimerResponse timerResponse = new TimerResponse(null);
+    private TimerResponse timerResponse = new TimerResponse((name, value) -> { });
 
     private Run(JsonNode item, Function<String, String> headers) {
         id = name(item.path("id").textValue());

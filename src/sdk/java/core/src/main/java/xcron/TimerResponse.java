@@ -7,7 +7,6 @@ import java.util.function.BiConsumer;
  * receiver when the application has wrapped the timers in a handler of its own.
  */
 final class TimerResponse {
-    /** Sets a header of the response. Null if the application's server sends only the status and the body. */
     private final BiConsumer<String, String> setHeader;
     private String detail = "done";
 
@@ -15,14 +14,8 @@ final class TimerResponse {
         this.setHeader = setHeader;
     }
 
-    boolean sendsHeaders() {
-        return setHeader != null;
-    }
-
     void setHeader(String name, String value) {
-        if (sendsHeaders()) {
-            setHeader.accept(name, value);
-        }
+        setHeader.accept(name, value);
     }
 
     /** Asks xcron to store the response, so that the run's page shows that no handler ran. */
@@ -36,9 +29,9 @@ final class TimerResponse {
         return detail;
     }
 
-    /** Returns the error for a callback that got no slot. Without its header, a 429 would slow the whole target. */
+    /** Returns the error for a callback that got no slot. */
     XcronException.Busy busy() {
         setHeader("xcron-busy", "true");
-        return new XcronException.Busy(sendsHeaders() ? 429 : 409, "this process has no free slot for a timer", null);
+        return new XcronException.Busy(429, "this process has no free slot for a timer", null);
     }
 }

@@ -25,7 +25,6 @@ final class TimerSetup {
     private final Duration every;
     private final Lock running = new ReentrantLock();
     private final AtomicBoolean isDown = new AtomicBoolean();
-    private final AtomicBoolean needsDefaultLimit = new AtomicBoolean();
     /** Digests of the timers' options that xcron has accepted since the latest setup. */
     private final Set<String> acceptedOptions = Cache.set();
     private final Warning unreadFlow = new Warning();
@@ -89,16 +88,6 @@ final class TimerSetup {
 
     boolean hasAccepted(TimerRow timer) {
         return acceptedOptions.contains(timer.optionsDigest());
-    }
-
-    /** Limits the flow as SDK 0.4.0 does, because this process cannot tell xcron that it is busy. */
-    void keepDefaultLimit() {
-        if (!needsDefaultLimit.getAndSet(true)) {
-            loopDueMs = 0;
-            requestDueMs = 0;
-            Background.LOG.log(Level.WARNING, "timers have a fixed limit in all instances together, by default 3, "
-                    + "because responses cannot carry headers. Pass setHeader to Receiver.handle");
-        }
     }
 
     void runFromLoop(TimerTasks tasks) {
@@ -189,7 +178,7 @@ final class TimerSetup {
     }
 
     private void register(TimerTasks tasks) {
-        boolean usesDefaultLimit = !hasHandlerFlows() || needsDefaultLimit.get();
+        boolean usesDefaultLimit = !hasHandlerFlows();
         if (concurrency != null) {
             setLimit(tasks, concurrency);
         } else if (usesDefaultLimit && !flow.hasNonNull("concurrency")) {

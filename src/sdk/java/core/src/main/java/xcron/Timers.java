@@ -213,9 +213,6 @@ public final class Timers implements Handler, AutoCloseable {
     public void handle(Run run) throws Exception {
         long beganNanos = System.nanoTime();
         TimerResponse response = run.timerResponse();
-        if (!response.sendsHeaders()) {
-            setup.keepDefaultLimit();
-        }
 
         JsonNode call = run.body(JsonNode.class);
         if (call.has("reconcile")) {

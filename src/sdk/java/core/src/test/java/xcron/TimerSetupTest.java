@@ -69,11 +69,6 @@ class TimerSetupTest {
         exchange.close();
     }
 
-    void assertDefaultLimitIsKept() {
-        assertEquals(3, written.get("flows").path("concurrency").asInt());
-        assertFalse(written.get("tasks").has("labels"));
-    }
-
     @Test
     void aRequestPutsTheReconcilerAndNoLimit() {
         setup.runFromRequest(tasks);
@@ -87,16 +82,8 @@ class TimerSetupTest {
         hasHandlerFlows = false;
         setup.runFromRequest(tasks);
 
-        assertDefaultLimitIsKept();
-    }
-
-    @Test
-    void aServerWithoutResponseHeadersGetsTheDefaultLimit() {
-        setup.runFromRequest(tasks);
-        setup.keepDefaultLimit();
-        setup.runFromRequest(tasks);
-
-        assertDefaultLimitIsKept();
+        assertEquals(3, written.get("flows").path("concurrency").asInt());
+        assertFalse(written.get("tasks").has("labels"));
     }
 
     @Test
