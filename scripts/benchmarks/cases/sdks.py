@@ -18,7 +18,7 @@ from benchmarks.trial import Figures, Trial, until
 
 CLIENTS = ROOT / "scripts/benchmarks/clients"
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-NPM_PACKAGES = ["bullmq@5", "pg-boss@10", "typescript@5"]
+NPM_PACKAGES = ["bullmq@5", "pg@8", "pg-boss@10", "typescript@5"]
 
 
 @functools.cache
@@ -38,14 +38,18 @@ def sources(program: str) -> Path:
 
 
 @functools.cache
-def typescript_client(program: str) -> str:
+def typescript_package(program: str) -> Path:
     package, compiler = sources(program) / "typescript", TOOLS / "bench/node_modules/.bin/tsc"
     if not compiler.exists():
         install = ["npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--no-fund", *NPM_PACKAGES]
         subprocess.run(install, cwd=TOOLS / "bench", stdout=sys.stderr, check=True)
     subprocess.run([compiler, "--noCheck", "--declaration", "false", "--types", "null"], cwd=package, check=True)
+    return package
+
+
+def typescript_client(program: str, name: str) -> str:
     # Inside the package, the client can import the SDK by its name.
-    return f"node {shutil.copy(CLIENTS / 'creates.mjs', package)}"
+    return f"node {shutil.copy(CLIENTS / name, typescript_package(program))}"
 
 
 @functools.cache
@@ -63,7 +67,7 @@ def measure(trial: Trial, name: str, command: str) -> Figures:
 
 def typescript(trial: Trial) -> Figures:
     """Creates from Node.js, 256 in flight, beside BullMQ. Needs npm and redis-server. $DATABASE_URL adds pg-boss."""
-    client = typescript_client(trial.program)
+    client = typescript_client(trial.program, "creates.mjs")
     trial.found(1)
     figures = measure(trial, "xcron", f"{client} xcron 256")
     # The node's background work must not slow the peers down.
