@@ -46,7 +46,7 @@ class Shop(Trial):
         self.front = free_address()
 
     def open_typescript(self, instances: int = 1, pool_size: int = 10, concurrency: int | None = None) -> None:
-        client = typescript_client(self.program, "shop.mjs")
+        client = typescript_client(self.program, "timers.mjs")
         environment = f"{self._start_services()} POOL_SIZE={pool_size} CONCURRENCY={concurrency or ''}"
 
         addresses = [free_address() for _ in range(instances)]

@@ -1,4 +1,4 @@
-"""The shop of shop.mjs, in Flask and SQLAlchemy. The SDK has its default options."""
+"""The shop of timers.mjs, in Flask and SQLAlchemy. The SDK has its default options."""
 
 # The scripts' type check runs without the SDK and the frameworks.
 # mypy: disable-error-code="import-not-found"

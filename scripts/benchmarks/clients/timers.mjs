@@ -1,5 +1,5 @@
 // One instance of the shop that cases/timers.py measures. Unless CONCURRENCY is set, the SDK has its default options.
-// Usage: node shop.mjs HOST:PORT
+// Usage: node timers.mjs HOST:PORT
 import { createServer } from "node:http";
 import process from "node:process";
 import { json } from "node:stream/consumers";
