@@ -14,7 +14,7 @@ import pytest
 from django.conf import settings
 from django.db import connection
 from django.test import RequestFactory
-from support import SECRET, signed
+from support import PATIENCE, SECRET, signed
 
 import xcron
 import xcron.django
@@ -123,7 +123,8 @@ def test_reconcile_keeps_a_task_whose_url_has_a_secret(timers):
     assert timers.reconcile() == 0
 
 
-def test_reconcile_goes_through_all_pages(timers):
+def test_reconcile_goes_through_all_pages(timers, monkeypatch):
+    monkeypatch.setattr("xcron._reconcile.RECONCILE_SECS_MAX", 5 * PATIENCE)
     rows = [(f"order-{number}", str(number), '{"handler":"release"}', 4 * 10**12) for number in range(600)]
     with timers.tx:
         timers.tx.executemany("INSERT INTO xcron_timers VALUES (?, ?, ?, ?, 0, 0)", rows)

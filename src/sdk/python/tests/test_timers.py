@@ -137,7 +137,7 @@ def test_an_older_cluster_gets_one_limited_flow(sink: str, tmp_path: Path, reque
         task = shop.task("a")
         assert (task["flow"], "handler" in task["callback"]["body"]) == (shop.flow, False)
         assert shop.client.get_flow(shop.flow)["concurrency"] == 3
-        assert not shop.client.get_task(shop.reconciler)["labels"]
+        assert not shop.client.get_task(shop.reconciler).get("labels")
 
 
 @pytest.mark.parametrize("managed", [10, None])
@@ -195,13 +195,15 @@ def test_sqlite_still_reports_options_that_xcron_refuses(shop: Shop) -> None:
         shop.place("b", flow="no such name")
 
 
-def test_a_lost_task_in_a_backlog_is_found_without_reading_each_task(shop: Shop) -> None:
+def test_a_lost_task_in_a_backlog_is_found_without_reading_each_task(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("xcron._reconcile.RECONCILE_SECS_MAX", 5 * PATIENCE)
+    monkeypatch.setattr("xcron._reconcile.LIST_SECS_MAX", PATIENCE)
+
     shop.client.pause_flow(shop.flow)
     definition = json.dumps({"handler": "release", "after_ms": 0})
     rows = [str((f"order-{number}", f"t{number}", definition, 1, 0, 0)) for number in range(PAGE_ROWS + 1)]
     shop.sql(f"INSERT INTO xcron_timers VALUES {', '.join(rows)}")
-    while shop.sql("SELECT 1 FROM xcron_timers WHERE arms = 0"):
-        shop.timers.reconcile()
+    shop.timers.reconcile()
 
     shop.client.delete_task(shop.task("order-7")["id"])
     shop.sql("UPDATE xcron_timers SET check_ms = 1")

@@ -92,7 +92,7 @@ class Reconciliation:
 
         page = self._read_page(began)
         if len(page) == PAGE_ROWS:
-            self._list_waiting()
+            self._list_waiting(began)
 
         while page and self._handle(page, deadline):
             if len(page) < PAGE_ROWS or time.monotonic() > deadline:
@@ -106,12 +106,16 @@ class Reconciliation:
     def _read_page(self, before_ms: int) -> list[TimerRow]:
         return [TimerRow(*row) for row in self.database.run_internal(lambda rows: rows.due(before_ms, PAGE_ROWS))]
 
-    def _list_waiting(self) -> None:
+    def _list_waiting(self, before_ms: int) -> None:
         """Finds the intact tasks of a backlog. A request for each would delay repairs, and slow the handlers."""
+        # Starting at the oldest unchecked row lets the next call continue a list that this call cannot finish.
+        oldest = "SELECT MIN(due_ms) FROM {table} WHERE check_ms < ?"
+        ((since_ms,),) = self.database.run_internal(lambda rows: rows.run(oldest, before_ms))
+
         deadline = time.monotonic() + LIST_SECS_MAX
         # An incomplete list does no harm, because only a read of the task itself can show that it is lost.
         with suppress(XcronError):
-            for task in islice(self.tasks.list_due(), LIST_TASKS_MAX):
+            for task in islice(self.tasks.list_due(since_ms or 0), LIST_TASKS_MAX):
                 if time.monotonic() > deadline:
                     return
                 if next_step(task, self.tasks, now_ms()) is NextStep.WAIT:

@@ -94,9 +94,10 @@ class TimerTasks:
                 raise
             return None
 
-    def list_due(self) -> Iterator[Task]:
-        """Lists the timers' tasks that are due and unfinished."""
-        return self.client.list_tasks(id_prefix="timer-", due_before=datetime.now(UTC), page_size=1000)
+    def list_due(self, since_ms: int) -> Iterator[Task]:
+        """Lists the timers' unfinished tasks that came due since `since_ms`, oldest first."""
+        since = EPOCH + timedelta(milliseconds=max(since_ms, 0))
+        return self.client.list_tasks(id_prefix="timer-", due_after=since, due_before=datetime.now(UTC), page_size=250)
 
     def redrive(self, runs: list[FireRef]) -> None:
         for refused in self.client.redrive(fires=runs).get("refused", []) if runs else []:
