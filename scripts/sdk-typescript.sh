@@ -51,7 +51,7 @@ fi
 
 node scripts/examples.js README.md tests/readme
 node scripts/examples.js README.md tests/stacks --recipes
-cp -r "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/benchmarks/clients/creates.mjs,tests/upgrade/shop.mjs} .
+cp -r "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/benchmarks/clients/*.mjs,tests/upgrade/shop.mjs} .
 eslint --max-warnings 0 . &
 lint=$!
 # This runs tsc.

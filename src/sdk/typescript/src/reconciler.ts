@@ -44,8 +44,10 @@ export class Reconciliation<Tx> {
       if (page.length === 0) break;
 
       // A request for each row of a backlog would slow its handlers, and take too long to reach a lost task.
-      const isBacklog = page.length === PAGE_ROWS && page.some(({ due_ms }) => due_ms < this.#beganMs);
-      if (isBacklog) this.#waitingTasks ??= await this.tasks.listWaiting(WORK_MAX_MS / 3);
+      // The list starts at this page, because earlier calls have checked the rows before it.
+      const oldestMs = Math.min(...page.map(({ due_ms }) => due_ms));
+      const isBacklog = page.length === PAGE_ROWS && oldestMs < this.#beganMs;
+      if (isBacklog) this.#waitingTasks ??= await this.tasks.listWaiting(oldestMs, WORK_MAX_MS / 3);
 
       const updated = await this.#repair(await this.#diagnoseAll(page));
       if (page.length < PAGE_ROWS || updated === 0) break;

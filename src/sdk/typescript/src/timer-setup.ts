@@ -18,7 +18,7 @@ const LOOP_LEAD_MS = 2_000;
 /** How long requests leave the setup to a background attempt that is waiting for xcron. */
 const BACKGROUND_ATTEMPT_MS = 15_000;
 
-type Flow = Schemas["Flow"] & { handler_flows?: boolean | null };
+type Flow = Schemas["Flow"];
 
 interface SetupOptions {
   target: () => Target;

@@ -47,6 +47,8 @@ export const PAGE_ROWS = 250;
 const LABELS_MAX = 8;
 /** The most task ids that `reconcile` keeps in memory. */
 const LISTED_MAX = 200_000;
+/** Allowance for clock skew between a row's due time and its task's. */
+const SKEW_MS = 1_000;
 export const IN_BACKGROUND: CallOptions = { timeoutMs: 5_000, retries: 1 };
 
 export function taskId({ token, arms }: TimerRow): string {
@@ -115,13 +117,14 @@ export class TimerTasks {
   }
 
   /**
-   * Returns the ids of this application's tasks that are due and still pending. The result may be incomplete, so it
-   * proves nothing about a task that it lacks.
+   * Returns the ids of this application's pending tasks that have come due since `sinceMs`. The result may be
+   * incomplete, so it proves nothing about a task that it lacks.
    */
-  async listWaiting(withinMs: number): Promise<Set<string>> {
+  async listWaiting(sinceMs: number, withinMs: number): Promise<Set<string>> {
     const ids = new Set<string>();
     const endMs = Date.now() + withinMs;
-    const filter = { id_prefix: "timer-", due_before: new Date().toISOString(), page_size: 1_000 };
+    const due_after = new Date(Math.max(sinceMs - SKEW_MS, 0)).toISOString();
+    const filter = { id_prefix: "timer-", due_after, due_before: new Date().toISOString(), page_size: PAGE_ROWS };
 
     try {
       for await (const { tasks } of this.client.tasks.list(filter, IN_BACKGROUND).pages()) {
