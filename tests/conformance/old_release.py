@@ -48,10 +48,9 @@ def compile_java(folder: Path) -> None:
     shutil.copytree(TARGET / "sdk-java/conformance", jars, ignore=shutil.ignore_patterns("xcron*", "app.jar"))
 
     classes = folder / "classes"
-    sources = [path for path in folder.glob("**/src/main/java/**/*.java") if path.name != "module-info.java"]
-    subprocess.run(
-        ["javac", "-parameters", "-encoding", "UTF-8", "-cp", f"{jars}/*", "-d", classes, *sources], check=True
-    )
+    sources = [path for path in folder.glob("**/src/main/java/**/*.java") if path.parent.name != "junit"]
+    options = ["-J-XX:TieredStopAtLevel=1", "-parameters", "-encoding", "UTF-8", "-cp", f"{jars}/*", "-d", classes]
+    subprocess.run(["javac", *options, *sources], check=True)
     for resources in folder.glob("src/sdk/java/*/src/main/resources"):
         shutil.copytree(resources, classes, dirs_exist_ok=True)
 

@@ -6,7 +6,7 @@ import uuid
 import pytest
 from support import eventually
 
-from orders import HOUR, is_released
+from orders import HOUR, armed, is_released
 
 
 def tasks_of(world, name):
@@ -87,9 +87,7 @@ def test_a_handler_that_fails_writes_nothing(world, name, fail):
 def test_an_overdue_timer_is_armed_again_unless_it_is_paused(world, name):
     lost, paused = f"{name}-lost", f"{name}-paused"
     for key, act in (paused, world.client.pause_task), (lost, world.client.delete_task):
-        world.post("/place", name=key, after_ms=HOUR)
-        eventually(lambda key=key: world.sql.task_of(key) in tasks_of(world, key))
-        act(world.sql.task_of(key))
+        act(armed(world, key))
     eventually(lambda: list(world.client.list_tasks(status="paused", search=paused)))
     world.sql(f"UPDATE xcron_timers SET due_ms = 1, check_ms = 1 WHERE id IN ('{lost}', '{paused}')")
     assert is_released(world, lost)

@@ -27,10 +27,12 @@ def upgrade(world: World, app: Instance) -> None:
 def handlers_at_once(world: World, name: str) -> int:
     """Releases a backlog of slow orders, and returns the most handlers that ran at once."""
     keys = [f"{name}-{number}" for number in range(24)]
-    due = time.monotonic() + 3
+
+    # The pause builds the backlog, however slowly the orders are placed.
+    world.client.pause_flow(world.timers_flow)
     for key in keys:
-        after_ms = max(0, int((due - time.monotonic()) * 1000))
-        world.post("/place", name=key, after_ms=after_ms, then={"name": name, "ms": 1000}).raise_for_status()
+        world.post("/place", name=key, after_ms=0, then={"name": name, "ms": 1000}).raise_for_status()
+    world.client.resume_flow(world.timers_flow)
 
     assert all(is_released(world, key) for key in keys)
     return most_at_once(world.events(name))
