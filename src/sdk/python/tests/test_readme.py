@@ -20,7 +20,8 @@ def shop(xcron_node, monkeypatch, tmp_path):
     monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
     monkeypatch.chdir(tmp_path)
     names = {"ledger": Mock(), "catalog": Mock()}
-    exec(EXAMPLES["Store"], names)
+    # The SDK's threads may still connect after the test has left its folder, so the path must be absolute.
+    exec(EXAMPLES["Store"].replace('"shop.db"', repr(str(tmp_path / "shop.db"))), names)
     exec(EXAMPLES["Receive"], names)
     names["SHOP"] = xcron_node.serve(names["app"])
     exec(EXAMPLES["Schedule"], names)

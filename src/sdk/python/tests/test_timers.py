@@ -195,7 +195,9 @@ def test_sqlite_still_reports_options_that_xcron_refuses(shop: Shop) -> None:
         shop.place("b", flow="no such name")
 
 
-def test_a_lost_task_in_a_backlog_is_found_without_reading_each_task(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lost_task_in_a_backlog_is_found_without_reading_each_task(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("xcron._reconcile.RECONCILE_SECS_MAX", 5 * PATIENCE)
     monkeypatch.setattr("xcron._reconcile.LIST_SECS_MAX", PATIENCE)
 
