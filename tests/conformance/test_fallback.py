@@ -1,11 +1,12 @@
 """An SDK keeps the limit of three while the cluster may return to a release that counts busy responses as attempts."""
 
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from support import eventually
 
-from orders import armed, is_released
+from orders import armed, callback_body, is_released
 from world import World
 
 
@@ -28,3 +29,18 @@ def test_the_fallback_lasts_until_the_nodes_know_the_protocol(tmp_path: Path, mo
         eventually(lambda: world.client.get_task(armed(world, "late"))["flow"] == f"{world.timers_flow}:release")
         world.client.patch_task(early["id"], schedule={"after": "0s"})
         assert is_released(world, "early")
+
+
+def test_hung_handlers_cannot_take_the_whole_pool(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gate: Path, pool: ThreadPoolExecutor
+) -> None:
+    monkeypatch.setenv("XCRON_ALLOW_DOWNGRADE", "true")
+    with World() as world:
+        world.open_one_process(tmp_path, TIMERS_CONCURRENCY="1").start_apps()
+        eventually(lambda: world.timers_limit() == 1)
+        second = callback_body(world, "second")
+
+        pool.submit(world.call_timers, **callback_body(world, "first", then={"name": "hung", "gate": str(gate)}))
+        eventually(lambda: world.events("hung"))
+
+        assert world.call_timers(**second).status_code == 429

@@ -193,8 +193,11 @@ export class Timers<Tx> {
     const { settings } = state;
     const handler = typeof body.handler === "string" ? body.handler : undefined;
     const limit = this.#processConcurrency ?? (settings ?? this.#setup.options).concurrency ?? DEFAULT_CONCURRENCY;
-    // An older node would count a busy response as an attempt. Its tasks name no handler, and their flow has a limit.
-    const needsSlot = body.own_flow !== true && (handler !== undefined || settings?.hasHandlerFlows);
+
+    // Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The task
+    // of an older SDK has no `database`, and may belong to another flow.
+    const isWithinLimit = "database" in body && !settings?.isTestClock && !state.warnings.has("limit");
+    const needsSlot = body.own_flow !== true && (handler !== undefined || isWithinLimit || settings?.hasHandlerFlows);
 
     const run = (): Promise<boolean> => this.#transaction.run(call);
     const hasRun = await (needsSlot ? state.admission.run(handler ?? "", limit, run) : run());

@@ -56,6 +56,11 @@ class Setup:
         self._is_failing = False
         self._has_warned_of_limit = False
 
+    @property
+    def keeps_flow_limited(self) -> bool:
+        """Whether this setup is able to store the limit of the timers' flow."""
+        return not self.is_test_clock and not self._has_warned_of_limit
+
     def tasks(self, client: Client) -> TimerTasks:
         """Returns access to tasks in the form that the cluster supports. Asks xcron if that is not known yet."""
         if self.has_handler_flows is None:

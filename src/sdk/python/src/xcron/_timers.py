@@ -264,8 +264,10 @@ class Timers:
             return nullcontext()
 
         setup = self._current_setup(self._quick_client)
-        if "handler" not in call and not setup.has_handler_flows:
-            # Older nodes would count a busy response as an attempt.
+        # Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The
+        # task of an older SDK has no `database`, and may belong to another flow.
+        is_within_limit = "database" in call and setup.keeps_flow_limited
+        if "handler" not in call and not setup.has_handler_flows and not is_within_limit:
             return nullcontext()
 
         return self._state().slots.take(call.get("handler", ""), self._process_concurrency or setup.limit)

@@ -65,6 +65,10 @@ final class TimerSetup {
         return hasReadFlow() && flow.path("handler_flows").asBoolean();
     }
 
+    boolean isFlowLimited() {
+        return hasReadFlow() && flow.hasNonNull("concurrency");
+    }
+
     boolean isOnTestClock() {
         return isOnTestClock;
     }

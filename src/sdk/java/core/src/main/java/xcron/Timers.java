@@ -233,8 +233,10 @@ public final class Timers implements Handler, AutoCloseable {
         }
 
         String handler = call.path("handler").asText();
-        // Older nodes would count a busy response as an attempt, so only the limit of the flow applies to them.
-        boolean isLegacy = !call.has("handler") && !setup.hasHandlerFlows();
+        // Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The
+        // task of an older SDK has no `database`, and may belong to another flow.
+        boolean isWithinLimit = call.has("database") && setup.isFlowLimited();
+        boolean isLegacy = !call.has("handler") && !setup.hasHandlerFlows() && !isWithinLimit;
         boolean needsSlot = !isLegacy && !call.path("own_flow").asBoolean();
         if (needsSlot && !admission.acquire(handler)) {
             throw response.busy();
