@@ -2,7 +2,8 @@
 //! behaves. Connections are kept alive for a while, as by the product's client, unless an attempt needs a new one.
 //!
 //! URLs are `http://NAME.test/...`. NAME begins with the name of a [`Behaviour`]; otherwise the target is `ok`. The path `/hang`
-//! hangs on every host. The requests of long jobs go to `jobs.rs`.
+//! hangs on every host. The requests of long jobs go to `jobs.rs`. A NAME that ends in `-pool` says that it is busy while it has
+//! three requests, and the history leaves those responses out.
 
 mod batches;
 mod jobs;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use jobs::Jobs;
 use parking_lot::Mutex;
 use plan::{Plan, TIMEOUT, none, status};
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use crate::clock::NodeClock;
@@ -23,7 +25,10 @@ use crate::dice::Dice;
 use crate::history::{self, Answered, Recorder};
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::{TargetAnswer, Wish};
-use xcron_outbound::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Probing};
+use xcron_outbound::deliver::{
+    Attempt, Attempting, BusyRule, Deliver, Delivered, Delivering, Exchanged, Exchanging, Extras, Learned, MaySend,
+    Pacing, Probing,
+};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::GroupCount;
 
@@ -153,6 +158,8 @@ struct Inner {
     crashed: Vec<usize>,
     groups: GroupCount,
     jobs: Jobs,
+    /// The free slots of the targets with a pool.
+    pool: Arc<Semaphore>,
 }
 
 impl Targets {
@@ -166,6 +173,7 @@ impl Targets {
             blocked: BTreeSet::new(),
             traps: BTreeMap::new(),
             crashed: Vec::new(),
+            pool: Arc::new(Semaphore::new(3)),
             groups,
         };
         Self {
@@ -258,6 +266,24 @@ impl Deliver for Way {
         Box::pin(async move { exchanging.await.0 })
     }
 
+    fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
+        let mut slot = None;
+        if attempt.url.contains("-pool.test") {
+            let pool = self.targets.inner.lock().pool.clone();
+            slot = pool.try_acquire_owned().ok();
+            if slot.is_none() {
+                return Box::pin(decline(may_send, pacing.busy));
+            }
+        }
+
+        let exchanging = self.exchange(attempt, extras, may_send);
+        Box::pin(async move {
+            let exchanged = exchanging.await;
+            drop(slot);
+            (exchanged, Learned::default())
+        })
+    }
+
     fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
         let trap = self.targets.inner.lock().spring(self.node, &attempt.url);
         if trap == Some(Trap::BeforeRequest) {
@@ -306,6 +332,23 @@ impl Deliver for Way {
             (Delivered::Ended { answer, is_sent }, captured)
         })
     }
+}
+
+/// Responds like a process without a free slot.
+async fn decline(may_send: MaySend, rule: BusyRule) -> (Exchanged, Learned) {
+    let mut learned = Learned::default();
+    if !may_send() {
+        return ((Delivered::Withdrawn, None), learned);
+    }
+
+    sleep(Duration::from_millis(2)).await;
+    learned.is_busy = rule != BusyRule::Never;
+    let answer = TargetAnswer::Status {
+        code: 429,
+        retry_after_ms: None,
+        wish: Wish::Nothing,
+    };
+    ((Delivered::Ended { answer, is_sent: true }, None), learned)
 }
 
 impl Way {

@@ -9,7 +9,7 @@ use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
-use xcron_core::flow::is_timers_flow;
+use xcron_core::flow::timers_flow_of;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
 use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 use xcron_types::tasks::Filter;
@@ -180,7 +180,7 @@ async fn note_other_flows(api: &Api, target: &str) {
         flows.extend(pending.filter_map(|task| task.definition.flow));
     }
 
-    flows.retain(|flow| !is_timers_flow(flow));
+    flows.retain(|flow| timers_flow_of(flow).is_none());
     if !flows.is_empty() {
         let names = Vec::from_iter(flows).join(", ");
         complain(&format!(

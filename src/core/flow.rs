@@ -15,6 +15,7 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
 
 mod ledger;
+mod seniority;
 mod turns;
 
 pub use ledger::{Ask, FlowLedger, Grant, TELL_US};
@@ -68,6 +69,18 @@ impl Rate {
     /// The time from one callback to the next, in microseconds.
     pub fn interval_us(self) -> u64 {
         u64::from(self.per_ms) * 1_000 / u64::from(self.fires)
+    }
+}
+
+impl Pace {
+    /// The pace of callbacks that must keep both this pace and `other`.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        let rates = self.rate.into_iter().chain(other.rate);
+        Self {
+            rate: rates.max_by_key(|rate| rate.interval_us()),
+            concurrency: self.concurrency.into_iter().chain(other.concurrency).min(),
+        }
     }
 }
 
@@ -139,14 +152,21 @@ pub fn flow_key_of(task: &TaskId, flow: Option<&str>, url: &str) -> String {
     flow_key(&namespace, &flow.map_or_else(target, str::to_owned))
 }
 
-/// The keys of the flows whose limits and pauses apply to a task with these fields: its own, and for a timer also its
-/// target's.
+/// The keys of the flows whose limits and pauses apply to a task with these fields: its own, and for a timer also
+/// `timers-HASH` and its target's.
 pub fn governing_flow_keys(task: &TaskId, flow: Option<&str>, url: &str) -> Vec<String> {
     let mut keys = vec![flow_key_of(task, flow, url)];
-    if flow.is_some_and(is_timers_flow) {
+    if let Some(timers) = flow.and_then(timers_flow_of) {
+        keys.push(flow_key_of(task, Some(timers), url));
         keys.push(flow_key_of(task, None, url));
+        keys.dedup();
     }
     keys
+}
+
+/// Returns `timers-HASH` for that name itself, and for the flow `timers-HASH:HANDLER` of one of its handlers.
+pub fn timers_flow_of(name: &str) -> Option<&str> {
+    name.split(':').next().filter(|start| is_timers_flow(start))
 }
 
 /// Whether this is the name of the flow in which an SDK puts the transactional timers of one URL. No person has chosen

@@ -101,6 +101,8 @@ features! {
     Recovery since FIFTH,
     /// Incidents, the options of alert rules that concern them, and findings that name their alert rules.
     Incidents since FIFTH,
+    /// Flows of timers' handlers, busy responses, and requests for a flow's slots that name their oldest run.
+    HandlerFlows since FIFTH,
 }
 
 impl Feature {

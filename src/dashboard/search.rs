@@ -13,13 +13,14 @@ use crate::status::{runs_of, tone};
 use crate::tasks::rows;
 use crate::visit::{PageResult, Visit};
 use xcron_types::id::TaskId;
+use xcron_types::timers::key_label;
 use xcron_types::tokens::Scope;
 use xcron_types::v1::TaskInfo;
 
 const ROWS: usize = 10;
 /// The task list filters that the search page combines with a search by name, one request per filter. They serve to
 /// find a transactional timer (a one-shot stored in the user's own database transaction) by its key, which is the
-/// task's name.
+/// task's name. This finds parts of keys, and the timers of SDKs before 0.5.0, which lack the key's label.
 ///
 /// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last filter
 /// covers healthy timers too, and scans only until the list request reaches its time limit.
@@ -45,15 +46,21 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let Some(text) = v.fields.given("q") else {
         return Ok(v.go("/tasks"));
     };
-    if let Some((name, value)) = text.split_once('=') {
+
+    // A timer's key can be any text, even one that looks like a label or is another task's id.
+    let label = key_label(text).to_string();
+    let mut timers = rows(&v, &[("label", &label)], None, ROWS).await?;
+    let is_key = !timers.entries.is_empty();
+    if !is_key && let Some((name, value)) = text.split_once('=') {
         return Ok(redirect(&v.tasks("label", format!("{}={}", name.trim(), value.trim()))));
     }
+
     let is_id = TaskId::parse(text).is_ok();
     let (by_name, by_id) = (
         [("kind", "periodic"), ("search", text)],
         [("kind", "one_shot"), ("id_prefix", text)],
     );
-    let (is_exact, schedules, timers, by_key) = join4(
+    let (is_exact, schedules, by_prefix, by_key) = join4(
         async { is_id && v.scoped(v.api.tasks().get(text)).await.is_ok() },
         rows(&v, &by_name, None, ROWS),
         // Search all one-shot tasks by id prefix only: names are not indexed, and there may be millions of tasks.
@@ -69,17 +76,19 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         ),
     )
     .await;
-    if is_exact {
+    if is_exact && !is_key {
         return Ok(redirect(&v.task(text, "")));
     }
-    let (schedules, mut timers) = (schedules?, timers?);
-    let filter = if timers.entries.is_empty() {
+
+    let schedules = schedules?;
+    let by_prefix = by_prefix?;
+    let filter = if by_prefix.entries.is_empty() {
         "search"
     } else {
         "id_prefix"
     };
     let all_timers = v.to(format!("/timers?{filter}={}", encoded(text)));
-    for found in by_key {
+    for found in std::iter::once(Ok(by_prefix)).chain(by_key) {
         for timer in found?.entries {
             if timers.entries.iter().all(|known| known.id != timer.id) {
                 timers.entries.push(timer);

@@ -17,7 +17,7 @@ use self::batch::{BatchBytes, Waiting};
 use self::outcomes::Pending;
 use self::throttle::Throttle;
 use crate::features::jobs::{JobCounts, ReportUrls};
-use crate::flows::followers::Follower;
+use crate::flows::followers::LimitedQueue;
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
@@ -41,6 +41,7 @@ use xcron_runtime::disk::Space;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::events::Events;
 use xcron_runtime::failure::Failure;
+use xcron_runtime::metrics::Counter;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::id::{GroupId, TaskKey};
@@ -67,6 +68,7 @@ mod attempt;
 mod attempt_report;
 mod batch;
 mod bursts;
+mod busy;
 mod calendar;
 mod count;
 mod enqueue;
@@ -194,13 +196,12 @@ struct Inner {
     /// The limited flows: how many connections each can use at once, and when its next fires are due, by the monotonic clock.
     flow_connections: Mutex<BTreeMap<Target, usize>>,
     expected: Mutex<BTreeMap<Target, Vec<(Duration, usize)>>>,
-    /// The flows that have a `concurrency`.
-    explicit_flows: Mutex<BTreeSet<Target>>,
     /// About how many nodes lead groups, and so share each burst.
     sending_nodes: AtomicUsize,
     /// The fires in flight that have a second permit: group, generation and number.
     connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
+    busy_responses: Counter,
     recovery: Recovery,
     late_runs: late::LateRuns,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
@@ -231,6 +232,11 @@ struct Inner {
 
 impl Dispatcher {
     pub fn new(parts: DispatchParts) -> Self {
+        Self::counting_busy(parts, Counter::default())
+    }
+
+    /// Like [`Self::new`], with a metric for the responses of busy receivers.
+    pub fn counting_busy(parts: DispatchParts, busy_responses: Counter) -> Self {
         let queues = Mutex::new(Queues::new(parts.limits).counting_connects(parts.lacks_files));
         // An alert needs a series that is there before anything has happened.
         drop(parts.metrics.not_tried.of(LocalLimit::Files.name()));
@@ -240,6 +246,7 @@ impl Dispatcher {
         let per_group_max = (both / parts.windows.count().max(1)).max(PER_GROUP_MIN);
         Self(Arc::new(Inner {
             per_group_max,
+            busy_responses,
             prepared_bytes_max: parts.bursts.prepared_bytes / parts.windows.count().max(1),
             outbox: Mutex::new(Outbox::new(parts.bursts.unrecorded_max)),
             written: Notify::new(),
@@ -247,7 +254,6 @@ impl Dispatcher {
             speeds: Mutex::default(),
             flow_connections: Mutex::default(),
             expected: Mutex::default(),
-            explicit_flows: Mutex::default(),
             sending_nodes: AtomicUsize::new(1),
             events: Events::default(),
             pace: Arc::default(),
@@ -361,15 +367,22 @@ impl Dispatcher {
         targets.map(|target| queues.load(target)).collect()
     }
 
-    /// The busy flows that obey the limits of their hosts, with their loads.
-    pub(crate) fn followers(&self) -> Vec<Follower> {
+    /// The queues that have runs, and to which any limit applies.
+    pub(crate) fn limited_queues(&self) -> Vec<LimitedQueue> {
         let queues = self.0.queues.lock();
-        let follower = |(flow, host)| Follower {
-            flow,
-            host,
-            load: queues.load(flow),
+        let describe = |flow| {
+            let load = queues.load(flow);
+            LimitedQueue {
+                flow,
+                limits: queues.limits_of(flow).collect(),
+                load,
+                ready: load.wanting.min(queues.room(flow)),
+                oldest_due_ms: queues.first_wanting(flow).map_or(u64::MAX, |waiting| waiting.due_ms),
+                permits: 0,
+            }
         };
-        queues.limited_followers().map(follower).collect()
+        let with_runs = queues.needing_permits().filter(|flow| queues.counts(*flow) != (0, 0));
+        with_runs.map(describe).collect()
     }
 
     /// This node has begun to lead a group, whose jobs now count for their flows here.
@@ -383,21 +396,8 @@ impl Dispatcher {
         JobCounts::new(parts.groups.clone(), parts.windows.changed_jobs.clone())
     }
 
-    /// Lets so many more fires of each target begin, unless the target has begun to follow a limited host meanwhile.
+    /// Lets so many more fires of each target begin.
     pub fn permit(&self, permits: Vec<(Target, u32)>) {
-        {
-            let mut queues = self.0.queues.lock();
-            for (target, count) in permits {
-                if !queues.follows_limited_host(target) {
-                    queues.permit(target, count);
-                }
-            }
-        }
-        self.start_allowed();
-    }
-
-    /// Like [`Self::permit`], for fires that their host's limits have let pass.
-    pub(crate) fn permit_followers(&self, permits: Vec<(Target, u32)>) {
         {
             let mut queues = self.0.queues.lock();
             for (target, count) in permits {
@@ -453,12 +453,12 @@ impl Dispatcher {
                 .or_insert_with(|| (key.clone(), FlowActivity::default()));
         }
 
-        // A follower's name is unknown until its first attempt, so its waiting runs count for the host that holds them.
-        for follower in self.followers() {
-            if !flows.contains_key(&follower.flow)
-                && let Some((_, activity)) = flows.get_mut(&follower.host)
+        // A follower's name is unknown until its first attempt, so its waiting runs count for its nearest limit.
+        for queue in self.limited_queues() {
+            if !flows.contains_key(&queue.flow)
+                && let Some((_, activity)) = queue.limits.first().and_then(|limit| flows.get_mut(limit))
             {
-                activity.waiting += follower.load.wanting as u64;
+                activity.waiting += queue.load.wanting as u64;
             }
         }
 

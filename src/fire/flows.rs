@@ -16,8 +16,8 @@ use crate::Metrics;
 use crate::dispatch::Dispatcher;
 use crate::features::jobs::JobCounts;
 use crate::flows::flow::Flow;
-use crate::flows::followers::{Follower, share, uncleared_load};
-use crate::queues::{FireQuotas, TargetLoad};
+use crate::flows::followers::{LimitedQueue, Stage};
+use crate::queues::FireQuotas;
 use xcron_core::directory::Directory;
 use xcron_core::flow::{Ask, Grant, Pace, TELL_US, target_of_flow};
 use xcron_core::target::Target;
@@ -34,6 +34,11 @@ const SLEEP_MIN: Duration = Duration::from_millis(1);
 pub trait Ledgers: Send + Sync + 'static {
     /// Asks for callbacks of a flow. `None`: there was no answer.
     fn ask(&self, flow: Target, ask: Ask, pace: Pace) -> BoxFuture<'static, Option<Grant>>;
+
+    /// Like [`Self::ask`], for runs of which the oldest was due at this time. The default ignores that time.
+    fn ask_by_age(&self, flow: Target, ask: Ask, pace: Pace, _oldest_due_ms: u64) -> BoxFuture<'static, Option<Grant>> {
+        self.ask(flow, ask, pace)
+    }
 
     /// How many groups this node leads, and how many there are. All nodes together lead each group once.
     fn led(&self) -> (usize, usize);
@@ -55,10 +60,6 @@ struct Pass<'a> {
     asking: &'a mut Asking,
     /// When the next pass is needed.
     next_us: u64,
-    /// The permits that flows have given to their own runs.
-    own_permits: Vec<(Target, u32)>,
-    /// The permits that hosts have given to their followers.
-    follower_permits: Vec<(Target, u32)>,
 }
 
 struct Keeper {
@@ -183,18 +184,14 @@ impl Keeper {
     /// Lets callbacks begin whose time has come, and asks for more. Returns how long there is nothing to do.
     fn pass(&mut self, asking: &mut Asking) -> Duration {
         let now_us = self.now_us();
-        let targets: Vec<Target> = self.flows.keys().copied().collect();
-        let loads = self.parts.dispatcher.loads(targets.iter().copied());
-        let mut followers = self.parts.dispatcher.followers();
+        let mut queues = self.parts.dispatcher.limited_queues();
         // After the loads, so that a request that has just become a job is counted twice rather than not at all.
         self.jobs.update(now_us);
         let led = self.parts.ledgers.led();
         self.parts.dispatcher.note_led_groups(led);
 
         let mut expected = self.parts.dispatcher.take_expected();
-        for ((target, flow), load) in self.flows.iter_mut().zip(&loads) {
-            flow.waiting.set(load.wanting);
-            flow.in_flight.set(load.held);
+        for (target, flow) in &mut self.flows {
             if flow.pace.is_some() {
                 flow.jobs = self.jobs.of(*target);
                 flow.ahead = flow.expected.advance(expected.remove(target), now_us);
@@ -206,76 +203,37 @@ impl Keeper {
             led,
             asking,
             next_us: u64::MAX,
-            own_permits: Vec::new(),
-            follower_permits: Vec::new(),
         };
-        for follower in &mut followers {
-            self.clear(follower, &mut pass);
+        for stage in [Stage::Handler, Stage::Timers, Stage::Last] {
+            self.apply_stage(stage, &mut queues, &mut pass);
         }
 
-        for (target, load) in targets.into_iter().zip(loads) {
-            if followers.iter().all(|follower| follower.flow != target) {
-                self.give_permits(target, load, &followers, &mut pass);
+        queues.retain(|queue| queue.permits > 0);
+        for queue in &queues {
+            for limit in &queue.limits {
+                self.flows.entry(*limit).and_modify(|flow| flow.note_permits(queue));
             }
         }
-
-        if !pass.own_permits.is_empty() {
-            self.parts.dispatcher.permit(pass.own_permits);
-        }
-        if !pass.follower_permits.is_empty() {
-            self.parts.dispatcher.permit_followers(pass.follower_permits);
+        if !queues.is_empty() {
+            let permits = queues.iter().map(|queue| (queue.flow, queue.permits));
+            self.parts.dispatcher.permit(permits.collect());
         }
         Duration::from_micros(pass.next_us.saturating_sub(now_us).min(TELL_US))
     }
 
-    /// Applies a follower's own limits, and lowers `load.wanting` to the runs that now wait only for the host's.
-    fn clear(&mut self, follower: &mut Follower, pass: &mut Pass<'_>) {
-        let Some(flow) = self.flows.get_mut(&follower.flow) else {
-            return;
-        };
-
-        // Runs may have been deleted, or paused, since they were cleared.
-        let clearable = if flow.pace.is_some() { follower.load.wanting } else { 0 };
-        flow.cleared = flow.cleared.min(clearable);
-
-        let load = uncleared_load(follower.load, flow.cleared, flow.pace);
-        let passed = flow.advance(follower.flow, load, self.parts.ledgers.as_ref(), pass);
-        flow.cleared = (flow.cleared + passed as usize).min(clearable);
-        follower.load.wanting = flow.cleared;
-    }
-
-    /// Applies the limits of a flow that follows none, and shares its permits with its followers.
-    fn give_permits(&mut self, target: Target, own_load: TargetLoad, followers: &[Follower], pass: &mut Pass<'_>) {
-        let Some(flow) = self.flows.get_mut(&target) else {
-            return;
-        };
-        flow.cleared = 0;
-
-        let followers: Vec<&Follower> = followers.iter().filter(|follower| follower.host == target).collect();
-        let mut load = own_load;
-        for follower in &followers {
-            load.wanting += follower.load.wanting;
-            load.held += follower.load.held;
-        }
-
-        let count = flow.advance(target, load, self.parts.ledgers.as_ref(), pass);
-        if count == 0 {
-            return;
-        }
-        if followers.is_empty() {
-            return pass.own_permits.push((target, count));
-        }
-
-        let mut wanted = vec![own_load.wanting];
-        wanted.extend(followers.iter().map(|follower| follower.load.wanting));
-        let shares = share(count, &wanted, &mut flow.next_sharer);
-
-        pass.own_permits.push((target, shares[0]));
-        for (follower, &permits) in followers.iter().zip(&shares[1..]) {
-            pass.follower_permits.push((follower.flow, permits));
-            if let Some(flow) = self.flows.get_mut(&follower.flow) {
-                flow.cleared = flow.cleared.saturating_sub(permits as usize);
+    /// Applies each limit of this stage to the queues that share it.
+    fn apply_stage(&mut self, stage: Stage, queues: &mut [LimitedQueue], pass: &mut Pass<'_>) {
+        let mut by_limit = BTreeMap::<Target, Vec<_>>::new();
+        for queue in queues {
+            let is_of_stage = |limit: &Target| self.flows.get(limit).is_some_and(|flow| flow.stage == stage);
+            if let Some(limit) = queue.limits.iter().copied().find(is_of_stage) {
+                by_limit.entry(limit).or_default().push(queue);
             }
+        }
+
+        for (target, flow) in self.flows.iter_mut().filter(|(_, flow)| flow.stage == stage) {
+            let mut sharing = by_limit.remove(target).unwrap_or_default();
+            flow.apply(*target, &mut sharing, self.parts.ledgers.as_ref(), pass);
         }
     }
 

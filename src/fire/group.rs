@@ -252,9 +252,8 @@ impl GroupFiring {
         if taken.is_empty() {
             return Ok(false);
         }
-        let queued = |(.., ticket): (_, _, Ticket)| Queued::new(self.group.id(), ticket);
-        self.dispatcher
-            .queue_of(&self.group, taken.into_iter().map(queued).collect())?;
+        let queued = |(due_ms, _, ticket): (_, _, Ticket)| (Queued::new(self.group.id(), ticket), due_ms);
+        self.dispatcher.queue_due(&self.group, taken.into_iter().map(queued))?;
         Ok(true)
     }
 

@@ -15,17 +15,22 @@ use xcron_core::activity::{Breaker, FlowActivity};
 use xcron_core::quota::FireQuota;
 use xcron_runtime::fast_map::FastMap;
 
+use self::capacity::Capacity;
+use self::followers::Parents;
 use self::health::{Health, TrackRecord};
 use self::share::{Share, Standing};
 
 mod allowance;
 mod batches;
+mod busy;
+mod capacity;
 mod followers;
 mod health;
 mod share;
 mod succession;
 
 pub use allowance::Allowance;
+pub(crate) use capacity::LoadSignal;
 pub use health::{PROBES, Reaction};
 
 /// Most idle flows whose health is remembered.
@@ -61,6 +66,8 @@ struct FlowQueue<K, T> {
     /// Of those in flight, how many take a second permit.
     connecting: usize,
     record: TrackRecord,
+    /// `queues/busy.rs` says which flows have an estimate.
+    capacity: Option<Capacity>,
     /// Some of its requests have carried several items.
     has_batches: bool,
     /// When it was last served. Among equal flows the lowest turn is next.
@@ -102,8 +109,10 @@ pub struct Queues<K, T> {
     flow_permits: FastMap<K, u32>,
     /// The flows with limits of their own.
     limited: BTreeSet<K>,
-    /// The host of each busy flow that also obeys its host's limits (`queues/followers.rs`).
-    followers: BTreeMap<K, K>,
+    /// The flows that have a `concurrency`.
+    explicit: BTreeSet<K>,
+    /// The flows of timers that have items (`queues/followers.rs`).
+    followers: BTreeMap<K, Parents<K>>,
 }
 
 /// What a flow has.
@@ -131,6 +140,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             permits: 0,
             flow_permits: FastMap::default(),
             limited: BTreeSet::new(),
+            explicit: BTreeSet::new(),
             followers: BTreeMap::new(),
         }
     }
@@ -159,6 +169,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             in_flight: 0,
             connecting: 0,
             record: TrackRecord::new(self.limits.in_flight_per_target_max),
+            capacity: None,
             has_batches: false,
             turn: self.turns,
             standing: Standing::default(),
@@ -280,7 +291,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     pub fn limit(&mut self, limited: &BTreeSet<K>) {
         self.limited.clone_from(limited);
         let mut targets = limited.clone();
-        targets.extend(self.limited_followers().map(|(follower, _)| follower));
+        targets.extend(self.limited_followers());
 
         let freed = self.flow_permits.keys().filter(|target| !targets.contains(target));
         let changed: BTreeSet<K> = freed.copied().chain(targets.iter().copied()).collect();
@@ -319,6 +330,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(granted),
             held: queue.map_or(0, |queue| queue.in_flight) + granted,
         }
+    }
+
+    /// The flow's first item that has no flow permit yet.
+    pub(crate) fn first_wanting(&self, target: K) -> Option<&T> {
+        let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
+        self.targets.get(&target)?.waiting.get(granted)
     }
 
     /// What a flow has, for people. The queues know neither `attempts` nor `is_failing`.
@@ -430,6 +447,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         match self.targets.get_mut(&target) {
             Some(queue) if !queue.record.is_blank() => {
                 queue.record.rest();
+                queue.capacity = None;
                 queue.idle = Some(self.turns);
                 self.idle.insert(self.turns, target);
             }
@@ -463,7 +481,7 @@ impl<K, T> FlowQueue<K, T> {
             health: self.record.health(),
             permits: self.in_flight + self.connecting,
             turn: self.turn,
-            wants_permit: is_permitted && !self.waiting.is_empty() && self.in_flight < self.record.allowed,
+            wants_permit: is_permitted && !self.waiting.is_empty() && self.in_flight < self.allowed(),
             has_priority: self.in_flight == 0 || self.record.credit > 0,
         }
     }

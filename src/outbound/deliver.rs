@@ -134,6 +134,10 @@ pub struct Learned {
     pub waited: Duration,
     /// Whether the attempt was withdrawn because it had waited too long for the adaptive limit.
     pub is_still_held: bool,
+    /// Whether the response meets the attempt's [`BusyRule`].
+    pub is_busy: bool,
+    /// The time that the request spent in the network and in queues, if the receiver has reported its handler's time.
+    pub transit: Option<Duration>,
 }
 
 /// The attempts of one flow that wait for their target's adaptive limit, and have therefore sent nothing yet.
@@ -154,6 +158,20 @@ pub struct Pacing {
     pub nodes: usize,
     /// The flow under which [`Deliver::held_attempts`] counts the attempt while it waits.
     pub flow: Target,
+    pub busy: BusyRule,
+}
+
+/// Which responses mean that the receiver is busy and has done nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BusyRule {
+    /// Every response ends the attempt.
+    #[default]
+    Never,
+    /// A 429 with the header `xcron-busy`.
+    Header,
+    /// Also a 429 without `Retry-After`. A program may pass on only the status and body of an SDK's response.
+    Status,
 }
 
 impl Pacing {
@@ -162,6 +180,7 @@ impl Pacing {
             precedence,
             nodes,
             flow: Target::default(),
+            busy: BusyRule::Never,
         }
     }
 }

@@ -38,6 +38,7 @@ pub mod tasks;
 pub mod test_call;
 pub mod text;
 pub mod text_file;
+pub mod timers;
 pub mod tokens;
 pub mod units;
 pub mod v1;

@@ -38,11 +38,19 @@ pub struct MeasuredFlow {
     /// has responded recently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub learned: Option<LearnedLimits>,
+    /// True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts.
+    /// Present only when you get the flow `timers-HASH` by its name, once every node runs 0.5.0 or later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handler_flows: Option<bool>,
 }
 
 impl From<Flow> for MeasuredFlow {
     fn from(flow: Flow) -> Self {
-        Self { flow, learned: None }
+        Self {
+            flow,
+            learned: None,
+            handler_flows: None,
+        }
     }
 }
 

@@ -99,4 +99,7 @@ headers! {
     RESPONSE_HEADERS:
     STOP "xcron-stop" "With `true`, the task ends after this attempt.";
     DELIVERY "webhook-delivery" "With `abort-message`, this run is not retried.";
+    BUSY "xcron-busy" "With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt.";
+    CAPTURE "xcron-capture" "With `true`, even a successful response is kept with the run, unless `capture` is `never`.";
+    HANDLER_MS "xcron-handler-ms" "The milliseconds that an SDK spent on a transactional timer. A much slower response shows a queue.";
 }

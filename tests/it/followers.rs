@@ -1,4 +1,5 @@
 //! A target's pause and limits also apply to the flow of its transactional timers, and to no other named flow.
+//! Those of the timers' flow also apply to the flows of its handlers.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -11,16 +12,18 @@ use crate::harness::eventually;
 use crate::harness::sink::Sink;
 
 const TIMERS: &str = "timers-0123456789abcdef";
+const RELEASES: &str = "timers-0123456789abcdef:release";
+const PRICES: &str = "timers-0123456789abcdef:price";
 const TASKS: usize = 12;
 
 fn task(flow: Option<&str>, url: &str) -> Value {
     json!({"flow": flow, "schedule": {"after": "0s"}, "callback": {"url": url, "timeout": "5m"}})
 }
 
-/// A paused target with a timer `timer`, and a task `named` in the flow `billing`.
+/// A paused target with the timers `timer` and `older`, and a task `named` in the flow `billing`.
 async fn paused_target() -> Setup {
     let setup = Setup::new().await;
-    for (id, flow) in [("timer", TIMERS), ("named", "billing")] {
+    for (id, flow) in [("timer", RELEASES), ("older", TIMERS), ("named", "billing")] {
         let mut task = task(Some(flow), &setup.sink.url("/ok/"));
         task["schedule"]["after"] = json!("1m");
         setup.put(&format!("tasks/{id}"), task).await;
@@ -35,10 +38,10 @@ async fn paused_target() -> Setup {
 async fn a_targets_pause_holds_its_timers_until_it_ends() {
     let setup = paused_target().await;
     setup.advance("2m");
-    assert_eq!((setup.sink.of("timer").len(), setup.sink.of("named").len()), (0, 1));
+    assert_eq!(["timer", "older", "named"].map(|id| setup.sink.of(id).len()), [0, 0, 1]);
 
     setup.types(&format!("flow resume {}", setup.sink.url("")), 0, "");
-    setup.sink.wait_for("timer", 1).await;
+    setup.sink.wait_for_count(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,4 +128,40 @@ async fn timers_keep_their_own_concurrency_below_that_of_their_target() {
     sink.release();
     sink.wait_for_count(TASKS).await;
     cluster.terminate().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_handlers_share_the_concurrency_of_their_timers() {
+    let sink = Sink::start().await;
+    let cluster = Cluster::start(3).await;
+    let mut client = cluster.client(0);
+    let target = sink.url("");
+    let limits = [(PRICES, 1), (TIMERS, 14), (&target, 50)];
+    limit(
+        &cluster,
+        &limits.map(|(flow, most)| (flow, json!({"concurrency": most}))),
+    )
+    .await;
+
+    create(&mut client, Some(PRICES), &sink.url("/hang/")).await;
+    sink.wait_for_count(1).await;
+    assert_eq!(arrivals_once_queued(&mut client, &sink, TASKS - 1).await, 1);
+
+    create(&mut client, Some(RELEASES), &sink.url("/hang/")).await;
+    create(&mut client, Some(TIMERS), &sink.url("/hang/")).await;
+    sink.wait_for_count(14).await;
+    assert_eq!(arrivals_once_queued(&mut client, &sink, 3 * TASKS - 14).await, 14);
+
+    sink.release();
+    sink.wait_for_count(3 * TASKS).await;
+    cluster.terminate().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_on_the_timers_flow_includes_its_handlers() {
+    let setup = paused_target().await;
+    for (flow, count) in [(TIMERS, 2), (RELEASES, 1), (PRICES, 0)] {
+        let listed = setup.get(&format!("/v1/tasks:count?flow={flow}")).await;
+        assert!(listed.contains(&format!(r#""total":{count}"#)), "{flow}: {listed}");
+    }
 }

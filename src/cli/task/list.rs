@@ -1,5 +1,6 @@
 //! `xcron task list`: lists the tasks of the cluster.
 
+use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional};
@@ -7,6 +8,7 @@ use crate::task::paging::Items;
 use crate::task::schedule;
 use xcron_types::common::Label;
 use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter};
+use xcron_types::timers::key_label;
 use xcron_types::v1::{self, TaskInfo};
 
 #[derive(Debug, clap::Args)]
@@ -26,6 +28,9 @@ pub(super) struct List {
     /// Only tasks whose id or name contains this text
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
+    /// Only the transactional timer with this key; unlike --search, this is fast among millions of tasks
+    #[arg(long, value_name = "KEY")]
+    timer: Option<String>,
     /// Only tasks with this label, such as team=billing; can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE")]
     labels: Vec<Label>,
@@ -82,12 +87,18 @@ const fn columns(state: Column<TaskInfo>) -> [Column<TaskInfo>; 12] {
 
 impl List {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let mut labels = self.labels;
+        if let Some(key) = &self.timer {
+            // The server reads the index of the first label.
+            labels.insert(0, key_label(key));
+        }
+
         let filter = Filter {
             status: self.status,
             health: self.health,
             id_prefix: self.prefix,
             search: self.search,
-            label: self.labels,
+            label: labels,
             target: self.target,
             flow: self.flow,
             owner: self.owner,
@@ -111,7 +122,15 @@ impl List {
             } else {
                 &TASKS
             },
-        )
+        )?;
+
+        if self.timer.is_some() && tasks.rows.is_empty() {
+            complain(
+                "a cancelled timer is deleted at once, and a finished one after its retention. For the timers of SDKs \
+                 before 0.5.0, use --search",
+            );
+        }
+        Ok(())
     }
 }
 

@@ -50,7 +50,7 @@ impl FlowLedgers {
         &self,
         home: (GroupId, u64),
         flow: Target,
-        asked: Asked,
+        request: SlotRequest,
         recorded_ago_ms: Option<u64>,
         clock: &dyn Clock,
     ) -> Grant {
@@ -69,7 +69,12 @@ impl FlowLedgers {
         if let Some(ago_ms) = recorded_ago_ms {
             ledger.1.learn_recorded(ago_ms.saturating_mul(1_000), now_us);
         }
-        ledger.1.grant(asked.node, asked.ask, asked.pace, now_us)
+
+        let Asked { node, ask, pace } = request.asked;
+        match request.oldest_due_ms {
+            Some(due_ms) => ledger.1.grant_by_age(node, ask, due_ms, pace, now_us),
+            None => ledger.1.grant(node, ask, pace, now_us),
+        }
     }
 
     pub(super) fn forget(&self, flow: Target) {
@@ -83,6 +88,14 @@ pub struct Asked {
     pub node: NodeId,
     pub ask: Ask,
     pub pace: Pace,
+}
+
+/// A node's request for slots, in either of its two forms on the wire.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlotRequest {
+    asked: Asked,
+    /// When the node's oldest waiting run was due. `None` while the cluster has nodes before 0.5.0.
+    oldest_due_ms: Option<u64>,
 }
 
 fn micros(clock: &dyn Clock) -> u64 {

@@ -4,17 +4,20 @@
 //! window of time has more of them than the rate allows. Turns are given for a short time ahead. A new leader does not know those that
 //! the old one has given, and waits until they are over and one interval more. The turns of slower flows
 //! are recorded (`turns.rs`).
-//! The concurrency is kept by counting what each node has: it tells with every question.
+//! The concurrency is kept by counting what each node has: it tells with every question. `seniority.rs` orders the nodes that wait.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::flow::Pace;
+use crate::flow::seniority::Seniority;
 use xcron_types::id::NodeId;
 
 /// Turns begin at most this far ahead, in microseconds. Those of a node that dies are lost: 2 % of ten seconds.
 const AHEAD_US: u64 = 200_000;
+/// Like [`AHEAD_US`], for a node behind others with older runs. It gets only the turns that they would let lapse.
+const AHEAD_OF_JUNIOR_US: u64 = 60_000;
 /// A new leader does not wait longer than this for a turn that the old one may have given, in microseconds.
 const FORMER_US: u64 = 10_000_000;
 /// A node with callbacks on the way tells so at least this often, in microseconds.
@@ -63,6 +66,7 @@ pub struct FlowLedger {
     recorded: Option<(u64, u64)>,
     /// What each node has, and when it has told so.
     held: BTreeMap<NodeId, (u32, u64)>,
+    seniority: Seniority,
 }
 
 impl FlowLedger {
@@ -73,6 +77,7 @@ impl FlowLedger {
             last_us: None,
             recorded: None,
             held: BTreeMap::new(),
+            seniority: Seniority::default(),
         }
     }
 
@@ -88,6 +93,21 @@ impl FlowLedger {
 
     /// Answers a node. `now_us` is by the same clock.
     pub fn grant(&mut self, node: NodeId, ask: Ask, pace: Pace, now_us: u64) -> Grant {
+        self.grant_behind(0, node, ask, pace, now_us)
+    }
+
+    /// Like [`Self::grant`], but leaves the slots to nodes whose runs were due before `oldest_due_ms`.
+    pub fn grant_by_age(&mut self, node: NodeId, ask: Ask, oldest_due_ms: u64, pace: Pace, now_us: u64) -> Grant {
+        let rank = self.seniority.take_rank(node, oldest_due_ms, now_us);
+        let grant = self.grant_behind(self.seniority.wanted_ahead(rank), node, ask, pace, now_us);
+
+        self.seniority
+            .note_grant(rank, ask.wanted, grant.count, grant.again_us, now_us);
+        grant
+    }
+
+    /// Answers a node, while others with older runs wait for `wanted_ahead` slots.
+    fn grant_behind(&mut self, wanted_ahead: u32, node: NodeId, ask: Ask, pace: Pace, now_us: u64) -> Grant {
         self.held.retain(|_, (_, told_us)| now_us < *told_us + FORGET_US);
         self.held.insert(node, (ask.held, now_us));
         let mut count = ask.wanted.min(GRANT_MAX);
@@ -98,7 +118,8 @@ impl FlowLedger {
             let free = if now_us < learned_us {
                 0
             } else {
-                most.saturating_sub(taken)
+                self.seniority
+                    .available(most.saturating_sub(taken), wanted_ahead, most, now_us)
             };
             if free < count {
                 (count, again_us) = (free, learned_us.saturating_sub(now_us).max(CONTENDED_US));
@@ -113,7 +134,8 @@ impl FlowLedger {
             let recorded_us =
                 (self.recorded).map_or(0, |(ago_us, read_us)| (read_us + interval_us).saturating_sub(ago_us));
             let first_us = next_us.max(former_us).max(recorded_us).max(now_us);
-            let room = (now_us + AHEAD_US)
+            let ahead_us = if wanted_ahead > 0 { AHEAD_OF_JUNIOR_US } else { AHEAD_US };
+            let room = (now_us + ahead_us)
                 .checked_sub(first_us)
                 .map_or(0, |room_us| room_us / interval_us + 1);
             count = count.min(u32::try_from(room).unwrap_or(u32::MAX));
@@ -146,6 +168,9 @@ impl FlowLedger {
         self.last_us = self.last_us.max(former_us);
     }
 }
+
+#[cfg(test)]
+mod seniority_tests;
 
 #[cfg(test)]
 mod tests {

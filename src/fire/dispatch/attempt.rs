@@ -195,6 +195,10 @@ impl Dispatcher {
             let request = self.marked(task.request(fire, attempt, now_ms), [(task, attempt)]);
             let ((delivered, captured), learned) = self.deliver(fire, (task, attempt), request, extras, may_send).await;
             match delivered {
+                Delivered::Ended { .. } if learned.is_busy => {
+                    Box::pin(self.slow_down(fire, began)).await;
+                    return Err(NextStep::Busy);
+                }
                 Delivered::Ended { answer, is_sent } => {
                     let ended = self.count_request(
                         fire.target,
@@ -272,7 +276,7 @@ impl Dispatcher {
         let (parts, now_ms) = (&self.0.parts, request.now_ms);
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
-        let pacing = self.pacing(fire.target);
+        let pacing = self.pacing(fire.target, task);
         let ((delivered, captured), learned) = parts.deliver.attempt_paced(request, extras, may_send, pacing).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         self.note_reachability(task, delivered);

@@ -43,6 +43,8 @@ pub(super) enum NextStep {
     Requeue,
     /// The task waits for one of its earlier runs, whose next step is at this time, in milliseconds since the Unix epoch.
     Defer(u64),
+    /// The receiver was busy, so the task keeps its place at the front of the queue.
+    Busy,
 }
 
 pub(super) enum Blocked {

@@ -30,6 +30,8 @@ const RUNS_OF_A_BURST: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiting {
     pub(super) fire: Queued,
+    /// When the fire became due, in milliseconds since the Unix epoch.
+    pub(super) due_ms: u64,
     joins: Joins,
 }
 
@@ -43,10 +45,10 @@ enum Joins {
     Only(u64),
 }
 
-impl From<Queued> for Waiting {
-    fn from(fire: Queued) -> Self {
+impl Waiting {
+    pub(super) fn new(fire: Queued, due_ms: u64) -> Self {
         let joins = if fire.is_result { Joins::None } else { Joins::Unknown };
-        Self { fire, joins }
+        Self { fire, due_ms, joins }
     }
 }
 
@@ -138,7 +140,7 @@ impl Dispatcher {
             found.extend(
                 taken
                     .into_iter()
-                    .map(|ticket| Waiting::from(Queued::new(group, ticket))),
+                    .map(|ticket| Waiting::new(Queued::new(group, ticket), now_ms)),
             );
             if found.len() >= most {
                 break;
@@ -216,15 +218,15 @@ impl Dispatcher {
         // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
         let Some(task) = task else {
             return Some(Waiting {
-                fire,
                 joins: Joins::None,
+                ..waiting
             });
         };
         let runs_max = batch.runs_max.min(task.batch_max.unwrap_or(0).into());
         if batch.members.len() >= runs_max || task.shared() != model.shared() {
             return Some(Waiting {
-                fire,
                 joins: task.joins(),
+                ..waiting
             });
         }
         let bytes = item_bytes(&task.id, &task.body);

@@ -11,7 +11,7 @@ use xcron_cluster::raft::Group;
 use xcron_core::apply::{TimerKind, View};
 use xcron_core::burst::{Capacity, Counted, WhichBurst, pick};
 use xcron_core::directory::Directory;
-use xcron_core::flow::{Pace, parts_of, target_of_flow};
+use xcron_core::flow::{Pace, governing_flow_keys, parts_of, target_of_flow};
 use xcron_core::forecast::share_below;
 use xcron_core::target::Target;
 use xcron_storage::store::StoreError;
@@ -60,9 +60,8 @@ impl Dispatcher {
         // With `only_slow`, read only the Raft groups that this node leads. Reading any other group first applies its
         // pending log entries, and a request that creates a task should not wait for that.
         groups.truncate(if only_slow { led } else { all });
-        let limits = directory.flows.get(flow_key);
         let mut capacity = Capacity {
-            pace: limits.map_or(Some(Pace::default()), |own| own.pause.is_none().then_some(own.pace)),
+            pace: common_pace(directory, &[flow_key.to_owned()]),
             quota: directory.fire_quota(parts_of(flow_key).0),
             speed: self.0.speeds.lock().speed(lane),
             nodes: ((all + led / 2) / led.max(1)) as u64,
@@ -92,6 +91,9 @@ impl Dispatcher {
             }
         }
         capacity.batch_max = sample.batch_max()?;
+        if let Some(keys) = sample.governing_flow_keys()? {
+            capacity.pace = common_pace(directory, &keys);
+        }
         let all = u32::try_from(all).unwrap_or(u32::MAX);
         let mut counted = sample.scaled(read, all);
         if !only_slow || counted.seconds.is_empty() {
@@ -115,7 +117,32 @@ impl Dispatcher {
     }
 }
 
+/// The pace that keeps the limits of all these flows. `None` if one of them is paused.
+fn common_pace(directory: &Directory, keys: &[String]) -> Option<Pace> {
+    let mut pace = Pace::default();
+    for limits in keys.iter().filter_map(|key| directory.flows.get(key)) {
+        if limits.pause.is_some() {
+            return None;
+        }
+        pace = pace.and(limits.pace);
+    }
+    Some(pace)
+}
+
 impl Sample {
+    /// The flows whose limits apply to the first sampled task.
+    fn governing_flow_keys(&self) -> Result<Option<Vec<String>>, StoreError> {
+        let Some([(group, key), _]) = &self.tasks else {
+            return Ok(None);
+        };
+        let Some(task) = group.store().task(*key)? else {
+            return Ok(None);
+        };
+
+        let flow = task.definition.flow.as_deref();
+        Ok(Some(governing_flow_keys(&task.id, flow, &task.definition.callback.url)))
+    }
+
     /// Estimates the number of runs per request, assuming that the two sampled tasks are typical.
     fn batch_max(&self) -> Result<u16, StoreError> {
         let Some(tasks) = &self.tasks else { return Ok(1) };

@@ -1,11 +1,12 @@
 //! Counts the end of an attempt: in the metrics, in the node's activity, and for the health of its target.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Ended, Fired};
 use crate::metrics::AnswerClass;
-use crate::queues::Reaction;
+use crate::queues::{LoadSignal, Reaction};
 use crate::speeds::Responded;
 use xcron_core::due::DueAttempt;
 use xcron_core::reason::{NoAnswer, Reason};
@@ -33,6 +34,14 @@ impl Dispatcher {
         let mut queues = self.0.queues.lock();
         if let Some(reaction) = reaction(&answer, attempt.attempt) {
             queues.record_reaction(target, reaction, began);
+        }
+        if let Some(signal) = load_signal(&answer, learned) {
+            queues.note_load(
+                target,
+                signal,
+                self.0.sending_nodes.load(Ordering::Relaxed),
+                began + took,
+            );
         }
         let (waiting, in_flight) = queues.counts(target);
         // Batches take all that waits.
@@ -105,6 +114,19 @@ fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
         TargetAnswer::None {
             kind: Reset | BadAnswer | BadUrl | Other | NotAllowed,
         } => None,
+    }
+}
+
+fn load_signal(answer: &TargetAnswer, learned: Learned) -> Option<LoadSignal> {
+    match answer {
+        TargetAnswer::None {
+            kind: NoAnswer::Timeout,
+        } => Some(LoadSignal::TimedOut),
+        TargetAnswer::None { .. }
+        | TargetAnswer::Status {
+            code: 429 | 502..=504, ..
+        } => None,
+        TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } => Some(LoadSignal::Served(learned.transit)),
     }
 }
 

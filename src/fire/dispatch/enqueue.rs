@@ -11,7 +11,7 @@ use crate::queues::FlowOwner;
 use crate::window::Next;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
-use xcron_core::flow::is_timers_flow;
+use xcron_core::flow::{flow_key_of, target_of_flow, timers_flow_of};
 use xcron_core::target::{Target, target_in};
 use xcron_storage::store::StoreError;
 use xcron_types::id::Namespace;
@@ -19,8 +19,8 @@ use xcron_types::id::Namespace;
 /// The properties of a flow that decide how its fires are queued.
 struct FlowFacts {
     owner: FlowOwner<Target>,
-    /// Whether the limits of the flow's host apply to it too.
-    follows_host: bool,
+    /// The flow `timers-HASH`, if this is that flow or the flow of one of its handlers.
+    timers: Option<Target>,
 }
 
 impl Dispatcher {
@@ -40,14 +40,25 @@ impl Dispatcher {
     }
 
     /// Queues fires of one group, and starts as many as the limits allow.
-    pub fn queue_of(&self, group: &Group, mut fires: Vec<Queued>) -> Result<(), StoreError> {
+    pub fn queue_of(&self, group: &Group, fires: Vec<Queued>) -> Result<(), StoreError> {
+        let now_ms = self.0.parts.trusted_clock.best_ms();
+        self.queue_due(group, fires.into_iter().map(|fire| (fire, now_ms)))
+    }
+
+    /// Like [`Self::queue_of`], with the time at which each fire became due.
+    pub(crate) fn queue_due(
+        &self,
+        group: &Group,
+        fires: impl Iterator<Item = (Queued, u64)>,
+    ) -> Result<(), StoreError> {
+        let mut fires: Vec<_> = fires.map(|(fire, due_ms)| Waiting::new(fire, due_ms)).collect();
         let (window, now_ms) = (
             self.0.parts.windows.of(group.id()),
             self.0.parts.trusted_clock.best_ms(),
         );
         let mut flows = BTreeMap::new();
         let mut gone = Vec::new();
-        for fire in &fires {
+        for Waiting { fire, .. } in &fires {
             if let Entry::Vacant(vacant) = flows.entry(fire.target) {
                 let known = self.known_facts(fire.target);
                 match known.map_or_else(|| read_facts(group, fire), |known| Ok(Some(known)))? {
@@ -59,7 +70,7 @@ impl Dispatcher {
         for fire in &gone {
             window.released(&fire.ticket(), Next::Nothing, now_ms);
         }
-        fires.retain(|fire| !gone.contains(fire));
+        fires.retain(|waiting| !gone.contains(&waiting.fire));
         let over_share: Option<Vec<_>> = window.with(|window| {
             let refused = |(target, facts): &(&Target, &FlowFacts)| !window.admit(**target, &facts.owner.namespace);
             flows.iter().filter(refused).collect()
@@ -84,19 +95,19 @@ impl Dispatcher {
         let queues = self.0.queues.lock();
         Some(FlowFacts {
             owner: queues.owner(flow)?,
-            follows_host: queues.followed_host(flow).is_some(),
+            timers: queues.followed_timers(flow),
         })
     }
 
-    fn push(&self, fires: &[Queued], flows: &BTreeMap<Target, FlowFacts>) {
+    fn push(&self, fires: &[Waiting], flows: &BTreeMap<Target, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled = 0;
-        for &fire in fires {
-            let target = fire.target;
+        for &waiting in fires {
+            let target = waiting.fire.target;
             let facts = &flows[&target];
-            queues.push_for(target, &facts.owner, fire.into());
-            if facts.follows_host {
-                queues.follow_host(target);
+            queues.push_for(target, &facts.owner, waiting);
+            if let Some(timers) = facts.timers {
+                queues.follow(target, timers);
             }
             throttled += u64::from(queues.needs_permit(target));
         }
@@ -118,10 +129,17 @@ fn read_facts(group: &Group, fire: &Queued) -> Result<Option<FlowFacts>, StoreEr
         } else {
             fire.target
         };
+
+        let flow = if fire.is_result {
+            None
+        } else {
+            task.definition.flow.as_deref()
+        };
+        let timers = flow.and_then(timers_flow_of);
         let namespace = namespace.into();
         FlowFacts {
             owner: FlowOwner { namespace, host },
-            follows_host: !fire.is_result && task.definition.flow.as_deref().is_some_and(is_timers_flow),
+            timers: timers.map(|name| target_of_flow(&flow_key_of(&task.id, Some(name), ""))),
         }
     }))
 }

@@ -128,7 +128,10 @@ impl JobHost for Dispatcher {
     }
 
     fn binding_limit(&self, flow: Target) -> Option<usize> {
-        Some(self.0.parts.deliver.held_attempts().get(&flow)?.limit)
+        match self.0.parts.deliver.held_attempts().get(&flow) {
+            Some(held) => Some(held.limit),
+            None => self.0.queues.lock().binding_capacity(flow),
+        }
     }
 
     fn recorded(&self, group: &Group, op: &JobOp) {

@@ -172,13 +172,18 @@ impl Dispatcher {
             // The task must be due at once, because only a due task wakes its group's loop.
             NextStep::Defer(0) => Next::Defer(now_ms, DueEntry { kind, target }),
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
-            NextStep::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
+            NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
         };
         self.0
             .parts
             .windows
             .of(fire.group)
             .released(&fire.ticket(), next, now_ms);
+        self.stop_counting(begun);
+    }
+
+    /// Stops counting a fire as active, so that a shutdown or a leadership transfer no longer waits for it.
+    pub(super) fn stop_counting(&self, begun: Begun) {
         drop(begun);
         if self.0.active.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.became_idle.notify_waiters();

@@ -1,10 +1,11 @@
-//! Supplies two inputs to a target's adaptive concurrency limit: the attempt's priority, and the number of sending
-//! nodes.
+//! Supplies the inputs of a target's adaptive concurrency limit: the attempt's priority, the number of sending nodes,
+//! and which responses mean that the receiver is busy.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::Dispatcher;
+use crate::dispatch::fired::Fired;
 use xcron_core::target::Target;
 use xcron_outbound::deliver::{Pacing, Precedence};
 
@@ -18,7 +19,7 @@ const SENDING_NODES_MAX: usize = 16;
 impl Dispatcher {
     /// Sets the flows that have an explicit `concurrency` and are therefore exempt from the adaptive limit.
     pub(crate) fn set_explicit_flows(&self, flows: BTreeSet<Target>) {
-        *self.0.explicit_flows.lock() = flows;
+        self.0.queues.lock().set_explicit(flows);
     }
 
     /// Estimates the number of sending nodes from the share of all groups that this node leads.
@@ -29,14 +30,10 @@ impl Dispatcher {
             .store(nodes.min(SENDING_NODES_MAX), Ordering::Relaxed);
     }
 
-    pub(super) fn pacing(&self, flow: Target) -> Pacing {
+    pub(super) fn pacing(&self, flow: Target, task: &Fired) -> Pacing {
+        let busy = self.busy_rule(flow, task);
         let queues = self.0.queues.lock();
-        let has_concurrency = || {
-            let explicit = self.0.explicit_flows.lock();
-            explicit.contains(&flow) || queues.followed_host(flow).is_some_and(|host| explicit.contains(&host))
-        };
-
-        let precedence = if queues.needs_permit(flow) && has_concurrency() {
+        let precedence = if queues.is_exempt(flow) {
             Precedence::Exempt
         } else if queues.counts(flow).1 <= QUIET_FLOW_MAX && !queues.is_silent(flow) {
             Precedence::Priority
@@ -45,6 +42,7 @@ impl Dispatcher {
         };
         let mut pacing = Pacing::new(precedence, self.0.sending_nodes.load(Ordering::Relaxed));
         pacing.flow = flow;
+        pacing.busy = busy;
         pacing
     }
 }

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::dispatch::attempt_report::{AttemptReport, Requeue};
+use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::batch::Waiting;
 use crate::dispatch::fired::Fired;
 use crate::dispatch::outcomes::Begun;
@@ -73,6 +73,15 @@ impl Dispatcher {
 
     /// Ends a fire. Returns the next one of its flow, if that has got its permit and nothing else may start.
     fn succeed(&self, begun: Begun, report: Result<AttemptReport, Requeue>) -> Option<Started> {
+        let is_busy = report
+            .as_ref()
+            .is_ok_and(|report| matches!(report.next_step, NextStep::Busy));
+        if is_busy && self.queue_again(begun.fire) {
+            self.finish(begun.fire);
+            self.stop_counting(begun);
+            return None;
+        }
+
         let next = (self.may_begin()).then(|| self.0.queues.lock().succeed(begun.fire.target));
         let next = next.flatten();
         let pressure = if next.is_some() {

@@ -1,9 +1,10 @@
 //! One limited flow on this node: the turns that its ledger has given, and when to ask for more.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::Metrics;
 use crate::flows::expected::ExpectedFires;
+use crate::flows::followers::{LimitedQueue, Stage, share, uncleared_load};
 use crate::flows::{Ledgers, Pass};
 use crate::queues::TargetLoad;
 use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US};
@@ -30,8 +31,8 @@ const BRIDGE_EVERY_US: u64 = 10_000_000;
 pub(super) struct Flow {
     /// As the directory has it.
     pub(super) name: String,
-    pub(super) waiting: Gauge,
-    pub(super) in_flight: Gauge,
+    waiting: Gauge,
+    in_flight: Gauge,
     /// `None`: it is paused.
     pub(super) pace: Option<Pace>,
     /// The turns of each answer, oldest first. Other nodes have those in between.
@@ -60,10 +61,11 @@ pub(super) struct Flow {
     bridge_from_us: u64,
     /// The last turn that has come.
     last_us: Option<u64>,
-    /// For a follower, the waiting runs that its own limits have cleared (`flows/followers.rs`).
-    pub(super) cleared: usize,
-    /// For a host, which of its own queue and its followers gets the next permit.
-    pub(super) next_sharer: usize,
+    pub(super) stage: Stage,
+    /// For each queue, the runs that have passed this limit and wait for the next (`flows/followers.rs`).
+    cleared: BTreeMap<Target, usize>,
+    /// Which of the queues under this limit gets the next permit.
+    next_sharer: usize,
 }
 
 /// Callbacks that may begin at fixed times.
@@ -110,7 +112,8 @@ impl Flow {
             bridge: Turns::default(),
             bridge_from_us: 0,
             last_us: None,
-            cleared: 0,
+            stage: Stage::of(name),
+            cleared: BTreeMap::new(),
             next_sharer: 0,
         }
     }
@@ -127,11 +130,70 @@ impl Flow {
         (self.pace, self.ask_at_us) = (pace, 0);
     }
 
+    /// Applies this flow's limits to the `queues` that share them, and lowers each queue's `ready` to the runs that pass.
+    pub(super) fn apply(
+        &mut self,
+        target: Target,
+        queues: &mut [&mut LimitedQueue],
+        ledgers: &dyn Ledgers,
+        pass: &mut Pass<'_>,
+    ) {
+        self.waiting
+            .set(queues.iter().map(|queue| queue.load.wanting).sum::<usize>());
+        self.in_flight
+            .set(queues.iter().map(|queue| queue.load.held).sum::<usize>());
+
+        let cleared_before = std::mem::take(&mut self.cleared);
+        let mut total = TargetLoad { wanting: 0, held: 0 };
+        let mut wanted = Vec::new();
+        let mut oldest_due_ms = u64::MAX;
+        for queue in queues.iter_mut() {
+            let mut load = TargetLoad {
+                wanting: queue.ready,
+                ..queue.load
+            };
+            queue.ready = 0;
+            if queue.limits.last() != Some(&target) && self.pace.is_some() {
+                // Runs may have been deleted since they were cleared.
+                queue.ready = cleared_before
+                    .get(&queue.flow)
+                    .map_or(0, |cleared| load.wanting.min(*cleared));
+                load = uncleared_load(load, queue.ready, self.pace);
+            }
+
+            total.wanting += load.wanting;
+            total.held += load.held;
+            wanted.push(load.wanting);
+            if load.wanting > 0 {
+                oldest_due_ms = oldest_due_ms.min(queue.oldest_due_ms);
+            }
+        }
+
+        let count = self.advance(target, total, oldest_due_ms, ledgers, pass);
+        let shares = share(count, &wanted, &mut self.next_sharer);
+        for (queue, passed) in queues.iter_mut().zip(shares) {
+            if queue.limits.last() == Some(&target) {
+                queue.permits = passed;
+            } else {
+                queue.ready += passed as usize;
+                self.cleared.insert(queue.flow, queue.ready);
+            }
+        }
+    }
+
+    /// The runs that have got the queue's `permits` count as in flight from now on, and no longer as cleared.
+    pub(super) fn note_permits(&mut self, queue: &LimitedQueue) {
+        if let Some(cleared) = self.cleared.get_mut(&queue.flow) {
+            *cleared = cleared.saturating_sub(queue.permits as usize);
+        }
+    }
+
     /// Takes the turns whose time has come, and asks the ledger for more. Returns how many callbacks may begin.
-    pub(super) fn advance(
+    fn advance(
         &mut self,
         target: Target,
         mut load: TargetLoad,
+        oldest_due_ms: u64,
         ledgers: &dyn Ledgers,
         pass: &mut Pass<'_>,
     ) -> u32 {
@@ -154,7 +216,7 @@ impl Flow {
             self.told = load.held + begin as usize;
             self.told_jobs = self.jobs;
 
-            let asked = ledgers.ask(target, ask, pace);
+            let asked = ledgers.ask_by_age(target, ask, pace, oldest_due_ms);
             pass.asking.push(Box::pin(async move { (target, asked.await) }));
         } else if self.is_alone(now_us) && load.wanting > 0 && self.turns.is_empty() && self.jobs == 0 {
             self.bridge.left = 0;

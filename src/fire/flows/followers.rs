@@ -1,31 +1,57 @@
-//! Applies a target's limits and pause to the flows of its transactional timers, which are called its *followers*.
+//! Applies several limits to one queue. The run of a transactional timer passes up to three, each of which other queues
+//! may share:
 //!
-//! | A follower's run | Waits for |
-//! |---|---|
-//! | queued | the follower's own limits, if it has any |
-//! | cleared | the target's limits, together with the target's own runs and its other followers |
-//! | permitted | a permit of the node, like any run |
+//! 1. the flow of its handler, `timers-HASH:HANDLER`
+//! 2. the flow `timers-HASH`
+//! 3. its target
 //!
+//! A run that has passed one limit and waits for the next is *cleared*, and keeps its slot in the first.
 //! For example, the timers have a concurrency of 3, and their target a rate of one a second. Three timers are cleared,
-//! and start a second apart. A cleared run keeps its slot in the follower's concurrency.
+//! and start a second apart.
 
 use crate::queues::TargetLoad;
-use xcron_core::flow::Pace;
+use xcron_core::flow::{Pace, parts_of, timers_flow_of};
 use xcron_core::target::Target;
 
-/// A follower's rate clears at most the runs of this time, in microseconds. Otherwise runs would pile up behind a
-/// paused target, and then start faster than that rate.
+/// A rate clears at most the runs of this time, in microseconds. Otherwise runs would pile up behind a paused target,
+/// and then start faster than that rate.
 const CLEARED_AHEAD_US: u64 = 200_000;
 
-/// A busy flow whose host has limits.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Follower {
+/// The queue of a flow whose runs must pass at least one limit.
+#[derive(Clone, Debug)]
+pub(crate) struct LimitedQueue {
     pub(crate) flow: Target,
-    pub(crate) host: Target,
+    /// The limited flows that the queue's runs must pass, in their order.
+    pub(crate) limits: Vec<Target>,
     pub(crate) load: TargetLoad,
+    /// The waiting runs that the receiver has room for, and that have passed the limits applied so far.
+    pub(crate) ready: usize,
+    /// When the first waiting run was due, or `u64::MAX` if there is none.
+    pub(crate) oldest_due_ms: u64,
+    /// How many runs the last limit has let pass.
+    pub(crate) permits: u32,
 }
 
-/// The load that a follower's own limits must judge, while `cleared` of its waiting runs have passed them.
+/// The order in which limits are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Handler,
+    Timers,
+    Last,
+}
+
+impl Stage {
+    pub(super) fn of(flow_key: &str) -> Self {
+        let (_, name) = parts_of(flow_key);
+        match timers_flow_of(name) {
+            Some(timers) if timers == name => Self::Timers,
+            Some(_) => Self::Handler,
+            None => Self::Last,
+        }
+    }
+}
+
+/// The load that a limit before the last must judge, while `cleared` of a queue's waiting runs have passed it.
 pub(super) fn uncleared_load(load: TargetLoad, cleared: usize, pace: Option<Pace>) -> TargetLoad {
     let mut wanting = load.wanting;
     if let Some(rate) = pace.and_then(|pace| pace.rate) {

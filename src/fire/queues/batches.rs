@@ -25,7 +25,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         taken.unwrap_or_default()
     }
 
-    /// Returns items that did not join a batch to the front of their flow's queue. The batch must still be in flight.
+    /// Returns items to the front of their flow's queue. The request for which they were taken must still be in flight.
     pub fn put_first(&mut self, target: K, items: Vec<T>) {
         self.change(target, |queue| {
             items.into_iter().rev().for_each(|item| queue.waiting.push_front(item));

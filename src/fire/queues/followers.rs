@@ -1,22 +1,32 @@
-//! Marks the flows that obey the limits of their host as well as their own. Such a *follower* is the flow of an
-//! application's transactional timers. `flows/followers.rs` shares the host's flow permits with it.
+//! Marks the flows of transactional timers. Such a *follower* obeys the limits of `timers-HASH` and of its host as well as
+//! its own. `flows/followers.rs` shares their flow permits with it.
 
 use std::hash::Hash;
 
 use crate::queues::Queues;
 
+/// The other flows whose limits apply to a follower.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parents<K> {
+    /// The flow `timers-HASH`, which may be the follower itself.
+    pub(super) timers: K,
+    pub(super) host: K,
+}
+
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Makes a flow that has items a follower, until it is idle. Call this before any of its new items can start.
-    pub(crate) fn follow_host(&mut self, flow: K) {
+    pub(crate) fn follow(&mut self, flow: K, timers: K) {
         let Some(host) = self.targets.get(&flow).map(|queue| queue.owner.host) else {
             return;
         };
-
-        let is_new = self.followers.insert(flow, host).is_none();
-        if is_new && self.limited.contains(&host) {
-            self.flow_permits.entry(flow).or_insert(0);
-            self.change(flow, |_| ());
+        if self.followers.insert(flow, Parents { timers, host }).is_some() {
+            return;
         }
+
+        if self.limits_of(flow).next().is_some() {
+            self.flow_permits.entry(flow).or_insert(0);
+        }
+        self.restart_estimate(flow);
     }
 
     pub(super) fn stop_following(&mut self, flow: K) {
@@ -25,19 +35,28 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
-    pub(crate) fn followed_host(&self, flow: K) -> Option<K> {
-        self.followers.get(&flow).copied()
+    pub(crate) fn followed_timers(&self, flow: K) -> Option<K> {
+        self.followers.get(&flow).map(|parents| parents.timers)
     }
 
-    pub(crate) fn follows_limited_host(&self, flow: K) -> bool {
-        self.followed_host(flow)
-            .is_some_and(|host| self.limited.contains(&host))
+    /// The limited flows that an item of `flow` must pass, in their order.
+    pub(crate) fn limits_of(&self, flow: K) -> impl Iterator<Item = K> {
+        let parents = self.followers.get(&flow).into_iter();
+        let others = parents.flat_map(|parents| [parents.timers, parents.host]);
+        let all = std::iter::once(flow).chain(others.filter(move |other| *other != flow));
+        all.filter(|limit| self.limited.contains(limit))
     }
 
-    /// Each follower whose host has limits, and that host.
-    pub(crate) fn limited_followers(&self) -> impl Iterator<Item = (K, K)> {
-        let followers = self.followers.iter().map(|(flow, host)| (*flow, *host));
-        followers.filter(|(_, host)| self.limited.contains(host))
+    /// The followers to which any limit applies.
+    pub(crate) fn limited_followers(&self) -> impl Iterator<Item = K> {
+        let followers = self.followers.keys().copied();
+        followers.filter(|flow| self.limits_of(*flow).next().is_some())
+    }
+
+    /// All flows whose items need a flow permit.
+    pub(crate) fn needing_permits(&self) -> impl Iterator<Item = K> {
+        let others = self.limited_followers().filter(|flow| !self.limited.contains(flow));
+        self.limited.iter().copied().chain(others)
     }
 }
 
@@ -63,7 +82,7 @@ mod tests {
             host: HOST,
         };
         queues.push_for(TIMERS, &owner, ());
-        queues.follow_host(TIMERS);
+        queues.follow(TIMERS, TIMERS);
         queues
     }
 
@@ -92,7 +111,7 @@ mod tests {
             let mut queues = with_one_timer(limited);
             queues.retain(|()| false);
 
-            assert_eq!(queues.followed_host(TIMERS), None);
+            assert_eq!(queues.followed_timers(TIMERS), None);
             assert_eq!(queues.needs_permit(TIMERS), needs_permit);
         }
     }

@@ -20,7 +20,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
         let queue = self.targets.get_mut(&target)?;
         let space = self.spaces.get_mut(&queue.owner.namespace)?;
-        let is_at_its_limit = queue.record.health() == Health::Answers && queue.in_flight == queue.record.allowed;
+        let is_at_its_limit = queue.record.health() == Health::Answers && queue.in_flight == queue.allowed();
         if !is_at_its_limit || space.allowance != Allowance::default() {
             return None;
         }

@@ -107,7 +107,9 @@ impl Deliver for ObservedDeliver {
         );
         Box::pin(async move {
             let (exchanged, learned) = exchanging.await;
-            if let (Delivered::Ended { answer, .. }, Some(record)) = (exchanged.0, &mut *record.lock()) {
+            if !learned.is_busy
+                && let (Delivered::Ended { answer, .. }, Some(record)) = (exchanged.0, &mut *record.lock())
+            {
                 if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
                     seen.status = Some(code);
                 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use crate::window::{Ticket, Window, Work};
+use crate::window::{Phase, Ticket, Window, Work};
 use xcron_cluster::raft::Unrecorded;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::UNRECORDED_TASKS_MAX;
@@ -58,6 +58,19 @@ impl Window {
             busy.sent_due_ms = busy.sent_due_ms.max(Some(due_ms));
         }
         may_send
+    }
+
+    /// Undoes [`Self::begin`] and [`Self::pass`] for a request that a busy receiver has declined. Returns when the task
+    /// became due, or `None` if the ticket may not start again.
+    pub(crate) fn queue_again(&mut self, ticket: &Ticket) -> Option<u64> {
+        if !self.may_start(ticket) {
+            return None;
+        }
+
+        let busy = self.busy.get_mut(&ticket.work)?;
+        busy.phase = Phase::Queued;
+        busy.sent_due_ms = None;
+        Some(busy.at_ms)
     }
 
     /// Notes that the ticket's log operation had no effect, so the task's state may not show a request that was sent.

@@ -1,17 +1,23 @@
 //! Translates a response for `core::retry`: the status, and the headers by which a target controls its task.
 
-use http::Response;
-use http::header::{HeaderMap, RETRY_AFTER};
+use std::time::Duration;
 
+use http::header::{HeaderMap, RETRY_AFTER};
+use http::{Response, StatusCode};
+
+use crate::deliver::BusyRule;
 use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_types::instant::http_date_ms;
 use xcron_types::webhook;
 
 /// The headers that are read here, in `body.rs` and in `capture.rs`. The response to a callback has no others.
-pub(super) const READ_HEADERS: [&str; 6] = [
+pub(super) const READ_HEADERS: [&str; 9] = [
     "retry-after",
     webhook::STOP,
     webhook::DELIVERY,
+    webhook::BUSY,
+    webhook::CAPTURE,
+    webhook::HANDLER_MS,
     "content-type",
     "content-encoding",
     "location",
@@ -28,18 +34,43 @@ pub(super) fn summary<B>(response: &Response<B>, now_ms: u64) -> TargetAnswer {
 
 /// The end of the task outranks that of the fire. `webhook-delivery` is a header of other services that send webhooks.
 fn wish(headers: &HeaderMap) -> Wish {
-    let says = |name: &str, wanted: &str| {
-        // Few headers are compared sooner than a name is parsed and hashed.
-        let mut values = headers.iter().filter(|(other, _)| other.as_str() == name);
-        values.any(|(_, value)| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
-    };
-    if says(webhook::STOP, "true") {
+    if says(headers, webhook::STOP, "true") {
         Wish::EndTask
-    } else if says(webhook::DELIVERY, "abort-message") {
+    } else if says(headers, webhook::DELIVERY, "abort-message") {
         Wish::EndFire
     } else {
         Wish::Nothing
     }
+}
+
+fn says(headers: &HeaderMap, name: &str, wanted: &str) -> bool {
+    // Few headers are compared sooner than a name is parsed and hashed.
+    let mut values = headers.iter().filter(|(other, _)| other.as_str() == name);
+    values.any(|(_, value)| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
+}
+
+/// Whether the receiver had no free slot for the request.
+pub(super) fn is_busy<B>(response: &Response<B>, rule: BusyRule) -> bool {
+    if response.status() != StatusCode::TOO_MANY_REQUESTS {
+        return false;
+    }
+
+    let says_busy = says(response.headers(), webhook::BUSY, "true");
+    match rule {
+        BusyRule::Never => false,
+        BusyRule::Header => says_busy,
+        BusyRule::Status => says_busy || !response.headers().contains_key(RETRY_AFTER),
+    }
+}
+
+pub(super) fn asks_for_capture(headers: &HeaderMap) -> bool {
+    says(headers, webhook::CAPTURE, "true")
+}
+
+/// The time that the receiver says its handler took. Invalid text counts as absent.
+pub(super) fn handler_time(headers: &HeaderMap) -> Option<Duration> {
+    let (_, value) = headers.iter().find(|(name, _)| name.as_str() == webhook::HANDLER_MS)?;
+    value.to_str().ok()?.trim().parse().ok().map(Duration::from_millis)
 }
 
 /// `Retry-After` in milliseconds from `now_ms`. A date in the past is 0; invalid text counts as absent.
@@ -63,6 +94,22 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(RETRY_AFTER, HeaderValue::from_static(text));
         retry_after_ms(&headers, now_ms)
+    }
+
+    #[test]
+    fn only_a_429_that_meets_the_rule_is_busy() {
+        for (status, header, wanted) in [
+            (429, "xcron-busy", [false, true, true]),
+            (429, "other", [false, false, true]),
+            (429, "retry-after", [false; 3]),
+            (503, "xcron-busy", [false; 3]),
+        ] {
+            let response = Response::builder().status(status).header(header, "true");
+            let response = response.body(()).expect("valid");
+
+            let rules = [BusyRule::Never, BusyRule::Header, BusyRule::Status];
+            assert_eq!(rules.map(|rule| is_busy(&response, rule)), wanted, "{status} {header}");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use http::Response;
 use http::header::{CONTENT_TYPE, LOCATION};
 use tokio::time::Sleep;
 
+use crate::deliver::answer::asks_for_capture;
 use crate::deliver::body::{ReadBody, ResponseBody, read_and_drop};
 use crate::deliver::redact::Secrets;
 use xcron_core::batch;
@@ -110,9 +111,16 @@ impl Reading {
         }
     }
 
+    /// Like [`Self::keeps`], but also keeps a successful response that asks for it.
+    fn keeps_response<B>(&self, response: &Response<B>, is_rejected: bool) -> bool {
+        let is_asked = self.capture != Capture::Never && asks_for_capture(response.headers());
+        is_asked || self.keeps(response.status().as_u16(), is_rejected)
+    }
+
     /// Returns whether the body must be read: for capture, for `success_if`, or for a batch's results.
-    pub(super) fn needs_body(&self, status: u16) -> bool {
-        self.keeps(status, false) || self.condition(status).is_some() || self.batch.is_some()
+    pub(super) fn needs_body<B>(&self, response: &Response<B>) -> bool {
+        let status = response.status().as_u16();
+        self.keeps_response(response, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
     /// Reads the body until `time` expires. Returns `answer`, changed to a rejection if `success_if` fails, and the
@@ -141,7 +149,7 @@ impl Reading {
             batch.receive(end.and_then(|()| batch::readable(&body, claims_json)));
         }
         let rejection = condition.and_then(|condition| end.and_then(|()| condition.check(&body)).err());
-        let captured = self.keeps(status, rejection.is_some()).then(|| {
+        let captured = self.keeps_response(&response, rejection.is_some()).then(|| {
             let content_type = response.headers().get(CONTENT_TYPE);
             let has_failed = rejection.is_some() || !self.is_success(status);
             let (body, is_truncated) = match response.headers().get(LOCATION) {

@@ -13,7 +13,7 @@ use xcron_types::webhook;
 use crate::deliver::Learned;
 use crate::deliver::acquire::Acquiring;
 use crate::deliver::ahead::{self, Expected};
-use crate::deliver::answer::summary;
+use crate::deliver::answer::{handler_time, is_busy, summary};
 use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
@@ -28,7 +28,6 @@ use crate::deliver::site::{Site, path_of};
 use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Pacing};
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
-use xcron_core::target::Target;
 use xcron_core::task::{self, Captured};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::CAPTURED_BYTES_MAX;
@@ -58,7 +57,7 @@ struct Sending<'a> {
     credential: Option<&'a Credential>,
     token: Option<Arc<Token>>,
     secret: &'a ClusterSecret,
-    flow: Target,
+    pacing: Pacing,
     demand: Demand,
     /// Deadline for the whole attempt, including reading the response.
     deadline: Instant,
@@ -200,7 +199,7 @@ impl Sender {
             credential: credential.as_deref(),
             token,
             secret: &self.secret,
-            flow: pacing.flow,
+            pacing,
             demand: Demand::new(time, pacing.nodes, pacing.precedence),
             deadline,
         };
@@ -255,7 +254,7 @@ impl Sending<'_> {
                         clients,
                         endpoint,
                         site,
-                        flow: self.flow,
+                        flow: self.pacing.flow,
                         demand,
                         needs_new,
                         deadline,
@@ -277,6 +276,7 @@ impl Sending<'_> {
             return Ok(None);
         }
         progress.is_sent = true;
+        let sent_at = self.clients.now();
         let is_head_request = self.attempt.method == task::Method::Head;
         let response = match link
             .connection
@@ -296,17 +296,26 @@ impl Sending<'_> {
                 return Err(failure);
             }
         };
-        let answered = if response.body().is_end_stream() && !self.needs_body(&response) {
+
+        progress.learned.is_busy = is_busy(&response, self.pacing.busy);
+        if let Some(handled) = handler_time(response.headers()) {
+            let took = self.clients.now().saturating_sub(sent_at);
+            progress.learned.transit = Some(took.saturating_sub(handled));
+        }
+
+        let answered = if response.body().is_end_stream() && !self.extras.reading.needs_body(&response) {
             (self.answer(&response), None)
         } else {
             Box::pin(self.read(response)).await
         };
-        endpoint.responded(link, permit);
-        Ok(Some(answered))
-    }
 
-    fn needs_body<B>(&self, response: &Response<B>) -> bool {
-        self.extras.reading.needs_body(response.status().as_u16())
+        if progress.learned.is_busy {
+            // A load balancer may tie a connection to one process. A new connection can reach a process that is free.
+            link.connection.close();
+        } else {
+            endpoint.responded(link, permit);
+        }
+        Ok(Some(answered))
     }
 
     /// Derives the attempt's result from the response's status and headers. A 401 also discards the OAuth token.
@@ -324,7 +333,7 @@ impl Sending<'_> {
 
     async fn read(&self, response: Response<impl ResponseBody>) -> Answered {
         let answer = self.answer(&response);
-        if self.needs_body(&response) {
+        if self.extras.reading.needs_body(&response) {
             let token = self.token.as_ref().map(|token| &token.header);
             let secrets = secrets(self.attempt, self.extras, self.credential, token);
             let time = pin!(sleep_until(self.deadline));

@@ -12,7 +12,7 @@ use prometheus_client::metrics::{counter, gauge, histogram};
 use crate::metrics::registry::Registry;
 
 /// A value that only grows. The encoder adds `_total` to its name.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Counter(counter::Counter);
 
 impl Counter {

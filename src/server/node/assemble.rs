@@ -492,7 +492,7 @@ fn dispatcher<P>(
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> Dispatcher {
-    Dispatcher::new(dispatch::DispatchParts {
+    let parts = dispatch::DispatchParts {
         groups: groups.clone(),
         windows: windows.clone(),
         limits: QueueLimits {
@@ -519,7 +519,8 @@ fn dispatcher<P>(
         entropy: world.entropy.clone(),
         metrics: world.metrics.fire.clone(),
         failure: failure.clone(),
-    })
+    };
+    Dispatcher::counting_busy(parts, world.metrics.busy_responses.clone())
 }
 
 /// Opens the log and starts its writer. The writer blocks on the disk, so it has its own thread.

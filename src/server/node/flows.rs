@@ -22,6 +22,16 @@ impl Ledgers for Homes {
         Box::pin(async move { router.ask_flow(flow, Asked { node, ask, pace }).await })
     }
 
+    fn ask_by_age(&self, flow: Target, ask: Ask, pace: Pace, oldest_due_ms: u64) -> BoxFuture<'static, Option<Grant>> {
+        let router = self.router.clone();
+        let asked = Asked {
+            node: self.node,
+            ask,
+            pace,
+        };
+        Box::pin(async move { router.ask_flow_by_age(flow, asked, oldest_due_ms).await })
+    }
+
     fn led(&self) -> (usize, usize) {
         let count = self.replicas.count();
         (self.replicas.note_led(), count)

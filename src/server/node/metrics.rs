@@ -63,6 +63,8 @@ pub struct AllMetrics {
     pub cluster: Arc<admin::Metrics>,
     pub trusted_clock: Arc<trusted_clock::Metrics>,
     pub space: Arc<disk::Metrics>,
+    /// Not in `fire`, because that released struct cannot gain a member.
+    pub(super) busy_responses: Counter,
 }
 
 impl Default for AllMetrics {
@@ -80,6 +82,11 @@ impl Default for AllMetrics {
             cluster: Arc::new(admin::Metrics::new(r)),
             trusted_clock: Arc::new(trusted_clock::Metrics::new(r)),
             space: Arc::new(disk::Metrics::new(r)),
+            busy_responses: Counter::register(
+                r,
+                "busy_responses",
+                "Requests that a busy receiver declined, and that used up no attempt.",
+            ),
             registry,
         }
     }

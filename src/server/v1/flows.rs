@@ -13,7 +13,8 @@ use crate::v1::resource::List;
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{self, flow_key, parts_of};
+use xcron_core::flow::{self, flow_key, is_timers_flow, parts_of};
+use xcron_core::release::Feature;
 use xcron_core::target::bare_target;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
 use xcron_types::id::{Namespace, TaskId};
@@ -104,7 +105,11 @@ async fn get(
     Path(FlowName(name)): Path<FlowName>,
     namespace: Namespace,
 ) -> Result<Json<Shown>, ApiError> {
-    Ok(Json(public(&*known(&api)?, &flow_key(&namespace, &name))))
+    let mut shown = public(&*known(&api)?, &flow_key(&namespace, &name));
+    if is_timers_flow(&name) && api.tasks.supports(Feature::HandlerFlows) {
+        shown.resource.handler_flows = Some(true);
+    }
+    Ok(Json(shown))
 }
 
 static PUT: Operation = Operation {

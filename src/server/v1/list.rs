@@ -16,6 +16,7 @@ use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{due_text, incomplete, read_due, target};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{self, CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, task_bytes};
+use xcron_core::flow::{is_timers_flow, timers_flow_of};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
 use xcron_core::target::Target;
@@ -332,7 +333,7 @@ impl Filter {
             && (!self.has_period || state.ledger.is_some())
             && (!self.has_failed || !state.failed.is_empty())
             && self.target.is_none_or(|target| target == state.target)
-            && (self.flow.is_none() || self.flow == *flow)
+            && self.matches_flow(flow.as_deref())
             && (self.owner.is_none() || self.owner.as_deref() == owner.as_deref())
             && view.task.id.id().starts_with(&self.id_prefix)
             && self.labels.iter().all(|wanted| labels.contains(wanted))
@@ -341,6 +342,12 @@ impl Filter {
                     .iter()
                     .any(|own| own.to_lowercase().contains(text))
             })
+    }
+
+    /// A filter on `timers-HASH` includes the flows of its handlers.
+    fn matches_flow(&self, flow: Option<&str>) -> bool {
+        let wanted = self.flow.as_deref();
+        wanted.is_none() || wanted == flow || wanted == flow.and_then(timers_flow_of)
     }
 
     /// The task's place in the order of `due`, if that has it in the filter's range.
@@ -362,7 +369,9 @@ impl Filter {
         let failed = self.has_failed.then_some(Facet::Failed);
         let paused = (self.status == Some(StatusFilter::Paused)).then_some(Facet::Paused);
         let namespace = Some(self.namespace.as_str()).filter(|_| !self.namespace.is_default());
-        let flow = (self.flow.as_deref()).map(|name| Facet::Label(secondary_index::flow(name)));
+        // The index of `timers-HASH` lacks the tasks in the flows of its handlers.
+        let indexed_flow = self.flow.as_deref().filter(|name| !is_timers_flow(name));
+        let flow = indexed_flow.map(|name| Facet::Label(secondary_index::flow(name)));
         let periodic = (self.is_periodic == Some(true)).then(|| Facet::Label(secondary_index::periodic()));
         let by_health = self.health.and_then(|health| match health {
             Health::Running => Some(Facet::Running),

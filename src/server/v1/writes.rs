@@ -7,7 +7,7 @@ use crate::http::ApiError;
 use crate::http::error::Words;
 use crate::http::headers::key_of;
 use xcron_core::features::overdue::item::command;
-use xcron_core::flow::flow_key_of;
+use xcron_core::flow::{flow_key_of, timers_flow_of};
 use xcron_core::intent::{Condition, Intent};
 use xcron_core::task::{Definition, LiveFire, Task, TaskState};
 use xcron_core::{explain, form};
@@ -71,9 +71,11 @@ pub(super) fn key_reused(mut error: ApiError) -> ApiError {
 /// Returns notes about the options in a task's definition that will have no effect.
 pub(super) fn no_effect_notes(api: &ApiState, id: &TaskId, task: &Definition, language: Language) -> Vec<String> {
     let has_limits = |flow: &str| {
-        api.directory
-            .known()
-            .is_none_or(|known| known.flows.contains_key(&flow_key_of(id, Some(flow), "")))
+        timers_flow_of(flow).is_some()
+            || api
+                .directory
+                .known()
+                .is_none_or(|known| known.flows.contains_key(&flow_key_of(id, Some(flow), "")))
     };
     explain::without_effect(task, has_limits, language)
 }

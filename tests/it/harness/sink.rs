@@ -1,7 +1,8 @@
 //! A target for callbacks that writes down every attempt and behaves as the path says.
 //!
 //! Paths: `/ok/..` 200; `/accept/..` 202; `/flaky/..` 500 to the first attempt, then 200; `/fail/..` 500; `/gone/..` 410; `/redirect/..` 302 to
-//! `/ok/redirected`; `/close/..` ends the connection without an answer; `/hang/..` answers when released.
+//! `/ok/redirected`; `/close/..` ends the connection without an answer; `/hang/..` answers when released;
+//! `/busy/..` says that it is busy until released; `/remark/..` 200 with a body, which it asks xcron to keep.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -165,6 +166,11 @@ impl Receive for State {
         let (status, location) = match path.split('/').nth(1).unwrap_or_default() {
             // The tasks and channels in `tests/releases` call `/day` and `/overdue`.
             "ok" | "day" | "overdue" => (200, None),
+            "busy" => {
+                let status = if *self.released.borrow() { 200 } else { 429 };
+                return Ok(flagged(status, "xcron-busy", ""));
+            }
+            "remark" => return Ok(flagged(200, "xcron-capture", "nothing to do")),
             "accept" => (202, None),
             "flaky" => (if attempt <= 1 { 500 } else { 200 }, None),
             "fail" => (500, None),
@@ -184,6 +190,11 @@ impl Receive for State {
         }
         Ok(response.body(Full::default()).expect("a valid answer"))
     }
+}
+
+fn flagged(status: u16, header: &str, body: &'static str) -> Response<Full<Bytes>> {
+    let response = Response::builder().status(status).header(header, "true");
+    response.body(body.into()).expect("a valid response")
 }
 
 fn text(headers: &HeaderMap, name: &str) -> String {

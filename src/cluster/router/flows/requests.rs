@@ -3,7 +3,7 @@
 
 use crate::raft::Group;
 use crate::router::call::Router;
-use crate::router::flows::Asked;
+use crate::router::flows::{Asked, SlotRequest};
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
@@ -18,7 +18,12 @@ requests! { |replicas, group|
     AskFlow(flow: Target, asked: Asked) -> Grant {
         wire: ([16], [11], Feature::Base),
         to: (Route::Leader, TaskKey(flow.0)),
-        serve: replicas.grant(group, *flow, *asked).await?,
+        serve: replicas.grant(group, *flow, *asked, None).await?,
+    }
+    AskFlowByAge(flow: Target, asked: Asked, oldest_due_ms: u64) -> Grant {
+        wire: ([32, 0], [11], Feature::HandlerFlows),
+        to: (Route::Leader, TaskKey(flow.0)),
+        serve: replicas.grant(group, *flow, *asked, Some(*oldest_due_ms)).await?,
     }
 }
 
@@ -28,22 +33,37 @@ impl Router {
     pub async fn ask_flow(&self, flow: Target, asked: Asked) -> Option<Grant> {
         self.call(AskFlow(flow, asked)).await.ok()
     }
+
+    /// Like [`Self::ask_flow`], but yields to nodes whose runs were due before `oldest_due_ms`.
+    pub async fn ask_flow_by_age(&self, flow: Target, asked: Asked, oldest_due_ms: u64) -> Option<Grant> {
+        if !self.supports(Feature::HandlerFlows) {
+            return self.ask_flow(flow, asked).await;
+        }
+        self.call(AskFlowByAge(flow, asked, oldest_due_ms)).await.ok()
+    }
 }
 
 impl Replicas {
     /// Grants rate-limit slots, each of which lets one callback of the flow start. If the flow's rate is slow, the slot
     /// is committed to the Raft log before it is granted, so that the next leader knows when it was used.
-    async fn grant(&self, group: &Group, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
+    async fn grant(
+        &self,
+        group: &Group,
+        flow: Target,
+        asked: Asked,
+        oldest_due_ms: Option<u64>,
+    ) -> Result<Grant, Refusal> {
+        let request = SlotRequest { asked, oldest_due_ms };
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let (home, clock, store) = ((group.id(), lead.generation), self.0.clock.as_ref(), group.store());
         if !FlowLedger::needs_record(asked.pace) || !self.0.hints.supports(Feature::FlowTurns) {
-            return Ok(self.0.flows.grant(home, flow, asked, None, clock));
+            return Ok(self.0.flows.grant(home, flow, request, None, clock));
         }
         let turns: RateLimitSlots = store.row(&RateLimitSlots::row(store.home()))?.unwrap_or_default();
         let ago_ms = turns
             .last_ms(flow)
             .map(|last_ms| clock.wall_ms().saturating_sub(last_ms));
-        let grant = self.0.flows.grant(home, flow, asked, ago_ms, clock);
+        let grant = self.0.flows.grant(home, flow, request, ago_ms, clock);
         if grant.count > 0 {
             let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
             let until_ms = at_ms + grant.interval_us / 1_000;
@@ -55,5 +75,31 @@ impl Replicas {
             recorded.inspect_err(|_| self.0.flows.forget(flow))?;
         }
         Ok(grant)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::router::rpc::GroupRequest;
+    use xcron_core::flow::{Ask, Pace};
+
+    #[test]
+    fn the_bytes_of_a_request_by_age_are_frozen() {
+        let asked = Asked {
+            node: 2,
+            ask: Ask {
+                wanted: 3,
+                held: 4,
+                last_ago_us: None,
+            },
+            pace: Pace {
+                rate: None,
+                concurrency: Some(5),
+            },
+        };
+
+        let expected = [&[1, 32, 0][..], &[7; 16], &[2, 3, 4, 0, 0, 1, 5, 6]].concat();
+        assert_eq!(AskFlowByAge(Target([7; 16]), asked, 6).encode(), expected);
     }
 }

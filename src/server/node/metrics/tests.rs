@@ -213,7 +213,9 @@ TYPE xcron_clock_jumps_accepted counter
 HELP xcron_disk_free_bytes Free bytes on the data disk.
 TYPE xcron_disk_free_bytes gauge
 HELP xcron_disk_used_bytes Used bytes on the data disk, including files of other programs.
-TYPE xcron_disk_used_bytes gauge";
+TYPE xcron_disk_used_bytes gauge
+HELP xcron_busy_responses Requests that a busy receiver declined, and that used up no attempt.
+TYPE xcron_busy_responses counter";
 
 fn value_of(metrics: &AllMetrics, series: &str) -> String {
     let text = metrics.encode();

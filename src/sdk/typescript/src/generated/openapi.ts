@@ -3330,6 +3330,8 @@ export interface components {
             activity?: components["schemas"]["FlowActivity"] | null;
             /** @description The flow's limit on concurrent callbacks. */
             concurrency: number | null;
+            /** @description True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts. Present only when you get the flow `timers-HASH` by its name, once every node runs 0.5.0 or later. */
+            handler_flows?: boolean | null;
             /** @description The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target that has responded recently. */
             learned?: components["schemas"]["LearnedLimits"] | null;
             /** @description The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that field. */
@@ -13581,6 +13583,12 @@ export interface operations {
                 headers: {
                     /** @description With `abort-message`, this run is not retried. */
                     "webhook-delivery"?: string;
+                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    "xcron-busy"?: string;
+                    /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
+                    "xcron-capture"?: string;
+                    /** @description The milliseconds that an SDK spent on a transactional timer. A much slower response shows a queue. */
+                    "xcron-handler-ms"?: string;
                     /** @description With `true`, the task ends after this attempt. */
                     "xcron-stop"?: string;
                     [name: string]: unknown;
@@ -13599,6 +13607,12 @@ export interface operations {
                 headers: {
                     /** @description With `abort-message`, this run is not retried. */
                     "webhook-delivery"?: string;
+                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    "xcron-busy"?: string;
+                    /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
+                    "xcron-capture"?: string;
+                    /** @description The milliseconds that an SDK spent on a transactional timer. A much slower response shows a queue. */
+                    "xcron-handler-ms"?: string;
                     /** @description With `true`, the task ends after this attempt. */
                     "xcron-stop"?: string;
                     [name: string]: unknown;
@@ -13610,6 +13624,12 @@ export interface operations {
                 headers: {
                     /** @description With `abort-message`, this run is not retried. */
                     "webhook-delivery"?: string;
+                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    "xcron-busy"?: string;
+                    /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
+                    "xcron-capture"?: string;
+                    /** @description The milliseconds that an SDK spent on a transactional timer. A much slower response shows a queue. */
+                    "xcron-handler-ms"?: string;
                     /** @description With `true`, the task ends after this attempt. */
                     "xcron-stop"?: string;
                     [name: string]: unknown;

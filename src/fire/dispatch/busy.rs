@@ -1,0 +1,74 @@
+//! Handles a receiver that says it is busy. The run goes back to the front of its queue, and nothing is written to the
+//! log, so the response is neither an attempt nor a failure. A run that waits too long becomes overdue like any other.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::dispatch::batch::Waiting;
+use crate::dispatch::fired::Fired;
+use crate::dispatch::{Dispatcher, Queued};
+use crate::queues::{LoadSignal, Reaction};
+use xcron_core::flow::timers_flow_of;
+use xcron_core::target::Target;
+use xcron_outbound::deliver::BusyRule;
+
+/// On the test clock, a flow's busy responses count as attempts after so many in a row, which take about ten seconds.
+/// Otherwise a hung application would keep an advance from ever ending.
+const TEST_CLOCK_STREAK_MAX: u32 = 36;
+
+impl Fired {
+    /// Whether a busy response can leave no trace. An at-most-once run and a job have state in the log, and a misfire
+    /// policy could skip a run that seems never to have been sent.
+    fn may_wait_while_busy(&self) -> bool {
+        let can_misfire = self.rules.timetable.is_some() || self.rules.misfire.grace_ms.is_some();
+        !self.at_most_once && self.job.is_none() && !can_misfire
+    }
+}
+
+impl Dispatcher {
+    pub(super) fn busy_rule(&self, flow: Target, task: &Fired) -> BusyRule {
+        if task.batch_max.is_some() || !task.may_wait_while_busy() {
+            return BusyRule::Never;
+        }
+        if self.0.parts.trusted_clock.is_frozen() && self.0.queues.lock().busy_streak(flow) >= TEST_CLOCK_STREAK_MAX {
+            return BusyRule::Never;
+        }
+
+        match task.flow.as_deref().and_then(timers_flow_of) {
+            Some(_) => BusyRule::Status,
+            None => BusyRule::Header,
+        }
+    }
+
+    /// Lowers the flow's limit after a busy response to a request that began at `began`. Pauses if the limit cannot fall
+    /// any further.
+    pub(super) async fn slow_down(&self, fire: Queued, began: Duration) {
+        self.0.busy_responses.inc();
+        let nodes = self.0.sending_nodes.load(Ordering::Relaxed);
+        let now = self.0.parts.clock.monotonic();
+
+        let rest = {
+            let mut queues = self.0.queues.lock();
+            queues.record_reaction(fire.target, Reaction::Answer, began);
+            queues.note_load(fire.target, LoadSignal::Busy, nodes, now)
+        };
+        if !rest.is_zero() {
+            tokio::time::sleep(rest).await;
+        }
+    }
+
+    /// Puts a fire that is still in flight back at the front of its queue. Returns `false` if the task has changed or
+    /// the leadership has ended.
+    pub(super) fn queue_again(&self, fire: Queued) -> bool {
+        let window = self.0.parts.windows.of(fire.group);
+        let Some(due_ms) = window.with(|window| window.queue_again(&fire.ticket())).flatten() else {
+            return false;
+        };
+
+        self.0
+            .queues
+            .lock()
+            .put_first(fire.target, vec![Waiting::new(fire, due_ms)]);
+        true
+    }
+}

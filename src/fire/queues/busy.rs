@@ -1,0 +1,101 @@
+//! Keeps a flow within the capacity of its application, as `queues/capacity.rs` estimates it.
+//!
+//! A flow of timers has an estimate from its first run on, unless a person has chosen its `concurrency`. Any other flow
+//! gets one with its first busy response. An idle flow forgets its estimate.
+
+use std::collections::BTreeSet;
+use std::hash::Hash;
+use std::time::Duration;
+
+use crate::queues::capacity::{Capacity, LoadSignal};
+use crate::queues::{FlowQueue, Queues};
+
+impl<K: Copy + Ord + Hash, T> Queues<K, T> {
+    /// Sets the flows that have a `concurrency`.
+    pub(crate) fn set_explicit(&mut self, flows: BTreeSet<K>) {
+        let followers = self.followers.keys();
+        let before: Vec<_> = followers.map(|flow| (*flow, self.has_concurrency(*flow))).collect();
+        self.explicit = flows;
+
+        for (flow, had_concurrency) in before {
+            if self.has_concurrency(flow) != had_concurrency {
+                self.restart_estimate(flow);
+            }
+        }
+    }
+
+    pub(super) fn restart_estimate(&mut self, follower: K) {
+        let capacity = if self.has_concurrency(follower) {
+            None
+        } else {
+            Some(Capacity::default())
+        };
+        self.change(follower, |queue| queue.capacity = capacity);
+    }
+
+    /// Whether the flow, or the flow `timers-HASH` above it, has a `concurrency`.
+    fn has_concurrency(&self, flow: K) -> bool {
+        let parents = self.followers.get(&flow);
+        self.explicit.contains(&flow) || parents.is_some_and(|parents| self.explicit.contains(&parents.timers))
+    }
+
+    /// Whether a `concurrency` or the flow's own estimate replaces the adaptive limit of the flow's target.
+    pub(crate) fn is_exempt(&self, flow: K) -> bool {
+        if self.needs_permit(flow) && self.has_concurrency(flow) {
+            return true;
+        }
+        let Some(parents) = self.followers.get(&flow) else {
+            return false;
+        };
+        self.explicit.contains(&parents.host) || self.capacity(flow).is_some_and(Capacity::sees_queues)
+    }
+
+    fn capacity(&self, flow: K) -> Option<&Capacity> {
+        self.targets.get(&flow)?.capacity.as_ref()
+    }
+
+    /// Learns from the end of a request that still counts as in flight. Returns how long a busy request should rest.
+    pub(crate) fn note_load(&mut self, flow: K, mut signal: LoadSignal, nodes: usize, now: Duration) -> Duration {
+        let is_busy = matches!(signal, LoadSignal::Busy);
+        if !is_busy && self.capacity(flow).is_none() {
+            return Duration::ZERO;
+        }
+        if !is_busy && self.has_concurrency(flow) {
+            // A person has allowed so many requests, even if they form a queue.
+            signal = LoadSignal::Served(None);
+        }
+
+        let rest = self.change(flow, |queue| {
+            let capacity = queue.capacity.get_or_insert(Capacity::with_limit(queue.in_flight));
+            capacity.note(signal, queue.in_flight, nodes.max(1), now);
+            capacity.rest()
+        });
+        rest.unwrap_or_default()
+    }
+
+    pub(crate) fn busy_streak(&self, flow: K) -> u32 {
+        self.capacity(flow).map_or(0, |capacity| capacity.busy_streak)
+    }
+
+    /// The flow's estimated capacity, if runs are waiting because of it.
+    pub(crate) fn binding_capacity(&self, flow: K) -> Option<usize> {
+        let (waiting, in_flight) = self.counts(flow);
+        let limit = self.capacity(flow)?.limit;
+        (waiting > 0 && in_flight >= limit).then_some(limit)
+    }
+
+    /// How many more flow permits the flow's estimated capacity would let it use.
+    pub(crate) fn room(&self, flow: K) -> usize {
+        let held = self.load(flow).held;
+        self.capacity(flow)
+            .map_or(usize::MAX, |capacity| capacity.limit.saturating_sub(held))
+    }
+}
+
+impl<K, T> FlowQueue<K, T> {
+    /// The most requests that the flow may have in flight.
+    pub(super) fn allowed(&self) -> usize {
+        let estimate = self.capacity.map_or(usize::MAX, |capacity| capacity.limit);
+        self.record.allowed.min(estimate)
+    }
+}

@@ -1,0 +1,131 @@
+//! Estimates how many requests of one flow all processes of an application can take at once
+//! (doc/design/timers.md#capacity). Pure; all times are monotonic.
+//!
+//! | State | A prompt response | A busy or delayed response |
+//! |---|---|---|
+//! | starting | raises the limit by one, which doubles it in each round trip | lowers it by one, and ends the start |
+//! | probing | raises the limit by one, but only now and then | lowers it by one |
+//!
+//! For example, ten processes have three slots each. The limit goes from 3 to 6, 12 and 24, and then stays near 30.
+//! A busy response does not halve the limit, because it speaks for only one process.
+
+use std::time::Duration;
+
+/// The limit at the start of a burst, and the lowest to which delays bring the whole cluster.
+const FIRST_LIMIT: usize = 3;
+/// A request was queued if its transit took this much longer than the quickest.
+const QUEUE_DELAY: Duration = Duration::from_millis(100);
+/// The longest transit that can be due to the network alone. A node may join a burst when a queue has already formed.
+const NETWORK_MAX: Duration = Duration::from_millis(400);
+/// At full capacity, each raise costs a busy response. So the cluster raises the limit once in this time, or after
+/// [`RAISE_AFTER_RESPONSES`] if that is sooner.
+const RAISE_EVERY: Duration = Duration::from_millis(20);
+const RAISE_AFTER_RESPONSES: u32 = 32;
+/// The bounds of the pause after a flow's only request has found the receiver busy. The pause doubles each time.
+const REST_MIN: Duration = Duration::from_millis(10);
+const REST_MAX: Duration = Duration::from_millis(320);
+
+/// What the end of a request says about the application's load.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LoadSignal {
+    Busy,
+    /// A response, with the time that its request spent outside the handler, if that is known.
+    Served(Option<Duration>),
+    TimedOut,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capacity {
+    pub(super) limit: usize,
+    /// The number of busy responses in a row at the lowest limit.
+    pub(super) busy_streak: u32,
+    quickest_transit: Option<Duration>,
+    /// The last raise of the limit. `None` in the state "starting".
+    raised_at: Option<Duration>,
+    responses_since_raise: u32,
+}
+
+impl Default for Capacity {
+    fn default() -> Self {
+        Self::with_limit(FIRST_LIMIT)
+    }
+}
+
+impl Capacity {
+    pub(super) fn with_limit(limit: usize) -> Self {
+        Self {
+            limit,
+            busy_streak: 0,
+            quickest_transit: None,
+            raised_at: None,
+            responses_since_raise: 0,
+        }
+    }
+
+    /// How long a request that has found the receiver busy keeps its slot, so that it is not repeated in a tight loop.
+    pub(super) fn rest(&self) -> Duration {
+        match self.busy_streak {
+            0 => Duration::ZERO,
+            streak => REST_MAX.min(REST_MIN * 2_u32.saturating_pow(streak - 1)),
+        }
+    }
+
+    /// Whether the receiver reports its handlers' times, so that this estimate notices a queue in front of them.
+    pub(super) fn sees_queues(&self) -> bool {
+        self.quickest_transit.is_some()
+    }
+
+    /// Learns from the end of a request. `in_flight` still counts that request, and `nodes` send the flow's runs.
+    pub(super) fn note(&mut self, signal: LoadSignal, in_flight: usize, nodes: usize, now: Duration) {
+        let is_delayed = match signal {
+            LoadSignal::Busy => return self.note_busy(in_flight, now),
+            LoadSignal::Served(transit) => transit.is_some_and(|transit| self.note_transit(transit)),
+            LoadSignal::TimedOut => true,
+        };
+
+        self.busy_streak = 0;
+        if is_delayed {
+            self.lower(in_flight, FIRST_LIMIT.div_ceil(nodes), now);
+        } else if 2 * in_flight > self.limit {
+            self.raise(nodes, now);
+        }
+    }
+
+    fn note_busy(&mut self, in_flight: usize, now: Duration) {
+        if self.limit == 1 {
+            self.busy_streak = self.busy_streak.saturating_add(1);
+        }
+        self.lower(in_flight, 1, now);
+    }
+
+    /// Returns whether a request with this transit time has waited in a queue.
+    fn note_transit(&mut self, transit: Duration) -> bool {
+        let quickest = self.quickest_transit.unwrap_or(NETWORK_MAX).min(transit);
+        self.quickest_transit = Some(quickest);
+        transit > quickest + QUEUE_DELAY
+    }
+
+    fn lower(&mut self, in_flight: usize, lowest: usize, now: Duration) {
+        self.limit = self.limit.min(in_flight).saturating_sub(1).max(lowest);
+        self.raised_at.get_or_insert(now);
+    }
+
+    fn raise(&mut self, nodes: usize, now: Duration) {
+        if let Some(raised_at) = &mut self.raised_at {
+            let interval = RAISE_EVERY * u32::try_from(nodes).unwrap_or(1);
+            self.responses_since_raise += 1;
+            if now < *raised_at + interval && self.responses_since_raise < RAISE_AFTER_RESPONSES {
+                return;
+            }
+
+            // Responses often come in waves, so raises that were not used are saved for a while.
+            let earliest = now.saturating_sub(interval * RAISE_AFTER_RESPONSES);
+            *raised_at = (*raised_at + interval).clamp(earliest, now);
+            self.responses_since_raise = 0;
+        }
+        self.limit += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests;
