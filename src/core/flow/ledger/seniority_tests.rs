@@ -12,7 +12,8 @@ const THREE_AT_ONCE: Pace = Pace {
 
 #[derive(Default)]
 struct Node {
-    dues_ms: VecDeque<u64>,
+    /// The due time of each waiting run.
+    backlog: VecDeque<u64>,
     ends_ms: Vec<u64>,
     ask_at_ms: u64,
 }
@@ -21,7 +22,7 @@ struct Node {
 fn drain(pace: Pace, run_ms: u64, due_ms: impl Fn(NodeId, u64) -> u64) -> (Vec<NodeId>, u64) {
     let mut ledger = FlowLedger::new(0);
     let mut nodes = [0, 1, 2].map(|id| Node {
-        dues_ms: (0..200).map(|run| due_ms(id, run)).collect(),
+        backlog: (0..200).map(|run| due_ms(id, run)).collect(),
         ..Node::default()
     });
 
@@ -34,15 +35,15 @@ fn drain(pace: Pace, run_ms: u64, due_ms: impl Fn(NodeId, u64) -> u64) -> (Vec<N
             }
 
             let ask = Ask {
-                wanted: node.dues_ms.len().try_into().expect("few"),
+                wanted: node.backlog.len().try_into().expect("few"),
                 held: node.ends_ms.len().try_into().expect("few"),
                 last_ago_us: None,
             };
-            let oldest_ms = node.dues_ms.front().copied().unwrap_or(u64::MAX);
+            let oldest_ms = node.backlog.front().copied().unwrap_or(u64::MAX);
             let grant = ledger.grant_by_age(id, ask, oldest_ms, pace, now_ms * 1_000);
 
             node.ask_at_ms = now_ms + grant.again_us / 1_000;
-            for _ in node.dues_ms.drain(..grant.count as usize) {
+            for _ in node.backlog.drain(..grant.count as usize) {
                 node.ends_ms.push(now_ms + run_ms);
                 order.push(id);
             }
