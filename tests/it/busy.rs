@@ -117,3 +117,13 @@ async fn an_advance_of_the_test_clock_ends_with_one_attempt_if_the_receiver_stay
     assert!(setup.sink.count() > 10);
     assert_eq!(printed.matches("order").count(), 1, "{printed}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_explanation_says_that_the_application_is_busy() {
+    let shop = BusyShop::with_order(json!({})).await;
+    eventually("the explanation names the cause", async || {
+        let explanation = shop.get("/v1/tasks/order/explain").await.to_string();
+        explanation.contains("The application is busy").then_some(())
+    })
+    .await;
+}

@@ -81,7 +81,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     pub(crate) fn binding_capacity(&self, flow: K) -> Option<usize> {
         let (waiting, in_flight) = self.counts(flow);
         let limit = self.capacity(flow)?.limit;
-        (waiting > 0 && in_flight >= limit).then_some(limit)
+        let is_full = waiting > 0 && in_flight >= limit;
+        (is_full || self.busy_streak(flow) > 0).then_some(limit)
     }
 
     /// How many more flow permits the flow's estimated capacity would let it use.

@@ -16,7 +16,7 @@ use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
 use xcron_core::explain::{explain, explain_due, opening_dues, schedule};
 use xcron_core::features::calendars::running_out_warning;
-use xcron_core::flow::{governing_flow_keys, parts_of};
+use xcron_core::flow::{governing_flow_keys, parts_of, timers_flow_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::reason::Reason;
@@ -220,6 +220,14 @@ async fn adaptive_limit(api: &ApiState, view: &TaskView, language: Language) -> 
     }
     let (id, flow) = (view.task.id.clone(), state.lane(Trigger::Schedule));
     let most = api.tasks.binding_limit(id, flow).await?;
+
+    if view.task.definition.flow.as_deref().and_then(timers_flow_of).is_some() {
+        let told = language.t(
+            "The application is busy or slow, so the task's node limits this handler's timers to {} at a time. Look for hung handlers, add instances, or raise the SDK's `process_concurrency`.",
+        );
+        return Some(told.with(most).into());
+    }
+
     let told = language.t(
         "Runs of its flow are waiting for the adaptive limit: the task's node sends this target {} requests at a time. A `concurrency` on the flow replaces that limit.",
     );

@@ -104,8 +104,8 @@ class Timers:
             raise ValueError("timeout must be positive, and reconcile_every at least a second")
         if concurrency is not None and concurrency < 1:
             raise ValueError("concurrency must be at least 1")
-        if process_concurrency is not None and process_concurrency < 1:
-            raise ValueError("process_concurrency must be at least 1")
+        if process_concurrency is not None and (not isinstance(process_concurrency, int) or process_concurrency < 1):
+            raise ValueError(f"process_concurrency must be at least 1 and an integer, not {process_concurrency!r}")
 
         self._client = client._with(timeout=5, retries=1)
         self._quick_client = client._with(timeout=timeout, retries=0)
