@@ -25,7 +25,7 @@ const RAISE_AFTER_RESPONSES: u32 = 32;
 const REST_MIN: Duration = Duration::from_millis(10);
 const REST_MAX: Duration = Duration::from_millis(320);
 
-/// What the end of a request says about the application's load.
+/// The result of one callback request, from which [`Capacity`] estimates the application's load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LoadSignal {
     Busy,
