@@ -5,6 +5,7 @@ use http::Method;
 use crate::client::{Client, segment};
 use crate::request::Request;
 use crate::sender::Repeat;
+use xcron_types::job_output::{LiveOutputList, OUTPUT_PATH, OutputReceipt, OutputUpdate};
 use xcron_types::jobs::{CancelRunRequest, REPORTS_PATH, ReportRequest, ReportResponse};
 use xcron_types::tasks::TaskRevision;
 
@@ -21,5 +22,16 @@ impl Client {
     pub fn report_job(&self, token: &str, report: &ReportRequest) -> Request<ReportResponse> {
         let path = format!("{REPORTS_PATH}{}", segment(token));
         self.request(Method::POST, &path).body(report).repeat(Repeat::Always)
+    }
+
+    /// Replaces the output that is shown for a running job. `token` is as for [`Self::report_job`].
+    pub fn send_job_output(&self, token: &str, update: &OutputUpdate) -> Request<OutputReceipt> {
+        let path = format!("{REPORTS_PATH}{}{OUTPUT_PATH}", segment(token));
+        self.request(Method::POST, &path).body(update).repeat(Repeat::Always)
+    }
+
+    /// Reads the latest output of a task's running jobs. Requires the scope `write`.
+    pub fn get_live_output(&self, id: &str) -> Request<LiveOutputList> {
+        self.scoped(Method::GET, &format!("/v1/tasks/{}/output", segment(id)))
     }
 }

@@ -7,7 +7,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
+use crate::limits::JOB_MESSAGE_BYTES_MAX;
 use crate::named_enum;
 
 pub use crate::tasks::compat::RunningJob;
@@ -41,9 +41,8 @@ pub struct ReportRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
     pub message: Option<String>,
-    /// The job's output, at most 16 KiB. Not allowed in a heartbeat.
+    /// The job's output, of which the last 16 KiB are kept. The output of a heartbeat is shown while the job runs.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = JOB_OUTPUT_BYTES_MAX))]
     pub output: Option<String>,
 }
 
@@ -84,9 +83,8 @@ pub struct ClaimedReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
     pub message: Option<String>,
-    /// The job's output, at most 16 KiB. Not allowed in a heartbeat.
+    /// The job's output, of which the last 16 KiB are kept. The output of a heartbeat is shown while the job runs.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = JOB_OUTPUT_BYTES_MAX))]
     pub output: Option<String>,
     /// A random id that a worker sends in all reports of one execution. The first worker to send an id wins the claim
     /// and may run the job; all others are told to cancel.

@@ -19,6 +19,7 @@ pub mod health;
 pub mod id;
 pub mod imports;
 pub mod instant;
+pub mod job_output;
 pub mod jobs;
 pub mod json;
 pub mod language;

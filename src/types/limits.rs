@@ -231,6 +231,10 @@ pub const JOB_TIMEOUT_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Longest `message` and `output` of a job's report, in bytes.
 pub const JOB_MESSAGE_BYTES_MAX: usize = 1 << 10;
 pub const JOB_OUTPUT_BYTES_MAX: usize = 16 << 10;
+/// Most memory that a node uses for the output of running jobs, in bytes.
+pub const LIVE_OUTPUT_BYTES_MAX: usize = 32 << 20;
+/// Most jobs of one task whose live output is listed.
+pub const LIVE_OUTPUTS_LISTED: usize = 32;
 /// Largest request with a report, in bytes. JSON needs up to six bytes for each byte of text.
 pub const REPORT_BYTES_MAX: usize = 128 << 10;
 /// How much of its last message a running job keeps in the state of its task, in bytes.

@@ -44,6 +44,7 @@ async fn call_all(client: &Client) {
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
         resolve_fires(&any()) get_request("X", None) get_deletion("X") undelete_task("X", &any(), &any())
         list_periods("X", &any()) resolve_period("X", "X", "") position_task("X", &any()) raise_generations()
+        send_job_output("X", &any()) get_live_output("X")
         retry_runs(&any()) list_ledgers() purge_ledger("X", "")
         import_ledger("X", &xcron_types::ledgers::LedgerContent::new(xcron_types::periods::PeriodUnit::Day, any()))
         list_runs(&any()) stats(&any()) count_tasks(&any()) test_callback(&any()) list_alert_messages("X")

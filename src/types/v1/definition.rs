@@ -21,7 +21,13 @@ use crate::v1::schedule::Schedule;
 /// The request header in which a `PUT` of a task lists the [`LATER_FIELDS`] that its client knows, or `*` for all.
 pub const KNOWN_FIELDS_HEADER: &str = "xcron-known-fields";
 /// The fields that tasks have gained since release 0.2.0. A `PUT` does not remove one that its client may not know.
-pub const LATER_FIELDS: &[&str] = &["period", "needs", "overdue_after", "retry.persistent"];
+pub const LATER_FIELDS: &[&str] = &[
+    "period",
+    "needs",
+    "overdue_after",
+    "retry.persistent",
+    "schedule.fixed_delay",
+];
 
 object! {
     /// Everything that a client sets for a task. Start with [`TaskSpec::new`], and add options with the `with_` methods.

@@ -24,6 +24,9 @@ object! {
         after: Option<Duration>,
         /// The interval between runs, at least `1s`.
         every: Option<Duration>,
+        /// Count `every` from the end of the previous run, instead of its due time. A patch that sets `every` without
+        /// this field keeps the task's value, so send `false` to return to a fixed rate.
+        fixed_delay: Option<bool>,
         /// A time that the runs of `every` are aligned to. Default: when the task was created.
         anchor: Option<ScheduleTime>,
         /// Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds.
@@ -78,6 +81,14 @@ impl Schedule {
         Self {
             every: Some(interval.into()),
             ..Self::default()
+        }
+    }
+
+    /// Runs repeatedly. Each run is due `delay` after the previous run has ended.
+    pub fn fixed_delay(delay: impl Into<Duration>) -> Self {
+        Self {
+            fixed_delay: Some(true),
+            ..Self::every(delay)
         }
     }
 
