@@ -11,7 +11,7 @@ use crate::json::Timestamp;
 /// What a job appends to its report URL to send an [`OutputUpdate`].
 pub const OUTPUT_PATH: &str = "/output";
 /// The first line of output whose start was cut off.
-pub const CUT_MARK: &str = "[earlier output was cut]\n";
+pub const CUT_MARK: &str = "[earlier output omitted]\n";
 
 /// The latest output of a running job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
