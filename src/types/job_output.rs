@@ -8,10 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::Timestamp;
 
+mod text;
+
+pub use text::{CUT_MARK, plain_text, tail};
+
 /// What a job appends to its report URL to send an [`OutputUpdate`].
 pub const OUTPUT_PATH: &str = "/output";
-/// The first line of output whose start was cut off.
-pub const CUT_MARK: &str = "[earlier output omitted]\n";
 
 /// The latest output of a running job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
