@@ -4,6 +4,7 @@
 //! start of the run, whatever the clocks of the nodes show. Wall times are in milliseconds since the Unix epoch.
 
 pub mod calendars;
+pub mod chains;
 mod job_outcomes;
 pub mod ledger;
 pub mod reached;

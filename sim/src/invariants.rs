@@ -19,6 +19,7 @@ mod facts;
 mod failures_alerted;
 mod fencing;
 mod fired_is_true;
+mod fixed_delay;
 mod full_accounting;
 mod healed;
 mod idempotent_create;
@@ -101,6 +102,7 @@ pub const ALL: &[(&str, Check)] = &[
     (done_once::NAME, done_once::check),
     (periods::NAME, periods::check),
     (recovery::NAME, recovery::check),
+    (fixed_delay::NAME, fixed_delay::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

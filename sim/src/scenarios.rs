@@ -104,6 +104,7 @@ scenarios! {
     runs_without_faults(three): "long jobs, alerts, racing deletes, revivals and restarts, no fault";
     jobs_through_crashes(three): "long jobs run and failures are alerted while every node crashes";
     periods_through_crashes(three): "each day is cleared once, and the month after them, through crashes and an import or a restore";
+    fixed_delays_through_crashes(three): "tasks with a fixed delay are edited and paused while every node crashes";
     calendar_changes_through_crashes(three): "runs move with a calendar while every node crashes";
     prepared_runs_are_changed(prepared_runs_are_changed::options):
         "tasks that were read in advance are deleted, updated and paused, also by another leader";

@@ -5,6 +5,7 @@
 
 pub mod alerts;
 pub mod calendars;
+pub mod chains;
 pub mod ledger;
 pub mod runs;
 

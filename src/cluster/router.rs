@@ -293,8 +293,12 @@ pub trait LeaderHints: Send + Sync + 'static {
 
     /// The operation with which the group begins the newest behaviour that all of its members have, if it has yet to.
     fn start_op(&self, group: &Group) -> Option<Op<'static>> {
-        let is_wanted = !group.store().has_started_ledgers() && self.supports(Feature::Ledgers);
-        if is_wanted && group.members().members.keys().all(|node| self.knows(*node)) {
+        let all_support =
+            |feature| self.supports(feature) && group.members().members.keys().all(|node| self.knows(*node));
+        if !group.store().keeps_causes() && all_support(Feature::JobOutput) {
+            return Some(Op::Tracking(Box::new(TrackingOp::KeepCauses)));
+        }
+        if !group.store().has_started_ledgers() && all_support(Feature::Ledgers) {
             return Some(LedgerOp::start());
         }
         self.must_start_tracking(group)

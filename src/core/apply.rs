@@ -198,6 +198,7 @@ impl<'v, V: View> Batch<'v, V> {
             (None, None) => {}
         }
         if let Some(key) = op.ends_fires_of() {
+            self.follow_fixed_delay(key)?;
             self.after_outcomes(key)?;
             self.archive(key)?;
         }

@@ -47,7 +47,7 @@ pub enum AuxKind {
     /// The latest messages that a rule has sent.
     AlertHistory,
     /// A marker that is written once every node can read [`crate::task::tracking`]. From then on, operations maintain
-    /// that state. The index of parked runs (`features/recovery.rs`) and the incident logs
+    /// that state. The index of parked runs (`features/recovery.rs`), [`CausesKept`] and the incident logs
     /// (`features/alerts/incidents.rs`) have this kind too, under other sort keys.
     Tracking,
     /// An outbox shared by several rules: alert events that the Raft group which sends the namespace's alerts has not
@@ -156,6 +156,21 @@ pub struct LedgersKept;
 
 impl AuxRow for LedgersKept {
     const KIND: AuxKind = AuxKind::LedgersKept;
+}
+
+/// Marker row: every replica of the group keeps the response and the output of each open failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CausesKept;
+
+impl AuxRow for CausesKept {
+    const KIND: AuxKind = AuxKind::Tracking;
+}
+
+impl CausesKept {
+    pub fn row(home: TaskKey) -> AuxKey {
+        Self::key(*b"causes", home)
+    }
 }
 
 /// Group-wide counters for run tracking. The row's presence also turns tracking on: see [`AuxKind::Tracking`].

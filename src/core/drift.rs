@@ -32,6 +32,13 @@ pub fn corrected(task: &Task, state: &TaskState, now_ms: u64) -> Result<Option<u
     if state.life != Life::Pending || is_as_wanted || state.claimed().is_some() || task.revision != state.revision {
         return Ok(None);
     }
+    if let Some(delay_ms) = task.definition.schedule.fixed_delay_ms() {
+        // Any time within one delay from now can be right. Only a clock that was ahead gives a later one.
+        let latest_ms = near_ms
+            .saturating_add(delay_ms)
+            .max(task.definition.bounds.start_ms.unwrap_or(0));
+        return Ok((stored_ms > latest_ms.saturating_add(AHEAD_MS)).then_some(latest_ms));
+    }
     // A due time that had its only attempt must not get another, even if a wrong clock made that attempt too early.
     let tried_ms = match task.definition.delivery {
         Delivery::AtMostOnce => state

@@ -70,6 +70,7 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
     let (state, timetable) = (&view.state, view.task.timetable().ok().flatten());
     let from_ms = timetable
         .as_ref()
+        .filter(|timetable| timetable.fixed_delay_ms().is_none())
         .and_then(|timetable| timetable.next_after(due_ms.saturating_sub(1)));
     let is_scheduled = from_ms == Some(due_ms);
     let covers = |ended: &&Outcome| {
@@ -134,6 +135,9 @@ pub fn schedule(schedule: &Schedule, bounds: &Bounds, seed: Seed, created_ms: u6
                 .map(|one| rule(one, bounds.dialect, seed, created_ms, language)),
         );
     }
+    if schedule.is_fixed_delay() {
+        told.push(language.t("Listed times assume that each run ends at once.").into());
+    }
     told.extend(bounds.calendar.as_deref().map(|used| business_days(used, language)));
     told.extend(limits(bounds, language));
     told.extend(
@@ -159,6 +163,9 @@ fn rule(schedule: &Schedule, dialect: Dialect, seed: Seed, created_ms: u64, lang
         Schedule::After { after_ms } => language
             .t("Runs once, {} after it is created or restarted.")
             .with(duration(*after_ms)),
+        Schedule::Every { interval_ms, .. } if schedule.is_fixed_delay() => language
+            .t("Runs {} after the previous run has ended.")
+            .with(duration(*interval_ms)),
         Schedule::Every { interval_ms, anchor_ms } => every(*interval_ms, anchor_ms.unwrap_or(created_ms)),
         Schedule::Cron { expression, timezone } => match Series::parse(expression, timezone, dialect, seed, created_ms)
         {
@@ -293,6 +300,11 @@ fn pause(state: &TaskState, is_periodic: bool, language: Language) -> Option<Str
 
 fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
     let due_ms = match state.next_due_ms {
+        Some(_) if state.is_next_due_provisional() => {
+            return language
+                .t("The delay before the next run begins when the current run ends.")
+                .into();
+        }
         Some(due_ms) => due_ms,
         None if state.extract.stays_pending => {
             return language

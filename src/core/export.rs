@@ -243,6 +243,9 @@ fn original(task: &Task, state: &TaskState, schedule: Schedule, going_on: &Sched
 fn go_on(schedule: &mut Schedule, created_ms: u64, begun: u64) {
     let begun = u32::try_from(begun).unwrap_or(u32::MAX);
     schedule.max_runs = schedule.max_runs.map(|runs| runs.saturating_sub(begun).max(1));
+    if schedule.fixed_delay == Some(true) {
+        return;
+    }
     let listed = schedule
         .any
         .iter_mut()

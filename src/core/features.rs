@@ -3,6 +3,7 @@
 
 pub mod alerts;
 pub mod calendars;
+pub(crate) mod fixed_delay;
 pub mod jobs;
 pub mod overdue;
 pub mod periods;

@@ -6,6 +6,7 @@ pub mod callback;
 pub mod channel;
 pub mod details;
 pub(crate) mod feature;
+mod fixed_delay;
 mod handling;
 pub mod headers;
 pub mod json;

@@ -103,6 +103,10 @@ features! {
     Incidents since FIFTH,
     /// Flows of timers' handlers, busy responses, and requests for a flow's slots that name their oldest run.
     HandlerFlows since FIFTH,
+    /// `schedule.fixed_delay`.
+    FixedDelay since FIFTH,
+    /// The output of running jobs, and open failures that keep their output.
+    JobOutput since FIFTH,
 }
 
 impl Feature {

@@ -196,6 +196,23 @@ impl RetryPolicy {
         ),
     ];
 
+    /// This default policy of a node, for a task with a fixed delay of `delay_ms` or without one.
+    ///
+    /// The standard backoff grows to minutes, so a job that polls every few seconds would stay silent long after its
+    /// receiver is back. Such a job is retried for the same ten minutes, but as often as it would otherwise run.
+    #[must_use]
+    pub fn for_fixed_delay(self, delay_ms: Option<u64>) -> Self {
+        match delay_ms {
+            Some(delay_ms) if self == Self::STANDARD && delay_ms < self.delay_max_ms => Self {
+                attempts_max: ATTEMPTS_MAX,
+                delay_max_ms: delay_ms.max(self.first_delay_ms),
+                age_max_ms: 10 * 60 * 1_000,
+                ..self
+            },
+            _ => self,
+        }
+    }
+
     /// Decides after an attempt that ended at `now_ms` with `answer`.
     pub fn decide(&self, tried: Tried<'_>, answer: &TargetAnswer, now_ms: u64, random: u64) -> AttemptResult {
         self.decide_timed(tried, answer, 0, now_ms, random)

@@ -111,6 +111,8 @@ pub const BLOCKED: u64 = 3;
 pub const UNCHECKED: u64 = 4;
 /// Stands for a label of the tasks whose upgraded ledger has a period that is opened and not closed. Deleted tasks have it too.
 pub const WITH_UNFINISHED_PERIOD: u64 = 5;
+/// Stands for a label of the tasks whose schedule is a fixed delay.
+pub const WITH_FIXED_DELAY: u64 = 7;
 
 /// The hash by which the retired ledgers of a namespace, or of all namespaces, are found.
 pub fn retired_ledgers(namespace: Option<&str>) -> u64 {

@@ -30,6 +30,7 @@ use crate::windows::Windows;
 use xcron_cluster::admin::SuspectTargets;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::LeaderHints;
+use xcron_cluster::router::jobs::LiveOutputs;
 use xcron_core::activity::{FlowActivity, NodeActivity};
 use xcron_core::flow::{parts_of, target_of_flow};
 use xcron_core::reason::Reason;
@@ -204,6 +205,7 @@ struct Inner {
     busy_responses: Counter,
     recovery: Recovery,
     late_runs: late::LateRuns,
+    live_outputs: LiveOutputs,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
     failed: Throttle<Target>,
     not_tried: Throttle<LocalLimit>,
@@ -260,6 +262,7 @@ impl Dispatcher {
             searches: Searches::new(parts.groups.blocking().clone()),
             recovery: Recovery::new(parts.groups.clone(), parts.entropy.clone()),
             late_runs: late::LateRuns::default(),
+            live_outputs: LiveOutputs::default(),
             parts,
             started_ms,
             queues,

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::clients::{Clients, name_in};
 use self::credentials::Credentials;
-use self::names::{Lookup, SystemLookup};
+use self::names::{Lookup, platform_lookup};
 use self::report::Reports;
 use self::sender::Sender;
 use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
@@ -62,7 +62,7 @@ pub use self::capture::{Batched, Reading};
 pub use self::credentials::BadCredentials;
 pub use self::limiter::Precedence;
 pub use self::names::PeerNames;
-pub use self::redact::redact_report;
+pub use self::redact::{redact_live_output, redact_report};
 pub use headers::traceparent;
 /// For tests/fuzz.
 #[doc(hidden)]
@@ -417,7 +417,7 @@ impl HttpDeliver {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Self, DeliverBuildError> {
-        let lookup = Arc::new(SystemLookup::new(clock.clone()));
+        let lookup = platform_lookup(clock.clone());
         Self::with_lookup(options, lookup, secret, clock, entropy)
     }
 

@@ -10,7 +10,7 @@ pub enum Series {
     Every {
         /// At least 1.
         interval_ms: u64,
-        /// Any due time of the series, in milliseconds since the Unix epoch.
+        /// Any due time of the series, in milliseconds since the Unix epoch, or [`Series::FLOATING_ANCHOR`].
         anchor_ms: u64,
     },
     /// Only as a part of a list: a one-shot has no timetable.
@@ -21,10 +21,28 @@ pub enum Series {
 }
 
 impl Series {
+    /// The anchor of a fixed delay. Such a series has no grid: its next due time is one interval after any given instant,
+    /// and no due time is ever missed. The value is beyond every valid instant.
+    pub const FLOATING_ANCHOR: u64 = u64::MAX;
+
+    pub(super) fn fixed_delay_ms(&self) -> Option<u64> {
+        match *self {
+            Self::Every {
+                interval_ms,
+                anchor_ms: Self::FLOATING_ANCHOR,
+            } => Some(interval_ms),
+            _ => None,
+        }
+    }
+
     pub(super) fn next_after(&self, after_ms: u64) -> Option<u64> {
         match self {
             Self::Cron(cron) => cron.next_after(after_ms),
             Self::Once { at_ms } => Some(*at_ms).filter(|at_ms| *at_ms > after_ms),
+            Self::Every {
+                interval_ms,
+                anchor_ms: Self::FLOATING_ANCHOR,
+            } => after_ms.checked_add(*interval_ms),
             Self::Every { interval_ms, anchor_ms } => {
                 let phase_ms = anchor_ms % interval_ms;
                 match after_ms.checked_sub(phase_ms) {
@@ -44,7 +62,14 @@ impl Series {
         // A client may have moved the first one away from the series.
         let next_ms = self.next_after(due_ms).filter(|next_ms| *next_ms <= now_ms);
         match (self, next_ms) {
-            (_, None) => Missed {
+            (_, None)
+            | (
+                Self::Every {
+                    anchor_ms: Self::FLOATING_ANCHOR,
+                    ..
+                },
+                _,
+            ) => Missed {
                 latest_ms: due_ms,
                 skipped: 0,
             },

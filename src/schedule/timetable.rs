@@ -42,6 +42,9 @@ impl Timetable {
 
     /// The first due time after `after_ms` and before `end_ms`. The search ends there.
     pub fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
+        if after_ms < self.start_ms && self.fixed_delay_ms().is_some() {
+            return (self.start_ms < end_ms).then_some(self.start_ms);
+        }
         let (after_ms, end_ms) = (after_ms.max(self.start_ms.saturating_sub(1)), end_ms.min(self.end_ms));
         let next_ms = match &self.rhythm {
             Rhythm::Single(series) => series.next_after(after_ms),
@@ -50,6 +53,14 @@ impl Timetable {
             Rhythm::Business(business) => business.next_between(after_ms, end_ms),
         };
         next_ms.filter(|next_ms| *next_ms < end_ms)
+    }
+
+    /// The time from the end of a run to the next due time, if the schedule is a fixed delay.
+    pub fn fixed_delay_ms(&self) -> Option<u64> {
+        match &self.rhythm {
+            Rhythm::Single(series) => series.fixed_delay_ms(),
+            Rhythm::Mixed(_) | Rhythm::Business(_) => None,
+        }
     }
 
     pub fn has(&self, due_ms: u64) -> bool {

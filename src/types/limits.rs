@@ -235,8 +235,8 @@ pub const JOB_OUTPUT_BYTES_MAX: usize = 16 << 10;
 pub const LIVE_OUTPUT_BYTES_MAX: usize = 32 << 20;
 /// Most jobs of one task whose live output is listed.
 pub const LIVE_OUTPUTS_LISTED: usize = 32;
-/// Largest request with a report, in bytes. JSON needs up to six bytes for each byte of text.
-pub const REPORT_BYTES_MAX: usize = 128 << 10;
+/// Largest request with a report, in bytes. Far more than is kept, so that long output is cut instead of refused.
+pub const REPORT_BYTES_MAX: usize = 1 << 20;
 /// How much of its last message a running job keeps in the state of its task, in bytes.
 pub const RUNNING_MESSAGE_BYTES_MAX: usize = 256;
 /// Shortest time between two stored heartbeats of a job, in milliseconds.

@@ -11,6 +11,9 @@ use crate::harness::eventually;
 use crate::harness::node::{Launch, Place};
 use crate::harness::sink::{Arrival, Sink};
 
+mod fixed_delay;
+mod output;
+
 fn job(url: &str) -> Value {
     json!({"schedule": {"after": "0s"}, "callback": {"url": url, "timeout": "5m", "completion": {"timeout": "2h"}}})
 }

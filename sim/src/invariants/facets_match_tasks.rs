@@ -112,6 +112,8 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     );
     let is_periodic = spec.is_some_and(|spec| spec.definition.schedule.is_periodic());
     facets.extend(is_periodic.then(|| (LABEL, periodic())));
+    let delay_ms = spec.and_then(|spec| spec.definition.schedule.fixed_delay_ms());
+    facets.extend(delay_ms.map(|_| (LABEL, xcron_core::secondary_index::WITH_FIXED_DELAY)));
     // I45 has nothing open or waiting at the end, so no other facet of a ledger may be left.
     facets.extend(
         state

@@ -6,7 +6,7 @@ use xcron_core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::runs::{Completion, Report, ShownRun, Status};
 use crate::history::{
-    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, calendars, ledger,
+    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, calendars, chains, ledger,
     task_id, true_us,
 };
 use crate::invariants::view::{GroupView, NodeState};
@@ -238,7 +238,7 @@ pub struct Run<'a> {
     pub nodes: &'a [NodeState],
     /// Every task that a client named, except those that are judged apart.
     pub tasks: BTreeMap<&'a str, Facts<'a>>,
-    /// The tasks of the calendar and the ledger that have had an attempt.
+    /// The tasks with invariants of their own ([`is_apart`]) that have had an attempt.
     pub apart: Vec<Facts<'a>>,
     /// The stored state of each key, from the most advanced replica of its group.
     pub stored: BTreeMap<[u8; 16], Stored<'a>>,
@@ -342,7 +342,7 @@ impl<'a> Run<'a> {
 
 /// Whether a task has invariants of its own, and its calls are not recorded.
 pub fn is_apart(id: &str) -> bool {
-    id.starts_with(calendars::PREFIX) || id.starts_with(ledger::PREFIX)
+    id.starts_with(calendars::PREFIX) || id.starts_with(ledger::PREFIX) || id.starts_with(chains::PREFIX)
 }
 
 /// A violation that concerns a task.

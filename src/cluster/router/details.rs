@@ -4,10 +4,10 @@ pub(super) mod requests;
 
 use serde::{Deserialize, Serialize};
 
-use crate::router::fires::{Fires, receive_attempts, send_attempts};
+use crate::router::fires::{EndedFire, Fires, receive_attempts, send_attempts};
 use xcron_core::reason::Reason;
 use xcron_core::task::job::LongJob;
-use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, StoredReport, TaskState};
+use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, Outcome, StoredReport, TaskState};
 use xcron_types::limits::{HISTORY_DETAIL_BYTES_MAX, HISTORY_PAGE_OUTCOMES};
 use xcron_types::tasks::Fired;
 
@@ -54,6 +54,24 @@ impl History {
         let mut details = self.details.iter();
         let found = details.find(|(key, at_ms, _)| *key == key_of(attempt) && *at_ms == attempt.at_ms);
         found.map(|(.., detail)| detail)
+    }
+
+    /// A page with one open failure, and the attempt that has its `cause`. The attempt's own record may be gone with
+    /// the history, so it is rebuilt from the outcome.
+    pub(super) fn of_open_failure(outcome: Outcome, cause: Option<(AttemptKey, AttemptDetail)>) -> Self {
+        let mut history = Self::default();
+        let mut attempts = Vec::new();
+        if let Some((key, detail)) = cause {
+            attempts.push(AttemptRecord {
+                reason: outcome.reason,
+                is_sent: outcome.is_sent,
+                ..unrecorded(key, outcome.at_ms)
+            });
+            history.details.push((key, outcome.at_ms, detail));
+        }
+
+        history.ended.fires.push(EndedFire { outcome, attempts });
+        history
     }
 
     /// Builds a history page from the finished runs before the cursor `before`, adding the runs in progress from
@@ -161,7 +179,7 @@ impl DetailMatcher<'_> {
                 continue;
             }
             let report = detail.report.as_ref().or(detail.late_report.as_ref());
-            let Some(attempt) = own.or_else(|| report.map(|report| unrecorded(key, report))) else {
+            let Some(attempt) = own.or_else(|| report.map(|report| unrecorded(key, report.at_ms))) else {
                 continue;
             };
             if own.is_none() {
@@ -186,11 +204,11 @@ fn heartbeat(job: &LongJob) -> Option<StoredReport> {
     })
 }
 
-fn unrecorded(key: AttemptKey, report: &StoredReport) -> AttemptRecord {
+fn unrecorded(key: AttemptKey, at_ms: u64) -> AttemptRecord {
     AttemptRecord {
         fire: key.fire,
         number: key.number,
-        at_ms: report.at_ms,
+        at_ms,
         took_ms: 0,
         node: 0,
         generation: 0,

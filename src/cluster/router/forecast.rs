@@ -8,6 +8,7 @@ use crate::router::dues::Missing;
 use crate::router::refusal::Refusal;
 use xcron_core::apply::{DueEntry, View};
 use xcron_core::forecast::{DayCount, Forecast, TargetForecast};
+use xcron_schedule::{Rhythm, Series};
 use xcron_storage::store::{Due, GroupStore, Scanned, StoreError};
 use xcron_types::id::TaskKey;
 
@@ -88,7 +89,15 @@ async fn count_dues(
             }
         };
         // A schedule that this release cannot read has no later due times here.
-        let timetable = task.timetable().ok().flatten();
+        let mut timetable = task.timetable().ok().flatten();
+
+        // A fixed delay is forecast as if its runs took no time.
+        if let Some(timetable) = &mut timetable
+            && let Some(interval_ms) = timetable.fixed_delay_ms()
+        {
+            let anchor_ms = store.state(key)?.and_then(|state| state.next_due_ms).unwrap_or(0);
+            timetable.rhythm = Rhythm::Single(Series::Every { interval_ms, anchor_ms });
+        }
         Ok::<_, Refusal>(timetable.map(|timetable| (timetable, runs)))
     };
     while !day.add_some_later_dues(timetable_of)? {

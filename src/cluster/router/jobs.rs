@@ -1,13 +1,18 @@
 //! The calls for long jobs (runs that a receiver accepts with HTTP 202 and finishes later): a receiver's report of
 //! progress or of the result, and a client's request to cancel a run.
 
+mod live_output;
 pub(super) mod requests;
 mod serve;
+mod serve_output;
+
+pub use live_output::LiveOutputs;
 
 use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
+use crate::router::details::History;
 use crate::router::{CallResult, Failed};
 use xcron_core::features::jobs::JobDefaults;
 use xcron_core::op::job::{JobOp, JobTicket};
@@ -16,6 +21,7 @@ use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_core::task::{StoredReport, Task};
 use xcron_types::id::{FireId, TaskId};
+use xcron_types::job_output::{LiveOutputList, OutputUpdate};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 
 /// The API's operations on long jobs. A change is durable once its call has succeeded.
@@ -33,6 +39,26 @@ pub trait JobCalls: Send + Sync + 'static {
         _report: StoredReport,
     ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Replaces the output that the leader holds in memory for a running job. Returns whether the leader has kept it.
+    fn put_output(
+        &self,
+        _sender: ReportSender,
+        _ticket: JobTicket,
+        _update: OutputUpdate,
+    ) -> BoxFuture<'_, CallResult<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Lists the task's running jobs with their output.
+    fn live_output(&self, _id: TaskId) -> BoxFuture<'_, CallResult<LiveOutputList>> {
+        Box::pin(async { Err(Failed::Unknown) })
+    }
+
+    /// Reads an open failure with its cause, however old it is. The page is empty if `run` is no open failure.
+    fn open_failure(&self, _id: TaskId, _run: FireId) -> BoxFuture<'_, CallResult<History>> {
+        Box::pin(async { Err(Failed::Unknown) })
     }
 
     /// Raises every Raft group's generation (a counter that increases with each new leader) to at least the given
@@ -57,6 +83,16 @@ pub trait JobHost: Send + Sync + 'static {
 
     /// Removes the task's secrets from the text of a job report, and truncates it to `bytes_max`.
     fn redact(&self, task: &Task, text: &str, bytes_max: usize) -> String;
+
+    /// Like [`Self::redact`], for output that a job is still writing, and that may end in the middle of a secret.
+    fn redact_unfinished(&self, task: &Task, text: &str, bytes_max: usize) -> String {
+        self.redact(task, text, bytes_max)
+    }
+
+    /// Where this node keeps the output of running jobs. `None` if it keeps none.
+    fn live_outputs(&self) -> Option<&LiveOutputs> {
+        None
+    }
 
     /// Updates metrics, writes log lines and publishes events for a job operation that has taken effect.
     fn recorded(&self, group: &Group, op: &JobOp);

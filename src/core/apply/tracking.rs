@@ -7,7 +7,7 @@
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, View};
 use crate::auxiliary::Freeze;
-use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
+use crate::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept};
 use crate::op::job::JobOp;
 use crate::op::tracking::TrackingOp;
 use crate::op::{AttemptResult, LifecycleOp, Op, Reply};
@@ -70,6 +70,16 @@ impl<V: View> Batch<'_, V> {
             // `keep_parked` parks the run.
             TrackingOp::Start | TrackingOp::Park(_) => {}
             TrackingOp::Wake { ref run, at_ms } => return self.wake(run, at_ms),
+            TrackingOp::KeepCauses => {
+                self.put_row(LedgersKept::key([], self.view.home()), &LedgersKept)?;
+                self.put_row(CausesKept::row(self.view.home()), &CausesKept)?;
+            }
+            TrackingOp::SaveOutput {
+                key,
+                fire,
+                at_ms,
+                ref output,
+            } => return self.save_output(key, fire, at_ms, output),
             TrackingOp::Freeze(wanted) => {
                 let row = Freeze::key([], self.view.home());
                 let newest = self.row(&row)?.map_or(wanted, |known| wanted.max(known));

@@ -15,6 +15,10 @@ const DAY_MS: u64 = 86_400_000;
 /// for common schedules.
 pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<String> {
     let mut notes = Vec::new();
+    if schedule.is_fixed_delay() {
+        // All of the warnings concern the times at which runs are due, which a fixed delay leaves open.
+        return notes;
+    }
     for entry in schedule.entries() {
         match (entry, bounds.start_ms) {
             (Schedule::Cron { expression, .. }, start_ms) => {

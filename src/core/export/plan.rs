@@ -244,6 +244,9 @@ fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, o
     task.when_past = (!is_too_late).then(now);
 }
 
+/// The time that an import allows itself to create a task with a fixed delay and to move its first run.
+const DELAYED_RUN_LEAD_MS: u64 = 60_000;
+
 /// Plans the touches (requests that move the next run) that give a recurring task its exported next due time. Returns
 /// what the import cannot carry over, if anything.
 ///
@@ -270,6 +273,16 @@ fn plan_periodic(
         return Ok(is_missed.then_some(Loss::MissedRun));
     };
     let (first_ms, moved_from_ms) = (timetable.next_after(now_ms), instant(state.moved_from.as_ref()));
+    if let Some(first_ms) = first_ms
+        && timetable.fixed_delay_ms().is_some()
+    {
+        // A touch cannot name a past time, so a run that is overdue or nearly due starts shortly after the import.
+        let due_ms = next_ms.max(first_ms.min(now_ms + DELAYED_RUN_LEAD_MS));
+        if due_ms != first_ms {
+            task.touches.push(due_ms);
+        }
+        return Ok(None);
+    }
     if next_ms <= now_ms {
         let following_ms = moved_from_ms.and_then(|from_ms| timetable.next_after(from_ms));
         task.touches.extend(following_ms.filter(|_| following_ms > first_ms));

@@ -222,8 +222,12 @@ fn ending(
 ) -> Ending {
     let callback = &task.definition.callback;
     let rerun = || {
-        let policy = task.definition.retry.unwrap_or(defaults.retry);
-        let is_awaited = state.extract.is_queued && fire.trigger == Trigger::Schedule;
+        let delay_ms = task.definition.schedule.fixed_delay_ms();
+        let policy = task
+            .definition
+            .retry
+            .unwrap_or(defaults.retry.for_fixed_delay(delay_ms));
+        let is_awaited = state.extract.is_queued && fire.trigger == Trigger::Schedule && delay_ms.is_none();
         let tried = Tried {
             attempt: attempts,
             due_ms: state.aging_since_ms(fire, policy.is_persistent(), at_ms),

@@ -30,6 +30,7 @@ pub(crate) fn of_patch(patch: &str) -> Feature {
         ),
         Feature::Overdue.used_if(json::fields(patch.as_bytes()).contains_key("overdue_after")),
         Feature::Recovery.used_if(names_persistent_retry(patch)),
+        Feature::FixedDelay.used_if(json::value_at(patch, "schedule.fixed_delay").is_some()),
         Feature::SecretMarks.used_if(has_hidden_url(patch)),
     ])
 }

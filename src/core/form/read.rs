@@ -5,7 +5,7 @@
 
 use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{json, outset, retry, schedule, show, sizes};
+use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
 use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
@@ -187,7 +187,10 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     if keeps_marks && !old.callback.secret_headers.is_empty() {
         text = merge(&text, r#"{"callback":{"secret_headers":null}}"#);
     }
-    let merged = from_members(JsonMembers::parse(merge(&text, patch).as_bytes())?)?;
+    let mut merged: TaskSpec = from_members(JsonMembers::parse(merge(&text, patch).as_bytes())?)?;
+    if old.schedule.is_fixed_delay() {
+        fixed_delay::keep_in_patch(&mut merged.schedule, patch);
+    }
     let mut new = definition(merged, now_ms)?;
     if keeps_marks {
         let marked = old.callback.secret_headers.iter();
@@ -237,6 +240,9 @@ pub fn add_options(bytes: &[u8], definition: &mut Definition) -> Result<(), Inva
 }
 
 fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
+    if given.schedule.fixed_delay == Some(true) {
+        fixed_delay::check_periods(&given)?;
+    }
     let mut fields = PeriodFields::new(given.period.take().map(Into::into), given.needs.take());
     fields.ledger = given.ledger.take();
     let overdue_after_ms = duration_within("overdue_after", given.overdue_after, 1_000..=RETENTION_MS_MAX)
@@ -288,6 +294,9 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Invalid> {
             .transpose()?,
         outset: None,
     };
+    if definition.schedule.is_fixed_delay() {
+        fixed_delay::check_policies(&definition)?;
+    }
     definition.period = crate::features::periods::form::read(fields, &definition, now_ms)?;
     if definition.callback.is_template() {
         template::check(&definition)?;

@@ -5,7 +5,7 @@
 //! or the body contradicts it. `null` always removes a field.
 
 use crate::form::json::value_at;
-use crate::form::{read, retry, show};
+use crate::form::{fixed_delay, read, retry, show};
 use crate::task::{Definition, Delivery, Misfire, Overlap, Schedule};
 use crate::template::uses_last_success;
 use xcron_types::json::merge::merge;
@@ -36,6 +36,7 @@ pub fn fields_to_keep(
             "period" => allows_period,
             "needs" => fields.contains(&"period"),
             "retry.persistent" => !retry::counts_attempts(body),
+            "schedule.fixed_delay" => given.as_ref().is_ok_and(fixed_delay::may_be_dropped),
             // A body that was written from scratch removes the field, as in release 0.4.0. This also spares most
             // writes of timers a read.
             _ => is_written_back(body),

@@ -1,8 +1,8 @@
 //! Checks the schedule of a task in a request, and converts it.
 
 use crate::form::callback::check_name;
-use crate::form::json;
 use crate::form::range::{duration_within, integer_within};
+use crate::form::{fixed_delay, json};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
 use xcron_schedule::{
     Cron, CronError, DayChoice, LocalClock, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
@@ -38,6 +38,9 @@ pub fn read(given: xcron_types::task::Schedule, now_ms: u64) -> Result<(Schedule
 
 /// Checks the field `schedule` of a request.
 pub fn from_spec(mut given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
+    if given.fixed_delay == Some(true) {
+        fixed_delay::check_schedule(&given)?;
+    }
     let exclude = given.exclude.take();
     let mut reading = Reading {
         dialect: given.dialect.unwrap_or_default().into(),
@@ -145,7 +148,11 @@ fn kind(given: &api::Schedule, path: &str, outer: Reading<'_>) -> Result<Option<
     }
     if let Some(interval_ms) = duration_within(format_args!("{path}.every"), *every, INTERVAL_MS_MIN..=INTERVAL_MS_MAX)?
     {
-        let anchor_ms = instant_ms(*anchor, path, "anchor", reading.zone)?;
+        let anchor_ms = if given.fixed_delay == Some(true) {
+            Some(Series::FLOATING_ANCHOR)
+        } else {
+            instant_ms(*anchor, path, "anchor", reading.zone)?
+        };
         return Ok(Some(Schedule::Every { interval_ms, anchor_ms }));
     }
     if let Some(line) = cron {

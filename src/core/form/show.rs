@@ -215,6 +215,9 @@ pub fn schedule_spec(stored: &Definition) -> api::Schedule {
             any
         }
         Schedule::Manual => api::Schedule::manual(),
+        delayed @ Schedule::Every { interval_ms, .. } if delayed.is_fixed_delay() => {
+            api::Schedule::fixed_delay(Duration::from_millis(*interval_ms))
+        }
         single => entry(single).into(),
     };
 

@@ -26,6 +26,9 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
 /// The due times that a backfill of this range would run. Returns up to one more than the limit, so that the caller can
 /// detect an oversized range.
 pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64>, String> {
+    if task.definition.schedule.is_fixed_delay() {
+        return Err("a backfill cannot be combined with `schedule.fixed_delay`, whose runs have no set times: run the task instead".to_owned());
+    }
     let dues = steps::within(REQUEST_STEPS_MAX, || {
         task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1).map(|mut dues| {
             dues.extend(in_hindsight(task, from_ms, to_ms).unwrap_or_default());

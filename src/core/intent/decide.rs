@@ -435,7 +435,7 @@ pub fn passed(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<P
     let end_ms = pause
         .until_ms
         .map_or(now_ms, |until_ms| now_ms.min(until_ms.saturating_sub(1)));
-    let expected_ms = state.next_due_ms.filter(|due_ms| *due_ms <= end_ms)?;
+    let expected_ms = state.firm_next_due_ms().filter(|due_ms| *due_ms <= end_ms)?;
     let missed = timetable.missed(expected_ms, end_ms);
     if missed.latest_ms <= pause.at_ms {
         return None;
@@ -447,14 +447,16 @@ pub fn passed(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<P
         let next_ms = timetable.next_after(expected_ms);
         (next_ms.unwrap_or(missed.latest_ms), missed.skipped)
     };
+    // A fixed delay begins again when the pause ends.
+    let after_ms = if state.has_fixed_delay() {
+        end_ms
+    } else {
+        missed.latest_ms.max(state.moved_from_ms)
+    };
     Some(Passed {
         from_ms,
         count,
-        next_due_ms: unspent(
-            timetable,
-            state,
-            timetable.next_after(missed.latest_ms.max(state.moved_from_ms)),
-        ),
+        next_due_ms: unspent(timetable, state, timetable.next_after(after_ms)),
     })
 }
 

@@ -60,6 +60,16 @@ pub enum TrackingOp {
         run: ParkedRun,
         at_ms: u64,
     },
+    /// Writes the marker [`crate::auxiliary::CausesKept`], and the markers of all earlier releases.
+    KeepCauses,
+    /// Stores the live output of a running job, which the leader is about to end without a final report.
+    SaveOutput {
+        key: TaskKey,
+        fire: FireKey,
+        /// When the leader received the output.
+        at_ms: u64,
+        output: String,
+    },
 }
 
 /// Describes the worker that sent a job's report. Also sent between nodes.
@@ -145,6 +155,8 @@ impl TrackingOp {
             | Self::Reindex { .. }
             | Self::RaiseGeneration(_)
             | Self::Freeze(_)
+            | Self::KeepCauses
+            | Self::SaveOutput { .. }
             | Self::Position { .. } => None,
         }
     }

@@ -66,6 +66,8 @@ sections! {
     OVERDUE_AFTER = 35 in Overdue,
     /// Replaces `RETRY` for a persistent policy. `None` stands for the preset, which saves space in each pending order.
     PERSISTENT_RETRY = 36 in Recovery,
+    /// Stops an older release from reading the floating anchor of a fixed delay as an instant.
+    FIXED_DELAY = 37 in FixedDelay,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -342,6 +344,7 @@ fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
         let customized = (*policy != RetryPolicy::PERSISTENT).then(|| RetryV1::from(policy));
         sections.put(PERSISTENT_RETRY, Some(customized));
     }
+    sections.put(FIXED_DELAY, definition.schedule.is_fixed_delay().then_some(()));
 }
 
 #[inline]
@@ -489,6 +492,7 @@ pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
             .chain(calendar.map(CalendarId::label))
             .chain(owner.as_deref().map(secondary_index::owner))
             .chain(sections.has(PERIOD).then_some(secondary_index::WITH_PERIOD))
+            .chain(sections.has(FIXED_DELAY).then_some(secondary_index::WITH_FIXED_DELAY))
             .chain(labels)
             .collect(),
         flow: flow.map(|flow| flow_of(namespace.unwrap_or_default(), &flow)),

@@ -106,6 +106,7 @@ pub enum Schedule {
     Every {
         interval_ms: u64,
         /// One of the due times, in milliseconds since the Unix epoch. `None`: they count from the creation of the task.
+        /// [`Series::FLOATING_ANCHOR`] makes the interval a fixed delay.
         anchor_ms: Option<u64>,
     },
     /// Whenever one of these is due; none of them is `After` or `Any`. There is at least one.

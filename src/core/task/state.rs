@@ -121,7 +121,7 @@ pub struct TaskState {
     pub answered: Vec<Answered>,
     /// When the record is removed, in milliseconds since the Unix epoch. Set when the task is finished or deleted.
     pub expire_ms: Option<u64>,
-    /// The attempts whose details are stored, oldest first; at most `ATTEMPT_DETAILS_KEPT`.
+    /// The attempts whose details are stored, oldest first; at most `ATTEMPT_DETAILS_KEPT`, and one for each open failure.
     pub details: Vec<AttemptKey>,
     /// Read it through [`Self::consecutive_failures`].
     pub failure_streak: u32,

@@ -131,6 +131,11 @@ impl Fired {
 
     /// When the next fire of the schedule starts, if it waits for this attempt's fire and should cut its retries short.
     pub(super) fn next_from_ms(&self, attempt: DueAttempt, reason: Reason) -> Option<u64> {
+        // With a fixed delay, no run is due until this one has ended.
+        if self.state.has_fixed_delay() {
+            return None;
+        }
+
         // Giving up a persistent run would only leave a failure behind, unless the next run's request is different.
         let next_may_succeed = self.state.extract.is_template && !is_unavailable(reason);
         if self.retry.is_persistent() && !next_may_succeed {

@@ -4,7 +4,7 @@ use crate::dispatch::fired::Fired;
 use crate::dispatch::record::keeps_failed;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
-use xcron_cluster::router::jobs::JobHost;
+use xcron_cluster::router::jobs::{JobHost, LiveOutputs};
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::due::DueAttempt;
 use xcron_core::features::jobs::ruling::decide_release;
@@ -14,7 +14,7 @@ use xcron_core::op::{Op, Reply};
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_core::task::{FireKey, Task, TaskView};
-use xcron_outbound::deliver::{ReportTo, redact_report};
+use xcron_outbound::deliver::{ReportTo, redact_live_output, redact_report};
 use xcron_storage::store::StoreError;
 use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
@@ -72,6 +72,9 @@ impl Dispatcher {
                 let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
             }
             for op in decide_overdue(&view, watch, self.defaults(group)) {
+                if let JobOp::TimeOut { job, .. } = &op {
+                    self.save_output(group, &view, job.fire).await;
+                }
                 if let Ok(Reply::Done) = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await {
                     self.recorded(group, &op);
                 }
@@ -79,6 +82,18 @@ impl Dispatcher {
         }
         let timers = store.state(key)?.as_ref().map(timers_of).unwrap_or_default();
         Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
+    }
+
+    /// Stores the live output of a job that is about to be timed out, so that its alert can quote the last line.
+    async fn save_output(&self, group: &Group, view: &TaskView, fire: FireKey) {
+        if group.store().keeps_causes()
+            && self.0.parts.space.takes_more()
+            && let Some(job) = view.state.jobs.get(fire)
+            && let Some(op) = self.0.live_outputs.save_op(view.task.id.key(), job)
+        {
+            // The timeout matters more than the output, so it is proposed whatever becomes of this operation.
+            let _ = group.propose_waiting(&op).await;
+        }
     }
 
     /// Counts a failed job in the metrics. Unless the job will be rerun, also logs it, rate-limited per target.
@@ -123,6 +138,16 @@ impl JobHost for Dispatcher {
         redact_report(callback, &credentials, text, bytes_max)
     }
 
+    fn redact_unfinished(&self, task: &Task, text: &str, bytes_max: usize) -> String {
+        let callback = &task.definition.callback;
+        let credentials = self.0.parts.deliver.credentials_for(&task.id, &callback.url);
+        redact_live_output(callback, &credentials, text, bytes_max)
+    }
+
+    fn live_outputs(&self) -> Option<&LiveOutputs> {
+        Some(&self.0.live_outputs)
+    }
+
     fn unreachable(&self, flow: Target) -> Option<(u64, Reason)> {
         self.unreachable(flow)
     }
@@ -147,6 +172,7 @@ impl JobHost for Dispatcher {
                 tell((ticket.key, ticket.fire), ticket.expected_ms, (report.at_ms, None));
             }
             JobOp::Finish { ticket, report, ending } => {
+                self.0.live_outputs.forget(ticket.key, ticket.fire);
                 let (of, reason) = ((ticket.key, ticket.fire), reason_of(report));
                 if reason == Some(Reason::JobFailed) {
                     self.note_failed(group, of, Reason::JobFailed, ending.retry_ms.is_some());
@@ -159,11 +185,13 @@ impl JobHost for Dispatcher {
                 at_ms,
                 ending,
             } => {
+                self.0.live_outputs.forget(job.key, job.fire);
                 self.note_failed(group, (job.key, job.fire), *reason, ending.retry_ms.is_some());
                 tell((job.key, job.fire), job.fire.due_ms, (*at_ms, Some(*reason)));
             }
             JobOp::Cancel { key, fires, stamp, .. } => {
                 for fire in fires {
+                    self.0.live_outputs.forget(*key, *fire);
                     tell((*key, *fire), fire.due_ms, (stamp.at_ms, Some(Reason::Cancelled)));
                 }
             }

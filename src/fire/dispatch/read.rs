@@ -77,7 +77,9 @@ impl Dispatcher {
             body: Bytes::from(definition.callback.body),
             timeout_ms: definition.callback.timeout_ms,
             success: definition.callback.success,
-            retry: definition.retry.unwrap_or(parts.retry),
+            retry: definition
+                .retry
+                .unwrap_or_else(|| parts.retry.for_fixed_delay(definition.schedule.fixed_delay_ms())),
             at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|told| told.url.into()),

@@ -29,6 +29,17 @@ pub fn redact_report(callback: &Callback, credentials: &[(String, String)], text
     if text.is_empty() {
         return String::new();
     }
+    secrets_of_job(callback, credentials).redact_text(text.as_bytes(), limit)
+}
+
+/// Like [`redact_report`], for output that a job is still writing. The start of a secret at its end is redacted too.
+pub fn redact_live_output(callback: &Callback, credentials: &[(String, String)], text: &str, limit: usize) -> String {
+    let is_whole = text.ends_with('\n');
+    let (redacted, _) = secrets_of_job(callback, credentials).redact(text.as_bytes(), limit, is_whole);
+    String::from_utf8_lossy(&redacted).into_owned()
+}
+
+fn secrets_of_job(callback: &Callback, credentials: &[(String, String)]) -> Secrets {
     let mut secrets = Secrets::default();
     for (name, value) in &callback.headers {
         if secret::is_secret(name) || callback.secret_headers.contains(name) {
@@ -39,7 +50,7 @@ pub fn redact_report(callback: &Callback, credentials: &[(String, String)], text
         secrets.add_header(name, value);
     }
     secrets.add_query(&callback.url);
-    secrets.redact_text(text.as_bytes(), limit)
+    secrets
 }
 
 /// The secret values of a request, which are redacted from a response or an error before it is stored.

@@ -31,6 +31,7 @@ use xcron_runtime::clock::Clock;
 use xcron_runtime::networks::Networks;
 use xcron_types::id::Namespace;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::job_output::OUTPUT_PATH;
 use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::problem::Code;
 
@@ -180,9 +181,12 @@ impl Access {
 
     pub(crate) fn identify(&self, headers: &HeaderMap, path: &str, client: IpAddr) -> Identified {
         let token = self.token(headers);
-        let job = path
-            .strip_prefix(REPORTS_PATH)
-            .and_then(|token| self.0.report_urls.get()?.namespace_of(token));
+        let job = path.strip_prefix(REPORTS_PATH).and_then(|token| {
+            self.0
+                .report_urls
+                .get()?
+                .namespace_of(token.trim_end_matches(OUTPUT_PATH))
+        });
         let caller = match token {
             // A browser that is left open keeps sending its cookie, which is no use worth reporting.
             Some(token) => self.look_up(TokenDigest::of(token), bearer(headers).is_some()),
@@ -197,6 +201,10 @@ impl Access {
         }
         let client = match &caller {
             Ok(caller) if token.is_some() => caller.as_client(),
+            // Output has a rate of its own, so that it cannot use up that of heartbeats.
+            Err(Unidentified::Job(namespace)) if path.ends_with(OUTPUT_PATH) => {
+                RequestClient::Token(format!("output of {namespace} at {client}").into())
+            }
             // The jobs of several teams may share an address.
             Err(Unidentified::Job(namespace)) => {
                 RequestClient::Token(format!("jobs of {namespace} at {client}").into())

@@ -67,7 +67,8 @@ impl Listen for TcpListener {
         // Responses are small: a wait for a full packet would only delay them. If the client has closed already, the next read
         // reports it.
         drop(stream.set_nodelay(true));
-        Ok((stream, peer))
+        // A socket on `[::]` reports an IPv4 client as `::ffff:a.b.c.d`, but logs and limits need one form.
+        Ok((stream, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
 }
 

@@ -31,12 +31,12 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "callbacks",
         "Your receiver",
-        "webhook:callback webhook:batch reportJob webhook:result webhook:alert getSecret",
+        "webhook:callback webhook:batch reportJob sendJobOutput webhook:result webhook:alert getSecret",
     ),
     resource(
         "runs",
         "Runs",
-        "listRuns listPeriods resolvePeriod listLedgers importLedger purgeLedger listFires getRequest listFailed retryRuns redrive resolveFires resolveExpired healthReport getStats forecast events",
+        "listRuns listPeriods resolvePeriod listLedgers importLedger purgeLedger listFires getLiveOutput getRequest listFailed retryRuns redrive resolveFires resolveExpired healthReport getStats forecast events",
     ),
     resource(
         "batches",

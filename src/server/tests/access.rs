@@ -30,6 +30,7 @@ fn these_calls_alone_need_no_token() {
     let wanted = [
         // Its URL is signed.
         "/v1/reports/{token}",
+        "/v1/reports/{token}/output",
         "/v1/limits",
         "/v1/whoami",
         "/healthz",

@@ -2,12 +2,15 @@
 
 use super::*;
 use xcron_cluster::router::continuity::{ContinuityCalls, OverdueCursor, OverdueRuns};
+use xcron_cluster::router::details::History;
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_core::backup::log::LogRead;
 use xcron_core::op::job::JobTicket;
 use xcron_core::task::StoredReport;
 use xcron_fire::features::jobs::ReportUrls;
 use xcron_runtime::secret::ClusterSecret;
+use xcron_types::id::FireId;
+use xcron_types::job_output::LiveOutputList;
 use xcron_types::jobs::ReportResponse;
 
 /// Accepts every report, and cancels every run.
@@ -20,6 +23,14 @@ impl JobCalls for FakeJobs {
 
     fn report(&self, _: JobTicket, _: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
         Box::pin(std::future::ready(Ok(ReportResponse::default())))
+    }
+
+    fn live_output(&self, _: TaskId) -> BoxFuture<'_, CallResult<LiveOutputList>> {
+        Box::pin(async { Ok(LiveOutputList::default()) })
+    }
+
+    fn open_failure(&self, _: TaskId, _: FireId) -> BoxFuture<'_, CallResult<History>> {
+        Box::pin(async { Ok(History::default()) })
     }
 
     fn cancel(&self, _: CancelRuns) -> BoxFuture<'_, CallResult<Option<u32>>> {

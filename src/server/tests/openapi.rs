@@ -234,7 +234,11 @@ async fn send_examples(years_later: u64) {
     // The response of `events` never ends.
     for (path, method, operation) in operations().filter(|(path, ..)| *path != "/v1/events") {
         // The example of a report URL only shows its form: a real one comes with the job, and expires with it.
-        let years_later = if path == "/v1/reports/{token}" { 0 } else { years_later };
+        let years_later = if path.starts_with("/v1/reports/") {
+            0
+        } else {
+            years_later
+        };
         let optional =
             parameters(operation).filter(|parameter| parameter["required"] != true && !parameter["example"].is_null());
         let examples = operation["requestBody"]["content"]["application/json"]["examples"].as_object();

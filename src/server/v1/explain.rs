@@ -156,7 +156,7 @@ pub(super) async fn explanation(
         let opening = searched_in.as_ref().and_then(|table| opening_dues(&task, table));
         steps::within(REQUEST_STEPS_MAX, || match opening {
             Some(opening) => found.extend(opening.take(count)),
-            None => found.extend(dues(searched_in.as_ref(), task.state.next_due_ms, count)),
+            None => found.extend(dues(searched_in.as_ref(), task.earliest_next_due_ms(now_ms), count)),
         });
         Ok(found)
     };

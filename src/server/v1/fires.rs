@@ -2,6 +2,8 @@
 
 use axum::extract::State;
 use hyper::Uri;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{self, timed_out, within};
@@ -22,8 +24,8 @@ use xcron_core::task::{AttemptRecord, Phase, TaskView, Verdict};
 use xcron_types::common::{Label, PageQuery};
 use xcron_types::failures::{OpenQuery, TrackedOutcome};
 use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FireInProgress, FirePage};
-use xcron_types::id::{Namespace, TaskId};
-use xcron_types::json::Timestamp;
+use xcron_types::id::{FireId, Namespace, TaskId};
+use xcron_types::json::{Timestamp, must_be};
 use xcron_types::problem::Code;
 use xcron_types::runs::RunStatus;
 
@@ -41,6 +43,13 @@ static HISTORY: Operation = Operation {
     ..Operation::get("/v1/tasks/{id}/fires")
 };
 
+#[derive(Deserialize, JsonSchema)]
+struct HistoryFilter {
+    /// Only the open failure with this `fire_id`, and its last attempt. It is found even if the history no longer has it.
+    #[schemars(example = &"5dc5206f0c511f4c61d8151760b1e501")]
+    open_failure: Option<String>,
+}
+
 async fn history(
     State(api): Shared,
     Context { limit, .. }: Context,
@@ -48,13 +57,19 @@ async fn history(
     visibility: UrlVisibility,
     TaskInPath(id): TaskInPath,
     Query(page): Query<PageQuery>,
+    Query(filter): Query<HistoryFilter>,
 ) -> Result<Page<Json<FirePage<TrackedOutcome>>>, ApiError> {
     let tokens = PageTokens::new(&api, format!("{:x} {id}", api.cluster.id()));
     let before = match page.token() {
         Some(token) => tokens.read(token, |before| before.parse().ok())?,
         None => NEWEST,
     };
-    let found = within(limit, api.tasks.history(id.clone(), before, page.size())).await;
+    let reading = match filter.open_failure.as_deref().map(FireId::parse) {
+        None => api.tasks.history(id.clone(), before, page.size()),
+        Some(Some(run)) => api.jobs.calls().open_failure(id.clone(), run),
+        Some(None) => return Err(must_be("open_failure", "32 hexadecimal digits").into()),
+    };
+    let found = within(limit, reading).await;
     let found = found.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?;
     let found = found.map_err(|failed| read_error(failed, "id"))?;
     let state = call::show(&api, limit, id.clone(), Consistency::Linearizable, "id")

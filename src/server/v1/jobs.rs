@@ -3,6 +3,8 @@
 //!
 //! A report needs no token, because its URL is signed. So that URL is a secret, and nothing in here logs or audits it.
 
+mod output;
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -32,8 +34,7 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::jobs::{CancelRunRequest, ClaimResponse, ClaimedReport, ReportStatus};
 use xcron_types::json::{self, malformed, must_be};
 use xcron_types::limits::{
-    CLAIMANT_BYTES_MAX, JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX, REPORT_BYTES_MAX, REPORTS_PER_SECOND_MAX,
-    REQUEST_BYTES_MAX,
+    CLAIMANT_BYTES_MAX, JOB_MESSAGE_BYTES_MAX, REPORT_BYTES_MAX, REPORTS_PER_SECOND_MAX, REQUEST_BYTES_MAX,
 };
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
@@ -77,6 +78,17 @@ impl Jobs {
         self.check_if(|| serde_json::from_str(patch).is_ok_and(sets_completion))
     }
 
+    /// Counts a request towards a job's rate limit. Each `kind` of request has its own limit, so that a flood of
+    /// heartbeats or output cannot block the outcome.
+    fn take_rate(&self, ticket: &JobTicket, kind: &str) -> Result<(), ApiError> {
+        let job = format!("{} {} {kind}", ticket.fire_id(), ticket.attempt);
+        if self.rate.take(&RequestClient::Token(job.into())).is_err() {
+            let limit = format_args!("the limit of {REPORTS_PER_SECOND_MAX} reports per second for one job");
+            return Err(ApiError::limit_reached(limit, 1_000));
+        }
+        Ok(())
+    }
+
     fn check_if(&self, has_completion: impl FnOnce() -> bool) -> Result<(), ApiError> {
         if self.has_public_url || !has_completion() {
             return Ok(());
@@ -88,7 +100,11 @@ impl Jobs {
 }
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(&CANCEL_RUN, cancel_run).route(&REPORT, report)
+    Routes::default()
+        .route(&CANCEL_RUN, cancel_run)
+        .route(&REPORT, report)
+        .route(&output::SEND, output::send)
+        .route(&output::READ, output::read)
 }
 
 static CANCEL_RUN: Operation = Operation {
@@ -191,31 +207,27 @@ async fn report(
 /// Validates a job's report, and forwards it to the task's leader. The URL is verified before the body is read, so that
 /// a forged request costs only a signature check.
 async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
-    let (jobs, limit) = (&api.jobs, request.context.limit);
-    let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
-    // First check whether this cluster signed the report URL itself. `open_restored` also accepts URLs of the cluster
-    // that this one was restored from, for runs due before the restore time; passing a time of 0 rules those out.
-    let own = jobs.urls.open_restored(token, || 0);
-    let ticket = own
-        .or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms()))
-        .ok_or_else(forged)?;
-    if api.clock.wall_ms() > ticket.expire_ms {
-        let message = format!("the report URL expired at {}", rfc3339_ms(ticket.expire_ms));
-        return Err(ApiError::new(Code::ReportUrlExpired, message));
+    let jobs = &api.jobs;
+    let limit = request.context.limit;
+    let (ticket, mut sender) = open_url(api, token)?;
+
+    let given: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
+    sender.claimant = claimant_of(given.claimant.as_deref())?;
+    sender.is_in_doubt = given.in_doubt == Some(true);
+    if sender.is_in_doubt && given.status != ReportStatus::Failed {
+        return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
     }
-    let given = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
-    let (sender, report) = (sender_of(&given, own.is_none())?, checked(given, token)?);
-    // Rate-limit heartbeats and outcomes separately, so that a flood of heartbeats cannot block the outcome.
-    let job = format!(
-        "{} {} {}",
-        ticket.fire_id(),
-        ticket.attempt,
-        report.has_succeeded.is_some()
-    );
-    if jobs.rate.take(&RequestClient::Token(job.into())).is_err() {
-        let limit = format_args!("the limit of {REPORTS_PER_SECOND_MAX} reports per second for one job");
-        return Err(ApiError::limit_reached(limit, 1_000));
-    }
+    let mut report = checked(given, token)?;
+
+    let is_heartbeat = report.has_succeeded.is_none();
+    jobs.take_rate(&ticket, if is_heartbeat { "heartbeat" } else { "outcome" })?;
+    // Heartbeats go into the Raft log, and their output must stay out of it.
+    let live_output = if is_heartbeat {
+        std::mem::take(&mut report.output)
+    } else {
+        String::new()
+    };
+
     let (unknown, advice) = (
         "the report may or may not have been stored",
         "It is safe to send it again",
@@ -229,7 +241,12 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<C
         }
         Ok(Some(ClaimResponse::new(jobs.calls.report(ticket, report).await?, None)))
     };
-    match within(limit, stored).await {
+    let stored = within(limit, stored).await;
+    if !live_output.is_empty() && matches!(stored, Some(Ok(_))) {
+        output::keep_of_heartbeat(api, sender, ticket, live_output).await;
+    }
+
+    match stored {
         None => Err(timed_out(limit, unknown, advice)),
         Some(Ok(response)) => response.ok_or_else(|| ApiError::malformed("`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them")),
         Some(Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }))) => {
@@ -243,42 +260,47 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<C
     }
 }
 
-fn sender_of(report: &ClaimedReport, is_from_before_restore: bool) -> Result<ReportSender, ApiError> {
-    let is_valid = |text: &String| {
-        (1..=CLAIMANT_BYTES_MAX).contains(&text.len())
-            && text
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+/// Verifies a report URL. Returns its ticket, and what the URL says about the sender.
+fn open_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), ApiError> {
+    let jobs = &api.jobs;
+
+    // First check whether this cluster signed the report URL itself. `open_restored` also accepts URLs of the cluster
+    // that this one was restored from, for runs due before the restore time; passing a time of 0 rules those out.
+    let own = jobs.urls.open_restored(token, || 0);
+    let Some(ticket) = own.or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms())) else {
+        return Err(ApiError::new(
+            Code::BadReportUrl,
+            "this cluster has not signed this report URL",
+        ));
     };
-    if !report.claimant.as_ref().is_none_or(is_valid) {
-        return Err(must_be(
-            "claimant",
-            format_args!("1 to {CLAIMANT_BYTES_MAX} letters, digits, `_` and `-`"),
-        )
-        .into());
+    if api.clock.wall_ms() > ticket.expire_ms {
+        let message = format!("the report URL expired at {}", rfc3339_ms(ticket.expire_ms));
+        return Err(ApiError::new(Code::ReportUrlExpired, message));
     }
-    let is_in_doubt = report.in_doubt == Some(true);
-    if is_in_doubt && report.status != ReportStatus::Failed {
-        return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
+
+    let sender = ReportSender {
+        is_from_before_restore: own.is_none(),
+        ..ReportSender::default()
+    };
+    Ok((ticket, sender))
+}
+
+/// Checks the field `claimant`, and returns its hash.
+fn claimant_of(given: Option<&str>) -> Result<Option<u128>, ApiError> {
+    let Some(text) = given else { return Ok(None) };
+
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if !(1..=CLAIMANT_BYTES_MAX).contains(&text.len()) || !text.bytes().all(is_allowed) {
+        let wanted = format_args!("1 to {CLAIMANT_BYTES_MAX} letters, digits, `_` and `-`");
+        return Err(must_be("claimant", wanted).into());
     }
-    let claimant = report
-        .claimant
-        .as_ref()
-        .map(|text| u128::from_be_bytes(TaskKey::of(text.as_bytes()).0));
-    Ok(ReportSender {
-        claimant,
-        is_in_doubt,
-        is_from_before_restore,
-    })
+    Ok(Some(u128::from_be_bytes(TaskKey::of(text.as_bytes()).0)))
 }
 
 /// Validates a report, and converts it for storage. Redacts the secret `token` from its texts, because a job that
 /// prints its environment would otherwise show it to everyone who reads an alert.
 fn checked(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
     let has_succeeded = match request.status {
-        ReportStatus::Running if request.output.is_some() => {
-            return Err(malformed("`output` is allowed only with the status `succeeded` or `failed`").into());
-        }
         ReportStatus::Running => None,
         status => Some(status == ReportStatus::Succeeded),
     };
@@ -288,14 +310,15 @@ fn checked(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError
     {
         return Err(must_be("progress", "a number from 0 to 1").into());
     }
-    let text = |name: &str, text: Option<String>, bytes_max: usize| {
-        let text = text.unwrap_or_default();
-        if text.len() > bytes_max {
-            let message = format!("`{name}` must be at most {bytes_max} bytes, but has {}", text.len());
-            return Err(ApiError::new(Code::TooLarge, message));
-        }
-        Ok(text.replace(token, HIDDEN))
-    };
+    let message = request.message.unwrap_or_default();
+    if message.len() > JOB_MESSAGE_BYTES_MAX {
+        let complaint = format!(
+            "`message` must be at most {JOB_MESSAGE_BYTES_MAX} bytes, but has {}",
+            message.len()
+        );
+        return Err(ApiError::new(Code::TooLarge, complaint));
+    }
+
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -306,8 +329,8 @@ fn checked(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError
         at_ms: 0,
         has_succeeded,
         progress: request.progress.map(millionths),
-        message: text("message", request.message, JOB_MESSAGE_BYTES_MAX)?,
-        output: text("output", request.output, JOB_OUTPUT_BYTES_MAX)?,
+        message: message.replace(token, HIDDEN),
+        output: output::cleaned(&request.output.unwrap_or_default(), token),
     })
 }
 

@@ -10,7 +10,8 @@ use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
 use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept, Recording};
+use xcron_core::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept, Recording};
+use xcron_types::id::TaskKey;
 
 impl GroupStore {
     /// Whether the group is known to have applied an operation that release 0.1.0 cannot read.
@@ -28,9 +29,18 @@ impl GroupStore {
         self.has_marker::<LedgersKept>(&self.was_keeping_ledgers)
     }
 
+    /// Whether the group is known to keep the causes of open failures, which release 0.4.0 does not do.
+    pub fn keeps_causes(&self) -> bool {
+        self.has_row(CausesKept::row, &self.was_keeping_causes)
+    }
+
     fn has_marker<R: AuxRow>(&self, was_found: &AtomicBool) -> bool {
+        self.has_row(|home| R::key([], home), was_found)
+    }
+
+    fn has_row(&self, key_at: impl FnOnce(TaskKey) -> AuxKey, was_found: &AtomicBool) -> bool {
         was_found.load(Ordering::Relaxed) || {
-            let is_found = matches!(self.auxiliary(&R::key([], self.home())), Ok(Some(_)));
+            let is_found = matches!(self.auxiliary(&key_at(self.home())), Ok(Some(_)));
             was_found.fetch_or(is_found, Ordering::Relaxed) || is_found
         }
     }

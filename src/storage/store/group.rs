@@ -53,6 +53,7 @@ pub struct GroupStore {
     /// Likewise.
     pub(super) was_tracking: AtomicBool,
     pub(super) was_keeping_ledgers: AtomicBool,
+    pub(super) was_keeping_causes: AtomicBool,
     prepared: Prepared,
     /// A copy of what the row of [`Freeze`] says, because each write and each attempt asks.
     freeze: Mutex<FreezeStage>,
@@ -107,6 +108,7 @@ impl GroupStore {
             was_recording: AtomicBool::new(false),
             was_tracking: AtomicBool::new(false),
             was_keeping_ledgers: AtomicBool::new(false),
+            was_keeping_causes: AtomicBool::new(false),
             prepared: Prepared::default(),
             freeze: Mutex::new(FreezeStage::Ended),
             mark: Mutex::new(Mark {

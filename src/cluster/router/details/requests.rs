@@ -13,7 +13,7 @@ use xcron_core::reason::Reason;
 use xcron_core::release::Feature;
 use xcron_core::target::Target;
 use xcron_core::task::{Life, TaskState, TaskView};
-use xcron_types::id::TaskId;
+use xcron_types::id::{FireId, TaskId};
 
 requests! { |replicas, group|
     ReadHistory(id: TaskId, before: u64, limit: usize) -> Option<History> {
@@ -40,6 +40,29 @@ requests! { |replicas, group|
         to: (Route::Leader, id.key()),
         serve: replicas.0.jobs.binding_limit(*flow),
     }
+    ReadOpenFailure(id: TaskId, run: FireId) -> Option<History> {
+        wire: ([25, 4], [15, 0], Feature::JobOutput),
+        to: (Route::Linearizable, id.key()),
+        serve: open_failure(group, id, *run)?,
+    }
+}
+
+fn open_failure(group: &Group, id: &TaskId, run: FireId) -> Result<Option<History>, Refusal> {
+    let Some(TaskView { state, .. }) = look_up(group, id)? else {
+        return Ok(None);
+    };
+    let Some(&failed) = state.listed_failures().find(|failed| failed.run().id(id.key()) == run) else {
+        return Ok(Some(History::default()));
+    };
+
+    let cause = match state.last_detail_of(failed.fire) {
+        Some(attempt) => group
+            .store()
+            .row(&attempt.row(id.key()))?
+            .map(|detail| (attempt, detail)),
+        None => None,
+    };
+    Ok(Some(History::of_open_failure(failed, cause)))
 }
 
 fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {

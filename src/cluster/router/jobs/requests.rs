@@ -1,7 +1,10 @@
 //! Sends the requests for long jobs to the leader of their task.
 
 use crate::peer::BoxFuture;
-use crate::router::call::Router;
+use crate::router::call::{NOT_FOUND, Router};
+use crate::router::details::History;
+use crate::router::details::requests::ReadOpenFailure;
+use crate::router::jobs::serve_output::RunningOutput;
 use crate::router::jobs::{CancelRuns, JobCalls, JobsReply};
 use crate::router::rpc::{Route, requests};
 use crate::router::{CallResult, Failed};
@@ -9,7 +12,8 @@ use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
 use xcron_core::release::Feature;
 use xcron_core::task::StoredReport;
-use xcron_types::id::GroupId;
+use xcron_types::id::{FireId, GroupId, TaskId};
+use xcron_types::job_output::{LiveOutputList, OutputUpdate};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 
 requests! { |replicas, group|
@@ -32,6 +36,16 @@ requests! { |replicas, group|
         wire: ([26, 3], [16], Feature::Tracking),
         to: (Route::Write, id),
         serve: replicas.raise_generation(group, *least).await?,
+    }
+    PutOutput(sender: ReportSender, ticket: JobTicket, output: String, lines: Option<u64>) -> bool {
+        wire: ([33, 0], [24, 0], Feature::JobOutput),
+        to: (Route::Leader, ticket.key),
+        serve: replicas.put_output(group, *sender, ticket, output, *lines)?,
+    }
+    ReadOutput(id: TaskId) -> Option<Vec<RunningOutput>> {
+        wire: ([33, 1], [24, 1], Feature::JobOutput),
+        to: (Route::Linearizable, id.key()),
+        serve: replicas.read_output(group, id)?,
     }
 }
 
@@ -76,6 +90,34 @@ impl JobCalls for Router {
             };
             Ok(Some(ClaimResponse::new(ReportResponse { cancel, late }, fence)))
         })
+    }
+
+    fn put_output(
+        &self,
+        sender: ReportSender,
+        ticket: JobTicket,
+        update: OutputUpdate,
+    ) -> BoxFuture<'_, CallResult<bool>> {
+        Box::pin(async move {
+            if !self.supports(Feature::JobOutput) {
+                return Ok(false);
+            }
+            self.call(PutOutput(sender, ticket, update.output, update.lines)).await
+        })
+    }
+
+    fn live_output(&self, id: TaskId) -> BoxFuture<'_, CallResult<LiveOutputList>> {
+        Box::pin(async move {
+            let jobs = self.call(ReadOutput(id)).await?.ok_or(NOT_FOUND)?;
+
+            let mut list = LiveOutputList::default();
+            list.jobs = jobs.into_iter().map(Into::into).collect();
+            Ok(list)
+        })
+    }
+
+    fn open_failure(&self, id: TaskId, run: FireId) -> BoxFuture<'_, CallResult<History>> {
+        Box::pin(async move { self.call(ReadOpenFailure(id, run)).await?.ok_or(NOT_FOUND) })
     }
 
     fn raise_generations(&self, least: u64) -> BoxFuture<'_, CallResult<()>> {

@@ -128,12 +128,24 @@ impl Replicas {
                 ));
             }
         };
-        let has_room = given.output.is_empty() || self.0.space.takes_more();
-        let output = if has_room { &given.output } else { NO_ROOM };
+        let view = TaskView { task, state };
+
+        // A final report without output keeps what the job has sent while it ran.
+        let lacks_output = given.has_succeeded.is_some() && given.output.is_empty();
+        let live_output = if lacks_output {
+            self.last_output_of(&view, ticket, sender)
+        } else {
+            None
+        };
+        let mut output = live_output.as_deref().unwrap_or(&given.output);
+        if !output.is_empty() && !self.0.space.takes_more() {
+            output = NO_ROOM;
+        }
+
         let report = StoredReport {
             at_ms: self.0.clock.wall_ms(),
-            message: host.redact(&task, &given.message, JOB_MESSAGE_BYTES_MAX),
-            output: host.redact(&task, output, JOB_OUTPUT_BYTES_MAX),
+            message: host.redact(&view.task, &given.message, JOB_MESSAGE_BYTES_MAX),
+            output: host.redact(&view.task, output, JOB_OUTPUT_BYTES_MAX),
             ..*given
         };
         let kept = |attempt: AttemptKey| {
@@ -141,14 +153,8 @@ impl Replicas {
                 .row::<AttemptDetail>(&attempt.row(ticket.key))?
                 .and_then(|kept| kept.late_report))
         };
-        decide_claimed(
-            &TaskView { task, state },
-            (ticket, sender),
-            &report,
-            host.defaults(group),
-            kept,
-        )
-        .map(|decided| (decided.op, decided.response))
+        decide_claimed(&view, (ticket, sender), &report, host.defaults(group), kept)
+            .map(|decided| (decided.op, decided.response))
     }
 
     pub(super) async fn cancel_runs(&self, group: &Group, request: &CancelRuns) -> Result<Option<u32>, Refusal> {
@@ -166,6 +172,9 @@ impl Replicas {
             let Some(op) = decide_cancel(&view, request.fire, stamp, self.0.jobs.defaults(group)) else {
                 return Ok(None);
             };
+            if let JobOp::Cancel { fires, .. } = &op {
+                self.save_output(group, &view, fires).await?;
+            }
             if self.propose_job(group, op).await? {
                 return before_freeze(group, Some(view.state.revision));
             }

@@ -239,7 +239,7 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
         .filter(|live| matches!(live.phase, Phase::Queued { .. }));
     let fires = queued
         .map(|live| live.fire)
-        .chain(state.next_due_ms.map(FireKey::scheduled));
+        .chain(state.firm_next_due_ms().map(FireKey::scheduled));
     fires.filter(|fire| state.pause.is_none() || !fire.trigger.is_scheduled())
 }
 

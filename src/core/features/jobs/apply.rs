@@ -183,10 +183,44 @@ impl<V: View> Batch<'_, V> {
         (fire, number): (FireKey, u16),
         report: Option<StoredReport>,
     ) -> Result<(), V::Error> {
-        if report.is_none() {
+        let Some(mut report) = report else {
             return Ok(());
-        }
-        self.edit_detail(key, AttemptKey { fire, number }, |detail| detail.report = report)
+        };
+        self.edit_detail(key, AttemptKey { fire, number }, |detail| {
+            // Only `save_output` stores a heartbeat with output, so the logs of earlier releases replay unchanged.
+            if let Some(saved) = detail.report.take()
+                && saved.has_succeeded.is_none()
+                && report.output.is_empty()
+            {
+                report.output = saved.output;
+            }
+            detail.report = Some(report);
+        })
+    }
+
+    pub(crate) fn save_output(
+        &mut self,
+        key: TaskKey,
+        fire: FireKey,
+        at_ms: u64,
+        output: &str,
+    ) -> Result<Reply, V::Error> {
+        let state = self.touch(key)?.0.after.as_ref();
+        let running = state.and_then(|state| state.running_jobs().find(|(live, _)| live.fire == fire));
+        let Some((live, job)) = running else {
+            return Ok(Reply::Changed);
+        };
+
+        let attempt = (fire, live.attempts);
+        let report = StoredReport {
+            at_ms,
+            has_succeeded: None,
+            progress: job.progress,
+            message: job.message.clone(),
+            output: output.to_owned(),
+        };
+        self.keep_report(key, attempt, Some(report))?;
+        Ok(Reply::Done)
     }
 
     fn keep_late(&mut self, key: TaskKey, attempt: AttemptKey, report: &StoredReport) -> Result<Reply, V::Error> {

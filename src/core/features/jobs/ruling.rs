@@ -7,7 +7,7 @@ use crate::op::job::{JobOp, JobTicket};
 use crate::op::tracking::{ReportSender, RuledReport, Ruling, TrackingOp};
 use crate::reason::Reason;
 use crate::task::tracking::{Execution, ExecutionStatus};
-use crate::task::{AttemptKey, Life, StoredReport, TaskState, TaskView, Trigger};
+use crate::task::{AttemptKey, Life, LongJob, StoredReport, TaskState, TaskView, Trigger};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
 
@@ -105,6 +105,16 @@ pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
             0
         },
     })
+}
+
+/// The running job whose output the sender may write. `None` if the job is not running, or if another worker has
+/// claimed it.
+pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, now_ms: u64) -> Option<&LongJob> {
+    let ticket = adjust_ticket(view, ticket, sender);
+    match ruling(&view.state, &ticket, sender, None, now_ms) {
+        Ruling::Current => view.state.jobs.get(ticket.fire),
+        _ => None,
+    }
 }
 
 pub(crate) fn ruling(

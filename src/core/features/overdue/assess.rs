@@ -206,7 +206,7 @@ fn owed_runs(state: &TaskState, now_ms: u64) -> impl Iterator<Item = Owed> {
     // A paused recurring task without `period` skips its due times on purpose, so they cannot become overdue.
     let is_skipped = state.pause.is_some() && state.is_recurring() && state.ledger.is_none();
     let next = state
-        .next_due_ms
+        .firm_next_due_ms()
         .filter(|due_ms| *due_ms <= now_ms && !is_skipped)
         .map(FireKey::scheduled);
     let cause = if state.pause.is_some() {

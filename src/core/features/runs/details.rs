@@ -1,12 +1,40 @@
-//! Keeps the details of a task's newest attempts.
+//! Keeps the details of a task's newest attempts, and of the last attempt of each open failure.
 
 use crate::apply::{Batch, View};
-use crate::auxiliary::AuxRow;
+use crate::auxiliary::{AuxRow, CausesKept};
 use crate::features::runs::output::{KeptOutput, OutputUsage};
 use crate::op::{Reply, Settle};
-use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life};
+use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
-use xcron_types::limits::ATTEMPT_DETAILS_KEPT;
+use xcron_types::limits::{ATTEMPT_DETAILS_KEPT, FAILED_KEPT};
+
+impl TaskState {
+    /// The stored detail that says why the run `fire` ended: that of its last attempt that has one.
+    pub fn last_detail_of(&self, fire: FireKey) -> Option<AttemptKey> {
+        let own = self.details.iter().filter(|attempt| attempt.fire == fire);
+        own.max_by_key(|attempt| attempt.number).copied()
+    }
+
+    /// Whether the attempt's detail holds the cause of an open failure.
+    pub fn explains_open_failure(&self, attempt: AttemptKey) -> bool {
+        self.listed_failures().any(|failed| failed.fire == attempt.fire)
+            && self.last_detail_of(attempt.fire) == Some(attempt)
+    }
+
+    /// The details that are neither among the newest nor needed for an open failure.
+    fn surplus_details(&self) -> Vec<AttemptKey> {
+        let mut surplus = Vec::new();
+        let mut causes = 0;
+        for &attempt in self.details.iter().rev().skip(ATTEMPT_DETAILS_KEPT) {
+            if causes < FAILED_KEPT && self.explains_open_failure(attempt) {
+                causes += 1;
+            } else {
+                surplus.push(attempt);
+            }
+        }
+        surplus
+    }
+}
 
 impl<V: View> Batch<'_, V> {
     /// Records an attempt together with its response.
@@ -45,7 +73,7 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Creates or edits an attempt's detail, evicting the task's oldest detail if there are too many. The caller must
+    /// Creates or edits an attempt's detail, evicting old details if there are too many. The caller must
     /// already have loaded the task into this batch; otherwise nothing happens.
     pub(crate) fn edit_detail(
         &mut self,
@@ -59,13 +87,36 @@ impl<V: View> Batch<'_, V> {
         if !state.details.contains(&attempt) {
             state.details.push(attempt);
         }
-        if state.details.len() > ATTEMPT_DETAILS_KEPT {
-            let oldest = state.details.remove(0);
-            self.set_detail(key, oldest, None)?;
-        }
+        let is_full = state.details.len() > ATTEMPT_DETAILS_KEPT;
+
         let mut detail = self.row(&attempt.row(key))?.unwrap_or_default();
         edit(&mut detail);
-        self.set_detail(key, attempt, Some(&detail))
+        self.set_detail(key, attempt, Some(&detail))?;
+
+        if is_full {
+            self.evict_details(key)?;
+        }
+        Ok(())
+    }
+
+    fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        let keeps_causes = self.row::<CausesKept>(&CausesKept::row(self.view.home()))?.is_some();
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+
+        // Until every replica keeps causes, all must evict the oldest detail, as release 0.4.0 does.
+        let evicted = if keeps_causes {
+            state.surplus_details()
+        } else {
+            vec![state.details[0]]
+        };
+        state.details.retain(|kept| !evicted.contains(kept));
+
+        for attempt in evicted {
+            self.set_detail(key, attempt, None)?;
+        }
+        Ok(())
     }
 
     /// The stored response or error and job reports of attempt `number` of the run `fire`. `None` if they are not kept.

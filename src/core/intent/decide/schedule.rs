@@ -91,6 +91,7 @@ impl<V: View> Decider<'_, V> {
             moved_from_ms: passed.map_or(state.moved_from_ms, |_| 0),
             choice: self.open_runs().filter(|_| old.definition.schedule.is_periodic()),
             has_jobs: old.definition.callback.completion().is_some(),
+            has_fixed_delay: definition.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
             timezone: definition.timezone().or(old.definition.timezone()),
             now_ms: self.at.now_ms,
         };
@@ -163,6 +164,8 @@ struct ScheduleEdit<'e> {
     moved_from_ms: u64,
     choice: Option<OpenRuns>,
     has_jobs: bool,
+    /// Whether either schedule is a fixed delay. The two then have no due times to compare, so open runs continue.
+    has_fixed_delay: bool,
     timezone: Option<&'e str>,
     now_ms: u64,
 }
@@ -189,6 +192,7 @@ impl ScheduleEdit<'_> {
                 let run = live.fire.run(0);
                 live.is_running()
                     || may_be_in_flight
+                    || self.has_fixed_delay
                     || !(run.is_scheduled() || run.is_backfill())
                     || self.leaves(live.fire.due_ms)
             }
@@ -202,8 +206,14 @@ impl ScheduleEdit<'_> {
         let Some(next_ms) = self.next_ms else {
             return Some((NextDue::Forgotten, unspent(Some(self.first_ms))?));
         };
+        if self.has_fixed_delay && self.state.first_in_line().is_some() {
+            // The due time waits behind an open run, so nothing was sent for it. Opening it would fork the chain.
+            return Some((NextDue::Forgotten, unspent(Some(self.first_ms))?));
+        }
+
         let (has_come, is_moved) = (next_ms <= self.now_ms, self.moved_from_ms != 0);
-        let is_left = self.leaves(if is_moved { self.moved_from_ms } else { next_ms })
+        let is_left = !self.has_fixed_delay
+            && self.leaves(if is_moved { self.moved_from_ms } else { next_ms })
             && (self.new.is_some() || next_ms == self.first_ms);
         let is_cancelled = has_come && self.choice == Some(OpenRuns::Cancel);
         let following =
@@ -246,7 +256,7 @@ impl ScheduleEdit<'_> {
                 .and_then(|due_ms| old.shortest_gap_ms(due_ms))
                 .is_none_or(|gap_ms| gap_ms >= DAY_MS_MIN)
         };
-        self.old.as_ref().is_some_and(is_rare)
+        !self.state.has_fixed_delay() && self.old.as_ref().is_some_and(is_rare)
     }
 
     fn note_cancelled(&self, cancelled: &[FireKey]) -> Option<String> {

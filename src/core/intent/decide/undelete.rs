@@ -129,6 +129,8 @@ impl Planner<'_> {
             .iter()
             .rposition(|run| run.fire.trigger == Trigger::Schedule);
         let next = next.map(|place| cleared.runs.remove(place));
+        let had_open_run = cleared.runs.iter().any(|run| run.fire.trigger == Trigger::Schedule);
+        let was_provisional = had_open_run && definition.schedule.is_fixed_delay();
         // Only a task without `period` needs its runs marked as possibly done. With `period`, the ledger already records that.
         let is_plain = definition.period.is_none();
         for run in cleared.runs.into_iter().filter(|_| is_plain) {
@@ -137,7 +139,7 @@ impl Planner<'_> {
         if let Some(next) = next {
             self.state.next_due_ms = Some(next.fire.due_ms);
             self.state.dues_past = self.state.dues_past.saturating_sub(1);
-            if is_plain && self.may_have_run(&next) {
+            if is_plain && !was_provisional && self.may_have_run(&next) {
                 self.pass_in_doubt(next);
             } else {
                 self.follow_calendar(next.at_ms);

@@ -102,6 +102,9 @@ impl<V: View> Decider<'_, V> {
         let Some(expected_ms) = state.next_due_ms else {
             return Err(Rejection::Finished.into());
         };
+        if state.is_next_due_provisional() {
+            return Err(Rejection::Firing.into());
+        }
         // What is due within a moment would be fired before this is committed.
         if state.next_start_ms() <= Some(self.at.now_ms + TOUCH_BEFORE_MS) && state.pause.is_none() {
             return Err(Rejection::Firing.into());
@@ -155,7 +158,7 @@ impl<V: View> Decider<'_, V> {
         before_ms: u64,
         state: &TaskState,
     ) -> Result<Option<(u64, u64)>, Undecided<V::Error>> {
-        if !state.is_recurring() || !self.is_tracking()? {
+        if !state.is_recurring() || state.has_fixed_delay() || !self.is_tracking()? {
             return Ok(None);
         }
         // Counting takes time, and a touch may go a century ahead.
@@ -303,6 +306,9 @@ impl<V: View> Decider<'_, V> {
         let passed = self.passed_of(state)?;
         let next_ms = passed.map_or(state.next_due_ms, |passed| passed.next_due_ms);
         let expected_ms = next_ms.ok_or(Rejection::Finished)?;
+        if state.is_next_due_provisional() {
+            return Err(Rejection::Firing.into());
+        }
         // What is due within a moment would be fired before this is committed.
         if expected_ms + state.delay_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none() {
             return Err(Rejection::Firing.into());

@@ -62,6 +62,7 @@ impl Schedule {
         let mut lines = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
         Feature::newest([
             kind,
+            Feature::FixedDelay.used_if(self.is_fixed_delay()),
             Feature::Schedules
                 .used_if(*dialect != Dialect::Linux || !lines.all(|(expression, _)| is_classic(expression))),
             Feature::Schedules.used_if(timezone.is_some() || self.overrides_exclusion(bounds)),

@@ -233,9 +233,7 @@ async fn an_invalid_report_is_refused_with_its_field() {
         (json!({}), 400, "status"),
         (json!({"status": "done"}), 400, "status"),
         (json!({"status": "running", "progress": 40}), 400, "progress"),
-        (json!({"status": "running", "output": "x"}), 400, "output"),
         (json!({"status": "failed", "message": long}), 413, "message"),
-        (json!({"status": "failed", "output": long}), 413, "output"),
     ] {
         let answer = served.call(Method::POST, &path, &report).await;
         assert!(

@@ -83,6 +83,7 @@ pub(crate) fn described(
     }
     task.unfinished.open_failures = stored.state.open_failures();
     let now_ms = api.clock.wall_ms();
+    task.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
     if may_owe(&stored.state, now_ms) {
         let context = api
             .health

@@ -2,6 +2,8 @@
 
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
+use crate::features::runs::testing;
+use crate::op::tracking::TrackingOp;
 use crate::op::{AttemptResult, Create, Delete, FireRef, Op, Replace, Reply, Settle, Skipped, Stamp};
 use crate::reason::Reason;
 use crate::stored::encode_task;
@@ -206,4 +208,54 @@ fn the_bytes_of_a_detail_and_its_key_are_frozen() {
         attempt.row(KEY),
         AttemptDetail::key([&KEY.0[..], &[100, 0, 0, 2]].concat(), KEY)
     );
+}
+
+/// Whether the response of a failed run outlasts 30 successes, in a group that has begun with `start`.
+fn outlasts_successes(start: TrackingOp, is_resolved: bool) -> bool {
+    let task = testing::recurring("a");
+    let run = |number, result| testing::settle(&task, number, result, testing::FIRST_DUE_MS + number * 60_000);
+    let mut group = MemoryGroup::default();
+    group.apply_all(&[
+        Op::Tracking(start.into()),
+        testing::create(&task),
+        responded(run(0, AttemptResult::Failed), "cause"),
+    ]);
+
+    for number in 1..=30 {
+        if is_resolved && number == 30 {
+            let key = task.id.key();
+            let resolve = TrackingOp::Resolve {
+                key,
+                run: group.state_of(key).failed[0].run(),
+                note: String::new(),
+                stamp: Stamp { request: 1, at_ms: 0 },
+            };
+            group.apply(Op::Tracking(resolve.into()));
+        }
+        group.apply(responded(run(number, AttemptResult::Delivered), "ok"));
+    }
+    bodies(&group).contains(&"cause".to_owned())
+}
+
+#[test]
+fn a_failure_keeps_its_response_until_it_is_resolved() {
+    assert!(outlasts_successes(TrackingOp::KeepCauses, false));
+    assert!(!outlasts_successes(TrackingOp::KeepCauses, true));
+}
+
+#[test]
+fn the_log_of_an_earlier_release_evicts_the_oldest_response() {
+    assert!(!outlasts_successes(TrackingOp::Start, false));
+}
+
+#[test]
+fn the_operations_on_output_are_frozen() {
+    let save = TrackingOp::SaveOutput {
+        key: KEY,
+        fire: FireKey::scheduled(100),
+        at_ms: 5,
+        output: "a".to_owned(),
+    };
+    let bytes = postcard::to_stdvec(&[TrackingOp::KeepCauses, save]).expect("encodes");
+    assert_eq!(bytes, [&[11, 12][..], &KEY.0, &[100, 0, 0, 5, 1, b'a']].concat());
 }

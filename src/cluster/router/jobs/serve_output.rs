@@ -1,0 +1,122 @@
+//! Serves the writers and readers of live output, on the leader of the job's task.
+
+use serde::{Deserialize, Serialize};
+
+use crate::raft::Group;
+use crate::router::jobs::live_output::LiveText;
+use crate::router::read::look_up;
+use crate::router::refusal::Refusal;
+use crate::router::replica::Replicas;
+use xcron_core::apply::View;
+use xcron_core::features::jobs::ruling::job_of_sender;
+use xcron_core::op::job::JobTicket;
+use xcron_core::op::tracking::ReportSender;
+use xcron_core::task::{FireKey, LongJob, TaskView};
+use xcron_types::id::{FireId, TaskId, TaskKey};
+use xcron_types::job_output::LiveOutput;
+use xcron_types::json::Timestamp;
+use xcron_types::limits::{JOB_OUTPUT_BYTES_MAX, LIVE_OUTPUTS_LISTED};
+
+/// A running job with its output. Sent between nodes, so the format is frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::router) struct RunningOutput {
+    run: FireId,
+    attempt: u16,
+    text: Option<LiveText>,
+}
+
+impl From<RunningOutput> for LiveOutput {
+    fn from(job: RunningOutput) -> Self {
+        let mut shown = Self::default();
+        shown.fire_id = job.run.to_string();
+        shown.attempt = job.attempt;
+
+        if let Some(text) = job.text {
+            shown.output = Some(text.output);
+            shown.lines = text.lines;
+            shown.received_at = Some(Timestamp::from_millis(text.received_ms));
+        }
+        shown
+    }
+}
+
+impl Replicas {
+    /// Replaces a job's live output. Returns whether it was kept.
+    pub(super) fn put_output(
+        &self,
+        group: &Group,
+        sender: ReportSender,
+        ticket: &JobTicket,
+        output: &str,
+        lines: Option<u64>,
+    ) -> Result<bool, Refusal> {
+        let store = group.store();
+        let (Some(task), Some(state)) = (store.task(ticket.key)?, store.state(ticket.key)?) else {
+            return Ok(false);
+        };
+        let view = TaskView { task, state };
+
+        let received_ms = self.0.clock.wall_ms();
+        let Some(job) = job_of_sender(&view, *ticket, sender, received_ms) else {
+            return Ok(false);
+        };
+        let Some(outputs) = self.0.jobs.live_outputs() else {
+            return Ok(false);
+        };
+
+        let output = self.0.jobs.redact_unfinished(&view.task, output, JOB_OUTPUT_BYTES_MAX);
+        let text = LiveText {
+            output,
+            lines,
+            received_ms,
+        };
+        outputs.put(view.task.id.namespace(), ticket.key, job, text);
+        Ok(true)
+    }
+
+    /// The running jobs of a task with their output. `None` if the task does not exist.
+    pub(super) fn read_output(&self, group: &Group, id: &TaskId) -> Result<Option<Vec<RunningOutput>>, Refusal> {
+        let Some(TaskView { state, .. }) = look_up(group, id)? else {
+            return Ok(None);
+        };
+
+        let mut jobs = Vec::new();
+        for (live, job) in state.running_jobs().take(LIVE_OUTPUTS_LISTED) {
+            jobs.push(RunningOutput {
+                run: state.run(live.fire).id(id.key()),
+                attempt: live.attempts,
+                text: self.live_text(id.key(), job),
+            });
+        }
+        Ok(Some(jobs))
+    }
+
+    /// The output that the sender of a report has last sent for its running job.
+    pub(super) fn last_output_of(&self, view: &TaskView, ticket: JobTicket, sender: ReportSender) -> Option<String> {
+        let job = job_of_sender(view, ticket, sender, self.0.clock.wall_ms())?;
+        Some(self.live_text(ticket.key, job)?.output)
+    }
+
+    /// Stores the live output of the jobs among `fires`, before they are cancelled.
+    pub(super) async fn save_output(&self, group: &Group, view: &TaskView, fires: &[FireKey]) -> Result<(), Refusal> {
+        let Some(outputs) = self.0.jobs.live_outputs() else {
+            return Ok(());
+        };
+        if !group.store().keeps_causes() || !self.0.space.takes_more() {
+            return Ok(());
+        }
+
+        for fire in fires {
+            if let Some(job) = view.state.jobs.get(*fire)
+                && let Some(op) = outputs.save_op(view.task.id.key(), job)
+            {
+                self.propose(group, &op).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn live_text(&self, task: TaskKey, job: &LongJob) -> Option<LiveText> {
+        self.0.jobs.live_outputs()?.get(task, job)
+    }
+}

@@ -1,0 +1,129 @@
+//! Schedules with a fixed delay: each run is due a set time after the previous one has ended.
+//!
+//! The task always has a stored next due time, so no failure can stop the chain. While a scheduled run is open, that
+//! time is *provisional*: `overlap: queue_one` holds it back, so nothing can have been sent for it.
+//!
+//! | From | Event | To |
+//! |---|---|---|
+//! | waiting | the due time comes, and the first attempt is recorded | running, with a provisional due time |
+//! | running | a retry, a heartbeat, an edit or a failover | running |
+//! | running | the run gets its outcome | waiting, until the outcome's time plus the delay |
+//!
+//! For example, with a delay of 5 s, a job that is due at 08:00:00 sets the provisional time 08:00:05. The job ends at
+//! 08:02:00, and the same log operation moves the next due time to 08:02:05.
+
+use crate::apply::{Batch, View};
+use crate::secondary_index::WITH_FIXED_DELAY;
+use crate::task::{Outcome, Schedule, TaskState, TaskView, Trigger, Verdict};
+use xcron_schedule::Series;
+use xcron_types::failures::ResolvedBy;
+use xcron_types::id::TaskKey;
+
+impl Schedule {
+    /// The time from the end of a run to the next due time, if the schedule is a fixed delay.
+    pub fn fixed_delay_ms(&self) -> Option<u64> {
+        match *self {
+            Self::Every {
+                interval_ms,
+                anchor_ms: Some(Series::FLOATING_ANCHOR),
+            } => Some(interval_ms),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_fixed_delay(&self) -> bool {
+        self.fixed_delay_ms().is_some()
+    }
+}
+
+impl TaskState {
+    /// Whether the task's schedule is a fixed delay.
+    pub fn has_fixed_delay(&self) -> bool {
+        self.extract.labels.contains(&WITH_FIXED_DELAY)
+    }
+
+    /// Whether the next due time is only a placeholder, which the end of the open run will replace.
+    pub(crate) fn is_next_due_provisional(&self) -> bool {
+        self.has_fixed_delay() && self.first_in_line().is_some()
+    }
+
+    /// The next due time, unless it is provisional. Only such a time can be late or pass during a pause.
+    pub(crate) fn firm_next_due_ms(&self) -> Option<u64> {
+        if self.is_next_due_provisional() {
+            None
+        } else {
+            self.next_due_ms
+        }
+    }
+}
+
+impl TaskView {
+    /// The earliest time at which the next run can be due. Unlike a provisional due time, it is never in the past.
+    pub fn earliest_next_due_ms(&self, now_ms: u64) -> Option<u64> {
+        let stored_ms = self.state.next_due_ms?;
+        match self.task.definition.schedule.fixed_delay_ms() {
+            Some(delay_ms) if self.state.is_next_due_provisional() => Some(stored_ms.max(now_ms + delay_ms)),
+            _ => Some(stored_ms),
+        }
+    }
+}
+
+impl<V: View> Batch<'_, V> {
+    /// Starts the delay if the latest operation has ended a scheduled run.
+    ///
+    /// Manual runs and redrives do not count. They can end while the request for the next due time is in flight, and
+    /// moving that time would repeat its work under another id.
+    pub(crate) fn follow_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        let Some(ended) = self.ended_delayed_run(key) else {
+            return Ok(());
+        };
+        let Some(task) = self.definition(key)? else {
+            return Ok(());
+        };
+        let delay_ms = task.definition.schedule.fixed_delay_ms();
+        let start_ms = task.definition.bounds.start_ms.unwrap_or(0);
+        let is_tracking = self.is_tracking()?;
+        let (Some(delay_ms), Some(state)) = (delay_ms, self.state_mut(key)) else {
+            return Ok(());
+        };
+
+        if let Some(next_due_ms) = &mut state.next_due_ms {
+            // A new leader's clock may be behind. Due times must still increase, because run ids are derived from them.
+            let end_ms = ended.at_ms.max(ended.fire.due_ms);
+            *next_due_ms = end_ms.saturating_add(delay_ms).max(start_ms);
+        }
+
+        // With placeholders, each run sends another request, so a later run does not do the work of an earlier one.
+        if ended.verdict == Verdict::Delivered && is_tracking && !state.extract.is_template {
+            close_earlier_failures(state, &ended);
+        }
+        Ok(())
+    }
+
+    /// The scheduled run that the latest operation has ended, if the task has a fixed delay.
+    fn ended_delayed_run(&self, key: TaskKey) -> Option<Outcome> {
+        let touched = self.touched.get(&key)?;
+        let state = touched.after.as_ref()?;
+        if !state.has_fixed_delay() {
+            return None;
+        }
+
+        let new_outcomes = state.outcomes.get(touched.outcomes_seen..)?;
+        let was_attempted = |outcome: &&Outcome| outcome.fire.trigger == Trigger::Schedule && outcome.attempts > 0;
+        new_outcomes.iter().rfind(was_attempted).copied()
+    }
+}
+
+/// Closes the failures whose request `success` has repeated. A failure in doubt may have left half of its work behind,
+/// so it waits for a person.
+fn close_earlier_failures(state: &mut TaskState, success: &Outcome) {
+    let is_repeated = |failed: &mut Outcome| failed.fire.due_ms < success.fire.due_ms && !failed.is_in_doubt();
+    let closed: Vec<Outcome> = state.failed.extract_if(.., is_repeated).collect();
+
+    for failed in closed {
+        state.resolve(failed.run(), ResolvedBy::LaterRun, success.at_ms, "");
+    }
+}
+
+#[cfg(test)]
+mod tests;

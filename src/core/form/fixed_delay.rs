@@ -1,0 +1,77 @@
+//! Refuses the options that cannot work with `schedule.fixed_delay`, each by its name and with the reason.
+
+use crate::task::{Definition, Misfire, Overlap, Schedule};
+use xcron_types::json::{Invalid, malformed};
+use xcron_types::v1 as api;
+
+const NO_SET_TIMES: &str = "its runs have no set times, because each follows the end of the previous one";
+
+/// Checks the other fields of a schedule that asks for a fixed delay.
+pub(super) fn check_schedule(given: &api::Schedule) -> Result<(), Invalid> {
+    if given.every.is_none() {
+        return Err(malformed(
+            "`schedule.fixed_delay` requires `schedule.every`, which is the length of the delay",
+        ));
+    }
+
+    let options = [
+        ("schedule.anchor", given.anchor.is_some()),
+        ("schedule.calendar", given.calendar.is_some()),
+        ("schedule.exclude", given.exclude.is_some()),
+        ("schedule.end_at", given.end_at.is_some()),
+        ("schedule.jitter", given.jitter.is_some()),
+    ];
+    refuse_any(&options)
+}
+
+/// Checks the fields that depend on the dates of a task's runs.
+pub(super) fn check_periods(given: &api::TaskSpec) -> Result<(), Invalid> {
+    refuse_any(&[("period", given.period.is_some()), ("needs", given.needs.is_some())])
+}
+
+/// Checks the policies of a task with a fixed delay.
+pub(super) fn check_policies(definition: &Definition) -> Result<(), Invalid> {
+    if definition.misfire != Misfire::default() {
+        return Err(refusal(
+            "misfire",
+            "after an outage, the one run that is due starts late",
+        ));
+    }
+    if definition.overlap != Overlap::QueueOne {
+        return Err(refusal("overlap", "its runs never overlap"));
+    }
+    if definition.retry.is_some_and(|policy| policy.is_persistent()) {
+        return Err(refusal(
+            "retry.persistent",
+            "one failing run would hold back all later runs for days",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a definition that omits `schedule.fixed_delay` could have come from a task that has the field.
+pub(super) fn may_be_dropped(definition: &Definition) -> bool {
+    matches!(definition.schedule, Schedule::Every { anchor_ms: None, .. })
+}
+
+/// Keeps the fixed delay when a patch replaces the schedule with another interval, since the client may not know the
+/// field.
+pub(super) fn keep_in_patch(schedule: &mut api::Schedule, patch: &str) {
+    let is_named = crate::form::json::value_at(patch, "schedule.fixed_delay").is_some();
+    if !is_named && schedule.every.is_some() && schedule.anchor.is_none() {
+        schedule.fixed_delay = Some(true);
+    }
+}
+
+fn refuse_any(options: &[(&str, bool)]) -> Result<(), Invalid> {
+    match options.iter().find(|(_, is_given)| *is_given) {
+        Some((name, _)) => Err(refusal(name, NO_SET_TIMES)),
+        None => Ok(()),
+    }
+}
+
+fn refusal(option: &str, reason: &str) -> Invalid {
+    malformed(format!(
+        "`{option}` cannot be combined with `schedule.fixed_delay`: {reason}"
+    ))
+}
