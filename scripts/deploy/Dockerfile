@@ -11,7 +11,8 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /build/target/optimized/xcron /usr/bin/xcron
 RUN install -d -o 65532 -g 65532 -m 700 /var/lib/xcron
 USER 65532:65532
-ENV XCRON_DATA=/var/lib/xcron XCRON_LISTEN=0.0.0.0:8000 XCRON_METRICS_LISTEN=0.0.0.0:9100
+# [::] is every IPv4 and IPv6 address, and also works on a host without IPv6.
+ENV XCRON_DATA=/var/lib/xcron XCRON_LISTEN=[::]:8000 XCRON_METRICS_LISTEN=[::]:9100
 VOLUME /var/lib/xcron
 EXPOSE 8000 8100 8100/udp 9100
 HEALTHCHECK --interval=10s --start-period=60s CMD xcron check --ready --scope node --api 127.0.0.1:9100 || exit 1

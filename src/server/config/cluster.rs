@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer};
 
+use crate::config::listen::parse_ip_and_port;
 use xcron_types::as_text;
 use xcron_types::id::GroupCount;
 use xcron_types::limits::SHARDS;
@@ -30,7 +31,7 @@ impl FromStr for OptionalAddress {
         if text.is_empty() {
             return Ok(Self(None));
         }
-        text.parse().map(|address| Self(Some(address)))
+        parse_ip_and_port(text).map(|address| Self(Some(address)))
     }
 }
 

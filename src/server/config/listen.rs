@@ -1,7 +1,7 @@
 //! Types of settings about the API's address: where it listens, and which host names clients may use.
 
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{AddrParseError, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer};
@@ -21,9 +21,18 @@ pub enum NotAListen {
     Name(String),
 }
 
+/// Parses `IP:PORT`. An IPv6 address may lack its brackets, because a Kubernetes manifest has to write `$(POD_IP):8100`
+/// for both families. The port is required, so it is always the part after the last colon.
+pub(super) fn parse_ip_and_port(text: &str) -> Result<SocketAddr, AddrParseError> {
+    match text.rsplit_once(':') {
+        Some((ip, port)) if ip.contains(':') && !ip.starts_with('[') => format!("[{ip}]:{port}").parse(),
+        _ => text.parse(),
+    }
+}
+
 /// Reads `IP:PORT`; `localhost` is 127.0.0.1.
 pub(super) fn parse(text: &str) -> Result<SocketAddr, NotAListen> {
-    if let Ok(address) = text.parse() {
+    if let Ok(address) = parse_ip_and_port(text) {
         return Ok(address);
     }
     let port = text
@@ -91,6 +100,17 @@ mod tests {
         ] {
             let error = parse(text).expect_err("refused").to_string();
             assert!(error.contains(part) && error.contains(text), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_ipv6_address_needs_a_port_but_no_brackets() {
+        for ip in ["fd77::1", "fd77::", "fd77::1:8100", "2001:db8:1:2:3:4:5:6"] {
+            let expected = SocketAddr::new(ip.parse().expect("an address"), 8_100);
+            assert_eq!(parse_ip_and_port(&format!("{ip}:8100")), Ok(expected));
+        }
+        for without_port in ["::", "::1", "fd77::8100", "[fd77::1]", "2001:db8:1:2:3:4:5:6"] {
+            assert!(parse_ip_and_port(without_port).is_err(), "{without_port}");
         }
     }
 
