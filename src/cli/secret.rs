@@ -4,26 +4,30 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context;
 
 use crate::complain;
 use crate::exit::usage;
-use crate::online::Online;
+use crate::online::{Api, Online};
 use crate::print;
 use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, PEM_WARNING, has_public_key, read_key_file};
-use xcron_storage::identity::SECRET_FILE;
+use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 use xcron_types::id::{DEFAULT, TaskId};
 
 const DATA: &str = "xcron-data";
+/// How long the local node may take to confirm the secret of the default data directory.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const EXAMPLES: &str = "\
 Examples:
-  xcron secret billing                                      # from ./xcron-data
+  xcron secret billing                                      # of the local node
   xcron secret billing --secret-file /etc/xcron/secret      # from the cluster secret
   xcron secret billing --api https://10.0.0.1:8000          # from a node, with an admin token
   xcron task create --sign-with billing --after 5s --to http://127.0.0.1:9000/
 
 The secret is requested from a node if you pass --api, --profile or --token-file, or if there is no ./xcron-data.
+If ./xcron-data belongs to a stopped node and another runs at 127.0.0.1:8000, the running node's secret is printed.
 While the cluster secret is being rotated, two secrets are printed: receivers should accept both.";
 
 #[derive(Debug, clap::Args)]
@@ -40,45 +44,101 @@ pub(super) struct Args {
 /// Where the cluster's secret is.
 #[derive(Debug, clap::Args)]
 pub(super) struct SecretFile {
-    /// A node's data directory
-    #[arg(long, value_name = "DIR", default_value = DATA)]
-    data: PathBuf,
+    /// A node's data directory [default: xcron-data]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
     /// The cluster secret's file, if it is not in the data directory
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 }
 
+impl SecretFile {
+    fn data(&self) -> &Path {
+        self.data.as_deref().unwrap_or(Path::new(DATA))
+    }
+}
+
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let name = TaskId::parse(&args.name).map_err(|error| usage(format!("the name {:?} {error}", args.name)))?;
-    let (api, file) = (args.online.api()?, &args.file);
-    let is_named = file.secret_file.is_some() || file.data != Path::new(DATA);
-    let has_file = file.data.join(SECRET_FILE).exists();
-    let has_node = api.has_token() || Online::has_default_node();
-    let secrets = if !is_named && (args.online.has_node_flag() || !has_file) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime
-            .block_on(api.sdk().get_secret(name.as_str()).into_future())
-            .context("cannot get the secret from a node (to compute it locally, pass --data or --secret-file)")?
-            .secrets
-    } else {
-        if !is_named && has_node {
-            complain(&format!(
-                "warning: this is the secret of ./{DATA}; to ask your node instead, pass --api or --profile"
-            ));
-        }
-        let namespace = api.told_namespace().unwrap_or(DEFAULT);
-        (cluster_secret(file).context("cannot compute the secret locally (to ask a node, pass --api)")?)
-            .signing_texts(namespace, name.as_str())
-    };
-    for secret in secrets {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
+    for secret in runtime.block_on(find_secrets(args, name.as_str()))? {
         print(&format!("{secret}\n"))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
+async fn find_secrets(args: &Args, name: &str) -> anyhow::Result<Vec<String>> {
+    let api = args.online.api()?;
+    let file = &args.file;
+
+    if file.secret_file.is_some() || file.data() != Path::new(DATA) {
+        return compute(file, &api, name);
+    }
+    if args.online.has_node_flag() || !file.data().join(SECRET_FILE).exists() {
+        return request(&api, name).await;
+    }
+
+    let computed = compute(file, &api, name)?;
+    if file.data.is_some() {
+        return Ok(computed);
+    }
+    if api.has_token() || Online::has_default_node() {
+        complain(&format!(
+            "warning: this is the secret of ./{DATA}; to ask your node instead, pass --api or --profile"
+        ));
+        return Ok(computed);
+    }
+    Ok(confirm(computed, &api, name).await)
+}
+
+fn compute(file: &SecretFile, api: &Api, name: &str) -> anyhow::Result<Vec<String>> {
+    let secret = cluster_secret(file).context("cannot compute the secret locally (to ask a node, pass --api)")?;
+    Ok(secret.signing_texts(api.told_namespace().unwrap_or(DEFAULT), name))
+}
+
+async fn request(api: &Api, name: &str) -> anyhow::Result<Vec<String>> {
+    const FAILED: &str = "cannot get the secret from a node (to compute it locally, pass --data or --secret-file)";
+    Ok(api.sdk().get_secret(name).await.context(FAILED)?.secrets)
+}
+
+/// Compares the secrets of the default data directory with those of the node that other commands use, and returns the
+/// ones to print. The directory may be left over from an earlier node, whose secrets would verify no callback.
+async fn confirm(computed: Vec<String>, api: &Api, name: &str) -> Vec<String> {
+    let url = api.url();
+    let Ok(Ok(requested)) = tokio::time::timeout(CONFIRM_TIMEOUT, request(api, name)).await else {
+        complain(&format!(
+            "warning: this is the secret of ./{DATA}, and no node at {url} confirmed it; to ask your node, pass --api"
+        ));
+        return computed;
+    };
+    if requested == computed {
+        return computed;
+    }
+
+    if belongs_to_stopped_node(Path::new(DATA)) {
+        complain(&format!(
+            "warning: this is the secret of the node at {url}; for the stopped node in ./{DATA}, pass --data ./{DATA}"
+        ));
+        return requested;
+    }
+    complain(&format!(
+        "warning: this is the secret of ./{DATA}, but the node at {url} has another; for that one, pass --api {url}"
+    ));
+    computed
+}
+
+/// Whether `data` holds a node's data and is not locked. An error leaves that unknown, and counts as `false`.
+fn belongs_to_stopped_node(data: &Path) -> bool {
+    DataDirectory::is_in(data) && DataDirectory::open(data).is_ok()
+}
+
 /// Reads the cluster's secret.
 pub(super) fn cluster_secret(file: &SecretFile) -> anyhow::Result<ClusterSecret> {
-    let path = file.secret_file.clone().unwrap_or_else(|| file.data.join(SECRET_FILE));
+    let path = file
+        .secret_file
+        .clone()
+        .unwrap_or_else(|| file.data().join(SECRET_FILE));
     let (text, has_bom) = read_key_file(&path).with_context(|| {
         format!(
             "cannot read the cluster secret from {}; pass the node's directory as --data, or the file as --secret-file",

@@ -2,6 +2,9 @@
 //!
 //! The port is fixed, so the test runs in a new network namespace, where the port is free.
 
+mod ipv6;
+mod secret;
+
 use std::fs::File;
 use std::process::{Command, Stdio};
 
@@ -10,11 +13,16 @@ use crate::harness::eventually;
 use crate::harness::namespace;
 use crate::harness::node::Place;
 
+/// Whether the test with this full name runs in a network namespace of its own, and should continue.
+fn has_own_network(test: &str) -> bool {
+    let needs = "needs user and network namespaces (unshare -rn), and ip";
+    namespace::is_inside(&["--map-root-user", "--net"], test, needs)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_arguments_a_node_uses_port_8000_and_the_current_directory() {
     let test = "defaults::without_arguments_a_node_uses_port_8000_and_the_current_directory";
-    let needs = "needs user and network namespaces (unshare -rn), and ip";
-    if !namespace::is_inside(&["--map-root-user", "--net"], test, needs) {
+    if !has_own_network(test) {
         return;
     }
     let place = Place::new();
