@@ -5,6 +5,7 @@
 set -euo pipefail
 program=$(realpath "${1:?usage: scripts/clients.sh PROGRAM}")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+root=$PWD
 tools=${CARGO_TARGET_DIR:-$PWD/target}/clients
 mkdir -p "$tools"
 cp tests/clients/* "$tools"
@@ -33,6 +34,7 @@ rm -rf generated
 openapi-python-client generate --path openapi.json --config generator.yml --meta none --output-path generated --fail-on-warning
 python drive.py "$api"
 python calendars.py "$program" "$api"
+python market_days.py "$program" "$api" "$root/doc"
 
 openapi-typescript openapi.json --output api.d.ts
 tsc

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the shell and Python scripts, and checks the types of the Python ones. Part of scripts/check.sh. Runs from any directory.
+# Lints the shell and Python scripts and the workflows, and checks the types of the Python ones. Part of scripts/check.sh. Runs from any directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -12,7 +12,7 @@ exempt+='|^scripts/(goals|integrations|rehearse)\.py$'
 check() {
     local pattern=$1 files
     shift
-    mapfile -t files < <(find .ci scripts tests -type f -path "$pattern" | grep -vE "$exempt")
+    mapfile -t files < <(find .ci .github scripts tests -type f -path "$pattern" | grep -vE "$exempt")
     [ "${#files[@]}" -gt 0 ] || return 0
     if command -v "$1" >/dev/null; then
         "$@" "${files[@]}"
@@ -22,7 +22,9 @@ check() {
 }
 
 check '*.sh' shellcheck
-check .ci/run shellcheck
+check .ci/run shellcheck --external-sources
+check '.github/workflows/*' actionlint
 check '*.py' ruff check --no-cache
 check 'tests/drill/*.py' mypy --strict --cache-dir=/dev/null
 check 'scripts/*.py' mypy --strict --cache-dir=/dev/null
+check tests/clients/market_days.py mypy --strict --cache-dir=/dev/null

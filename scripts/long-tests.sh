@@ -4,7 +4,7 @@
 # it matches any part of a test's path. A test belongs here if it needs more than about two seconds of CPU time.
 
 # Random campaigns in tests/it, and tests that need other servers. Each keeps several processes busy.
-campaign_tests=(backup::s3::errors judge:: linear:: fuzz:: receivers::)
+campaign_tests=(backup::s3::errors judge:: linear:: fuzz::)
 
 long_process_tests=(
     # Failures and replacement of machines, backups, and the data of past releases.

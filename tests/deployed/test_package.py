@@ -27,7 +27,7 @@ CGROUPS = [path for path in map(Path, ["/sys/fs/cgroup", "/sys/fs/cgroup/systemd
 
 @pytest.fixture(scope="module")
 def package():
-    sh(f"{ROOT}/scripts/release.sh")
+    sh(f"HOST_GLIBC=1 {ROOT}/scripts/release.sh")
     return next((ROOT / "target/dist").glob("*.deb"))
 
 

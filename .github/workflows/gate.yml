@@ -1,0 +1,34 @@
+# Runs the gate that every change must pass: doc/testing.md.
+name: Gate
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: gate-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # .ci/run needs root on Debian. Tests create namespaces and mounts, and need an init that collects orphaned processes.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-node@v5
+        with: {node-version: 20}
+      - uses: mamba-org/setup-micromamba@v3
+        with: {init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba}
+      - run: apt-get update && apt-get install -y python3-venv
+      - run: rustup component add clippy rustfmt
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
