@@ -55,8 +55,10 @@ api_address() { printf '127.0.0.1:%d\n' $((BASE_PORT + $1 - 1)); }
 peer_address() { printf '127.0.0.1:%d\n' $((BASE_PORT + 99 + $1)); }
 node_prefix() { PREFIX=(); }
 node_arguments() {
+    local argument
     ARGUMENTS=()
-    [ ! -f "$NODES_DIR/arguments" ] || mapfile -t ARGUMENTS <"$NODES_DIR/arguments"
+    [ -f "$NODES_DIR/arguments" ] || return 0
+    while IFS= read -r argument; do ARGUMENTS+=("$argument"); done <"$NODES_DIR/arguments"
 }
 
 # The directory gets a marker when it is first used. So a wrong directory is never erased.

@@ -50,7 +50,7 @@ node_pid() {
     [ -f "$dir/pid" ] || return 0
     pid=$(cat "$dir/pid")
     case $pid in '' | *[!0-9]*) return 0 ;; esac
-    arguments=$(ps -o args= -p "$pid" 2>/dev/null) || return 0
+    arguments=$(ps -ww -o args= -p "$pid" 2>/dev/null) || return 0
     case $arguments in
     *" --data $dir/data "*) printf '%s\n' "$pid" ;;
     esac
@@ -97,7 +97,8 @@ with_node() {
     local number=$1
     shift
     node_prefix "$number"
-    "${PREFIX[@]}" "$@"
+    # The bash 3.2 of macOS takes an empty array for an unset variable.
+    ${PREFIX[@]+"${PREFIX[@]}"} "$@"
 }
 
 is_ready() {
@@ -160,7 +161,7 @@ spawn_node() {
     [ -z "$join" ] || command+=(--join "$join")
     # In its own process group, so that Ctrl-C does not reach it. It inherits no open file of this script.
     set -m
-    nohup "${PREFIX[@]}" "${command[@]}" "${ARGUMENTS[@]}" </dev/null >>"$dir/log" 2>&1 &
+    nohup ${PREFIX[@]+"${PREFIX[@]}"} "${command[@]}" ${ARGUMENTS[@]+"${ARGUMENTS[@]}"} </dev/null >>"$dir/log" 2>&1 &
     printf '%d\n' $! >"$dir/pid"
     # Until the exec, the process has the command line of this script.
     for ((tries = 0; tries < 250; tries++)); do

@@ -25,15 +25,16 @@ required_step() {
 
 # Usage: in_background COMMAND... Its output is shown by `wait_for_all`.
 in_background() {
-    background_logs+=("$logs/background-${#background_logs[@]}")
+    local log=$logs/background-${#background_logs[@]}
+    background_logs+=("$log")
     # Without the trap, a background job and its children would ignore Ctrl-C.
-    (trap - INT && "$@") >"${background_logs[-1]}" 2>&1 &
+    (trap - INT && "$@") >"$log" 2>&1 &
     background_jobs+=($!)
 }
 
 wait_for_all() {
     local index
-    for index in "${!background_logs[@]}"; do
+    for ((index = 0; index < ${#background_logs[@]}; index++)); do
         wait "${background_jobs[index]}" || echo 'a background job was cut short' >>"$logs/failed"
         cat "${background_logs[index]}"
     done

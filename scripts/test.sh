@@ -13,6 +13,7 @@ case $#:$mode in
 1:quick | 1:full) ;;
 *) echo 'usage: scripts/test.sh [quick|full]' >&2 && exit 2 ;;
 esac
+[ "$(uname -s)" != Darwin ] || exec scripts/test-macos.sh "$mode"
 source scripts/steps.sh
 source scripts/long-tests.sh
 
@@ -55,6 +56,7 @@ step 'doctests' tests --doc
 if [ "$mode" = full ]; then
     step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --exclude xcron-sim --all-features --no-deps
     step 'Rust API against the latest release' scripts/semver.sh
+    step 'macOS: type check' scripts/check-macos.sh
     XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' tests --test it every_machine_is_replaced
     XCRON_TEST_STORE_STATUSES=2 step 'an error at each store call' tests --test it backup::s3::errors
     step 'operating drill' python3 -B tests/drill/drill.py "${CARGO_TARGET_DIR:-target}/debug/xcron"

@@ -30,6 +30,7 @@ use self::nodes::DevNodes;
 use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
+use crate::platform::PLATFORM;
 use crate::{cluster, print, serve};
 use xcron_cluster::admin::status::ClusterStatus;
 use xcron_runtime::clock::{Clock, FrozenClock, SystemClock};
@@ -378,11 +379,13 @@ fn read_lines(lines: mpsc::Sender<TypedLine>) {
 
 /// Shows the page, if a person sits at a desktop. The greeting has the address too, so a failure needs no word.
 fn open_browser(url: &str) {
-    let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"]
+    let has_display = ["DISPLAY", "WAYLAND_DISPLAY"]
         .iter()
         .any(|name| std::env::var_os(name).is_some());
+    let has_desktop = has_display || !PLATFORM.needs_display;
+
     if has_desktop && io::stdin().is_terminal() {
-        let mut command = std::process::Command::new("xdg-open");
+        let mut command = std::process::Command::new(PLATFORM.url_opener);
         // In a group of its own, the browser does not end with Ctrl-C.
         command
             .arg(url)

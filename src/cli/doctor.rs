@@ -7,10 +7,12 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use crate::config::refuse;
+use crate::platform::PLATFORM;
 use crate::{installed, print, process};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
 use xcron_runtime::secret::PEM_WARNING;
+use xcron_runtime::socket::listen_blocking;
 use xcron_server::config::{Config, Flags};
 use xcron_server::node;
 use xcron_storage::identity::{DataDirectory, IdentityError, IdentityStore};
@@ -123,13 +125,12 @@ fn disk(data: &Path, is_running: bool, clock: &dyn Clock) -> io::Result<Finding>
     }
     let sync = clock.monotonic().saturating_sub(began) / SYNCS;
     let free_bytes = DiskOf(existing.to_owned()).room()?.free_bytes;
-    let kind = u32::try_from(rustix::fs::statfs(existing)?.f_type).unwrap_or(0);
     let facts = format!("{} MiB free, a sync takes {sync:.1?}", free_bytes >> 20);
     Ok(if free_bytes < DISK_BYTES_MIN {
         Problem(format!("{facts}; at least {} MiB must be free", DISK_BYTES_MIN >> 20))
     } else if let Some(migration) = migration {
         Warning(format!("{facts}; {migration}"))
-    } else if let Some((_, name)) = UNFIT.iter().find(|(number, _)| *number == kind) {
+    } else if let Some(name) = unfit_file_system(existing)? {
         Warning(format!("{facts}; {name} can lose tasks: use a local disk or a volume"))
     } else if sync > SLOW_SYNC {
         Warning(format!("{facts}; every write waits for a sync: use a faster disk"))
@@ -140,11 +141,27 @@ fn disk(data: &Path, is_running: bool, clock: &dyn Clock) -> io::Result<Finding>
     })
 }
 
+/// Returns the name of the file system at `path`, if it is one of [`UNFIT`].
+fn unfit_file_system(path: &Path) -> io::Result<Option<&'static str>> {
+    if !PLATFORM.is_for_production {
+        return Ok(None);
+    }
+
+    // The field's integer type depends on the system.
+    let kind = i128::from(rustix::fs::statfs(path)?.f_type);
+    let unfit = UNFIT.iter().find(|(number, _)| i128::from(*number) == kind);
+    Ok(unfit.map(|(_, name)| *name))
+}
+
 fn time(clock: &dyn Clock) -> Finding {
     let now = rfc3339_ms(clock.wall_ms());
     if clock.wall_ms() < EARLIEST_MS {
         return Problem(format!("{now} is earlier than this release: set the clock"));
     }
+    if !PLATFORM.is_for_production {
+        return Good(format!("{now}; synchronization is checked only on Linux"));
+    }
+
     let told = Command::new("timedatectl")
         .args(["show", "--property=NTPSynchronized", "--value"])
         .output();
@@ -187,7 +204,7 @@ fn proxy(config: &Config) -> Option<Finding> {
 
 fn port(address: SocketAddr, needs_udp: bool, is_running: bool, bound: &mut Vec<TcpListener>) -> Finding {
     let udp = needs_udp.then(|| UdpSocket::bind(address)).transpose();
-    match udp.and(TcpListener::bind(address)) {
+    match udp.and(listen_blocking(address)) {
         Ok(listener) => {
             bound.push(listener);
             Good(format!("{address} is free"))

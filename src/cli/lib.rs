@@ -31,6 +31,7 @@ mod logging;
 mod namespace;
 mod online;
 mod output;
+mod platform;
 mod process;
 mod profile;
 mod recover;

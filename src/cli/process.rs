@@ -5,24 +5,26 @@ use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tracing::warn;
 
+use crate::platform::PLATFORM;
 use xcron_runtime::open_files::{self, TooFew, Wanted};
 use xcron_server::config::Config;
 
 /// More than the default settings need. Each takes eight bytes.
 const FILES_RESERVED: u64 = 16_384;
 
-/// Raises the soft limit of open files to the hard limit, and returns it.
+/// Raises the soft limit of open files as far as the system allows, and returns it.
 pub(super) fn raise_open_files() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current == maximum {
+    let wanted = PLATFORM.open_files_limit(maximum);
+    if current == wanted {
         return current.unwrap_or(u64::MAX);
     }
     let raised = Rlimit {
-        current: maximum,
+        current: wanted,
         maximum,
     };
     match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => maximum.unwrap_or(u64::MAX),
+        Ok(()) => wanted.unwrap_or(u64::MAX),
         // An unlimited number is divided too.
         Err(_) => current.unwrap_or(u64::MAX),
     }

@@ -1,7 +1,7 @@
 //! The only clock. All code that needs the time gets a [`Clock`]; no other code reads the clocks of the machine.
 //!
 //! Wall time decides when a task is due. Monotonic time is used for leases and durations. It continues while the
-//! machine is suspended (Linux's `CLOCK_BOOTTIME`), so that a lease from before a suspension is not valid afterwards.
+//! machine is suspended, so that a lease from before a suspension is not valid afterwards.
 //! Sleeps use tokio's clock: they only decide when to check again, never whether a task is due.
 
 use std::fmt::Debug;
@@ -9,6 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
+
+/// The system's monotonic clock that keeps counting while the machine sleeps.
+#[cfg(not(target_os = "macos"))]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+/// On macOS, unlike Linux, `CLOCK_MONOTONIC` keeps counting while the machine sleeps.
+#[cfg(target_os = "macos")]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
 /// Source of wall and monotonic time.
 pub trait Clock: Debug + Send + Sync + 'static {
@@ -48,7 +55,7 @@ impl Default for SystemClock {
 
 /// Time since the machine was started, including suspensions.
 fn boottime() -> Duration {
-    let now = clock_gettime(ClockId::Boottime);
+    let now = clock_gettime(SINCE_BOOT);
     Duration::new(
         u64::try_from(now.tv_sec).unwrap_or(0),
         u32::try_from(now.tv_nsec).unwrap_or(0),

@@ -22,12 +22,12 @@ pub struct WrongClock {
 }
 
 impl WrongClock {
-    /// A clock that is right at first. `None` if there is no C compiler; the test reports that.
+    /// A clock that is right at first. `None` without Linux or a C compiler; the test reports that.
     pub fn new(place: &Place, test: &str) -> Option<Self> {
         let (directory, file) = (place.path("clock"), place.path("wrong-ms"));
         fs::create_dir(&directory).expect("a fresh directory");
         let Some(shim) = shim::build("clock/shim.c", &directory) else {
-            namespace::not_run(&format!("clock::{test}"), "needs a C compiler (cc)");
+            namespace::not_run(&format!("clock::{test}"), "needs Linux and a C compiler (cc)");
             return None;
         };
         let clock = Self { shim, file };

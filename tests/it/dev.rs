@@ -68,6 +68,15 @@ impl Drop for Running {
 
 /// The processes with `text` in their command line.
 fn processes(text: &str) -> Vec<String> {
+    if cfg!(target_os = "macos") {
+        let listing = Command::new("ps").args(["-A", "-ww", "-o", "args="]).output();
+        return String::from_utf8_lossy(&listing.expect("macOS has ps").stdout)
+            .lines()
+            .filter(|line| line.contains(text))
+            .map(str::to_owned)
+            .collect();
+    }
+
     let entries = std::fs::read_dir("/proc").expect("Linux shows its processes");
     entries
         .filter_map(|entry| std::fs::read_to_string(entry.ok()?.path().join("cmdline")).ok())

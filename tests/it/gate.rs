@@ -1,5 +1,7 @@
 //! How `scripts/steps.sh` judges and reports the steps of the gate.
 
+mod platforms;
+
 use std::process::Command;
 
 /// Whether these steps pass, and their output. It is in lower case, so that the real gate does not count it.

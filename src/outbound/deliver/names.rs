@@ -19,7 +19,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use self::cache::Cache;
+use self::getaddrinfo::Getaddrinfo;
 use self::permits::Permits;
+use self::system::SystemLookup;
 use crate::target_rules::TargetRules;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::{
@@ -28,10 +30,18 @@ use xcron_types::limits::{
 };
 
 mod cache;
+mod getaddrinfo;
 mod permits;
 mod system;
 
-pub(super) use self::system::SystemLookup;
+/// Returns the resolver for this operating system.
+pub(super) fn platform_lookup(clock: Arc<dyn Clock>) -> Arc<dyn Lookup> {
+    if cfg!(target_os = "macos") {
+        Arc::new(Getaddrinfo::default())
+    } else {
+        Arc::new(SystemLookup::new(clock))
+    }
+}
 
 /// A positive answer of a name server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Compiles a library in `directory`. `source` is a path below `tests/it`. `None` if there is no C compiler.
+/// Compiles a library in `directory`. `source` is a path below `tests/it`. `None` without Linux or a C compiler.
 pub fn build(source: &str, directory: &Path) -> Option<PathBuf> {
+    // The libraries replace functions of glibc through `LD_PRELOAD`.
+    if !cfg!(target_os = "linux") {
+        return None;
+    }
+
     let shim = directory.join("shim.so");
     let built = Command::new("cc")
         .args(["-shared", "-fPIC", "-O1", "-o"])
