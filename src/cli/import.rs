@@ -37,11 +37,13 @@ mod lines;
 mod named;
 mod parts;
 mod plan;
+mod policies;
 mod position;
 mod reimport;
 mod requests;
 mod revive;
 mod worker;
+mod zone;
 
 /// Parts of the input that are sent at the same time.
 const PARTS_AT_ONCE: usize = 8;
@@ -51,7 +53,8 @@ Examples:
   xcron import tasks.ndjson
   xcron export --all --data old/xcron-data | xcron import --overdue run
   xcron import --revive deleted.ndjson --prefix order- --only-bulk --dry-run
-  xcron import --from crontab crontab.txt --worker jobs.toml
+  xcron import --from crontab crontab.txt --worker jobs.toml --dry-run
+  xcron import --from crontab crontab.txt --worker jobs.toml --paused
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
 An import is safe to repeat: existing tasks are left unchanged, except that an edited crontab updates its tasks.
@@ -59,7 +62,7 @@ Recurring runs missed since the export are not backfilled.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, group = clap::ArgGroup::new("previewable").args(["from", "revive"]))]
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
@@ -67,6 +70,9 @@ pub(super) struct Args {
     foreign: Foreign,
     #[command(flatten)]
     revive: revive::Revive,
+    /// With --from or --revive: show what would become of each task, and write nothing
+    #[arg(long, requires = "previewable", conflicts_with = "overdue")]
+    dry_run: bool,
     /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
     #[arg(long, value_name = "WHAT", value_parser = ["skip".into(), clap::builder::PossibleValue::new("run").alias("fire")], conflicts_with = "from")]
     overdue: Option<String>,
@@ -98,7 +104,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     let api = args.online.api()?;
     if let Some(scheduler) = args.foreign.scheduler() {
         let file = args.file.as_deref();
-        return runtime.block_on(args.foreign.run(&api, scheduler, file, clock));
+        return runtime.block_on(args.foreign.run(&api, scheduler, file, clock, args.dry_run));
     }
     api.refuse_curl()?;
     if !args.revive.is_requested {
@@ -110,7 +116,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     };
     let input = BufReader::new(Utf8Stream::new(BufReader::new(input)));
     if args.revive.is_requested {
-        return runtime.block_on(args.revive.run(&api, lines::Lines::new(input)));
+        return runtime.block_on(args.revive.run(&api, lines::Lines::new(input), args.dry_run));
     }
     let progress = progress();
     // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.

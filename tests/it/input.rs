@@ -11,6 +11,8 @@ use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, wall_ms};
 
+mod crontab;
+
 const URL: &str = "http://127.0.0.1:9/";
 
 async fn start(place: &Place) -> (Node, String) {

@@ -7,21 +7,22 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::import::found::{Command, Found, Job, SIGNED_WITH, Setting};
+use crate::import::found::{Command, Found, Job, LineIdentity, SIGNED_WITH, Setting};
 
 mod columns;
+pub(super) mod name;
+pub(super) mod words;
 
 pub(super) use columns::Columns;
 use columns::Line;
-
-/// Longest readable part of an id. A digest follows it.
-const NAME_CHARS_MAX: usize = 40;
 
 /// Where Debian's cron differs.
 const BACKSLASHES: &str =
     "both backslashes reach the shell, but Debian's cron turns two into one: if the line ran there, remove one";
 const CRON_TZ: &str =
     "CRON_TZ is the zone of the lines below, but Debian's cron ignores it: if the crontab ran there, remove it";
+const REDIRECTED: &str =
+    "errors are redirected, so xcron cannot show why a run failed; to see that, remove the redirection";
 /// What cron sets unless the crontab does.
 const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", "/bin/sh")];
 
@@ -31,12 +32,26 @@ pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> Found
 
 /// The same for `xcron worker`: the callbacks only name their jobs, and the commands are in [`Found::commands`].
 pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_>) -> Found {
-    read_lines(text, columns, setting, true)
+    let mut found = read_lines(text, columns, setting, true);
+
+    let silent = found.jobs.iter().filter(|job| redirects_errors(&job.command));
+    let places: Vec<&str> = silent.map(|job| job.place.as_str()).collect();
+    let places = places.join(", ");
+    if !places.is_empty() {
+        found.note(&places, REDIRECTED);
+    }
+    found
+}
+
+/// Whether a command seems to keep its error messages from the worker. `2>&1` alone does not.
+fn redirects_errors(command: &str) -> bool {
+    let has_destination = command.replace("2>&1", "").contains(['>', '|']);
+    has_destination && (command.contains("2>") || command.contains("&>"))
 }
 
 fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker: bool) -> Found {
     let mut found = Found::default();
-    let mut timezone = setting.timezone.to_owned();
+    let mut own_zone = None;
     let mut variables = BTreeMap::new();
     let lines = (1..).zip(text.lines().map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -56,11 +71,11 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
         let place = format!("line {number}");
         if let Some((name, value)) = variable(line) {
             match name {
-                "CRON_TZ" => value.clone_into(&mut timezone),
+                "CRON_TZ" => own_zone = Some(value),
                 "MAILTO" | "MAILFROM" => {}
                 _ => drop(variables.insert(name, value)),
             }
-            report_variable(&mut found, &place, name, &timezone);
+            report_variable(&mut found, &place, name, own_zone.unwrap_or(setting.timezone));
             continue;
         }
         let job = columns.split(line).and_then(|line| {
@@ -77,9 +92,9 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
                 found.note(&place, BACKSLASHES);
             }
             if is_for_worker {
-                worker_job(&mut found, &place, &line, &variables, &timezone, setting)
+                worker_job(&mut found, &place, &line, &variables, own_zone, setting)
             } else {
-                job(&place, &line, &variables, &timezone, setting)
+                job(&place, &line, &variables, own_zone, setting)
             }
         });
         match job {
@@ -126,9 +141,10 @@ fn job(
     place: &str,
     line: &Line<'_>,
     variables: &BTreeMap<&str, &str>,
-    timezone: &str,
+    own_zone: Option<&str>,
     setting: &Setting<'_>,
 ) -> Result<Job, String> {
+    let timezone = own_zone.unwrap_or(setting.timezone);
     let Line {
         schedule,
         user,
@@ -143,17 +159,29 @@ fn job(
         body.insert("environment".to_owned(), json!(variables));
     }
     let body = Value::from(body);
-    let digest = crc32fast::hash(format!("{schedule} {timezone} {body}").as_bytes());
-    let id = format!("{}-{digest:08x}", program(&command));
+
+    let identity = LineIdentity {
+        before_zone: format!("{schedule} "),
+        after_zone: format!(" {body}"),
+        has_own_zone: own_zone.is_some(),
+    };
+    let name = name::of(&command);
+    let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
+
     let callback = setting.callback(&id, &body)?;
     let schedule = json!({ "cron": schedule, "timezone": timezone });
     Ok(Job {
         place: place.to_owned(),
-        task: Map::from_iter([("schedule".to_owned(), schedule), ("callback".to_owned(), callback)]),
+        task: Map::from_iter([
+            ("name".to_owned(), json!(name)),
+            ("schedule".to_owned(), schedule),
+            ("callback".to_owned(), callback),
+        ]),
         id,
         command,
         user: user.map(str::to_owned),
         dues_ms: Some(dues_ms),
+        identity: Some(identity),
     })
 }
 
@@ -163,9 +191,10 @@ fn worker_job(
     place: &str,
     line: &Line<'_>,
     variables: &BTreeMap<&str, &str>,
-    timezone: &str,
+    own_zone: Option<&str>,
     setting: &Setting<'_>,
 ) -> Result<Job, String> {
+    let timezone = own_zone.unwrap_or(setting.timezone);
     let dues_ms = setting.dues_ms(&line.schedule, timezone)?;
     if let Some(user) = line.user {
         let first = found.user.get_or_insert_with(|| user.to_owned());
@@ -190,13 +219,16 @@ fn worker_job(
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
     };
-    // With the worker's URL in it, the same line on another machine is another task.
-    let identity = json!([line.schedule, timezone, setting.to, command]);
-    let id = format!(
-        "{}-{:08x}",
-        program(&command.shell),
-        crc32fast::hash(identity.to_string().as_bytes())
-    );
+
+    // The identity is a JSON list. With the worker's URL in it, the same line on another machine is another task.
+    let identity = LineIdentity {
+        before_zone: format!("[{},\"", json!(line.schedule)),
+        after_zone: format!("\",{},{}]", json!(setting.to), json!(command)),
+        has_own_zone: own_zone.is_some(),
+    };
+    let name = name::of(&command.shell);
+    let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
+
     let mut callback = setting.callback(&id, &json!({ "job": id }))?;
     callback["sign_with"] = json!(SIGNED_WITH);
     // cron has no timeout, and this is the longest. The heartbeat reveals a dead machine.
@@ -206,8 +238,7 @@ fn worker_job(
     let task = [
         ("schedule", json!({ "cron": line.schedule, "timezone": timezone })),
         ("callback", callback),
-        // As under cron, a run does not wait for the one before it.
-        ("overlap", json!("allow")),
+        ("name", json!(name)),
     ];
     Ok(Job {
         place: place.to_owned(),
@@ -217,6 +248,7 @@ fn worker_job(
         // The worker's file names the user.
         user: None,
         dues_ms: Some(dues_ms),
+        identity: Some(identity),
     })
 }
 
@@ -239,15 +271,6 @@ fn command_and_input(text: &str, pairs_backslashes: bool) -> (String, Option<Str
     }
     let input = (parts.len() > 1).then(|| parts[1..].join("\n"));
     (parts.swap_remove(0), input)
-}
-
-/// The name of the program, as far as an id can have it.
-pub(super) fn program(command: &str) -> String {
-    let word = command.split_whitespace().next().unwrap_or_default();
-    let name = word.rsplit('/').next().unwrap_or_default();
-    let is_plain = |c: &char| c.is_ascii_alphanumeric() || "._-".contains(*c);
-    let name: String = name.chars().filter(is_plain).take(NAME_CHARS_MAX).collect();
-    if name.is_empty() { "cron".to_owned() } else { name }
 }
 
 #[cfg(test)]
@@ -386,6 +409,13 @@ mod tests {
             "environment": {"HOME": "/srv", "PATH": "/usr/bin:/bin", "SHELL": "/bin/bash"}});
         assert_eq!(commands, [first, second]);
         assert_eq!(found.jobs[0].task["callback"]["body"], json!({"job": found.jobs[0].id}));
+    }
+
+    #[test]
+    fn lines_that_hide_their_errors_from_the_worker_are_named() {
+        let text = "@daily a >>log 2>&1\n@daily b 2>&1\n@daily c >dump\n@daily d &>/dev/null\n";
+        let found = read_for_worker(text, PLAIN, &SETTING);
+        assert_eq!(found.notes, [("line 1, line 4".to_owned(), REDIRECTED.to_owned())]);
     }
 
     #[test]

@@ -208,6 +208,7 @@ fn job(exported: &Exported, setting: &Setting<'_>) -> Result<Job, String> {
         id: exported.name.clone(),
         command,
         user: None,
+        identity: None,
         task,
         dues_ms,
     })

@@ -14,19 +14,23 @@ use serde_json::{Value, json};
 use crate::exit::{Exit, explain, usage};
 use crate::import::crontab::Columns;
 use crate::import::found::{Found, Job, SHOWN_DUES, Setting};
-use crate::import::reimport::{Existing, Updates, reconcile};
+use crate::import::policies::{Policies, read_overdue_after, read_overlap};
+use crate::import::reimport::{Existing, Reimport, Updates, reconcile};
 use crate::import::worker::{self, WorkerFile};
-use crate::import::{crontab, dkron, plan};
+use crate::import::{crontab, dkron, plan, zone};
 use crate::online::{Api, is_only_printed};
 use crate::{complain, print};
 use xcron_runtime::clock::Clock;
+use xcron_types::json::Duration;
 use xcron_types::limits::LABEL_CHARS_MAX;
 use xcron_types::tasks::{Filter, KindFilter};
 use xcron_types::text_file::{self, Comments};
-use xcron_types::v1::{Preview, PreviewRequest, TaskSpec};
+use xcron_types::v1::{Overlap, Preview, PreviewRequest, TaskSpec};
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]
+// Clap waives `requires = "from"` beside `--overdue`, so a flag such as `--paused` would be ignored there.
+#[group(conflicts_with = "overdue")]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Foreign {
     /// Import another scheduler's jobs: a crontab, or the JSON from dkron's /v1/jobs
@@ -38,7 +42,7 @@ pub(super) struct Foreign {
     /// With --from crontab: write the commands to this file for 'xcron worker'; --to is then the worker's URL
     #[arg(long, value_name = "FILE", requires = "from")]
     worker: Option<PathBuf>,
-    /// With --from: time zone of the machine that ran the jobs [default: this machine's]
+    /// With --from: time zone of the machine that ran the jobs [default: the zone that 'date' uses]
     #[arg(long, value_name = "ZONE", requires = "from")]
     timezone: Option<String>,
     /// The crontab has a user column, like /etc/crontab and the files in /etc/cron.d [default: recognised by names such as root]
@@ -53,6 +57,18 @@ pub(super) struct Foreign {
     /// The crontab's name: an import updates the tasks that were imported under the same name [default: the file's name]
     #[arg(long, value_name = "NAME", requires = "from")]
     source: Option<String>,
+    /// The crontab was edited: a line replaces the command of a task with the same script and schedule, whatever its arguments
+    #[arg(long, requires = "from")]
+    edited: bool,
+    /// For a crontab's new tasks: what to do when a run is due while the previous one is in progress: `queue_one` [default], `skip`, or `allow` as in cron
+    #[arg(long, value_name = "POLICY", value_parser = read_overlap, requires = "from")]
+    overlap: Option<Overlap>,
+    /// For a crontab's new tasks: report a run that is unfinished this long after its due time [default: 1h, or 15m if due several times an hour]
+    #[arg(long, value_name = "DURATION", value_parser = read_overdue_after, requires = "from")]
+    overdue_after: Option<Duration>,
+    /// With --from: create the new tasks paused, so that you can stop the other scheduler first
+    #[arg(long, requires = "from")]
+    paused: bool,
     /// Create the tasks without confirmation
     #[arg(long, requires = "from")]
     yes: bool,
@@ -76,36 +92,33 @@ impl Foreign {
         scheduler: Scheduler,
         file: Option<&Path>,
         clock: &dyn Clock,
+        is_dry_run: bool,
     ) -> anyhow::Result<ExitCode> {
-        let to = self.callback_url(api, scheduler)?;
-        let text = match file {
-            Some(path) => {
-                text_file::read(path, Comments::Lines).with_context(|| format!("cannot read {}", path.display()))?
-            }
-            None => text_file::decode(&text_file::bytes_of(io::stdin())?, Comments::Lines)
-                .context("cannot read standard input")?,
-        };
+        self.check_flags(api, scheduler, is_dry_run)?;
+        let to = self.callback_url(api)?;
         let timezone = match &self.timezone {
             Some(named) => named.clone(),
-            None => machine_timezone()?,
+            None => zone::of_machine(clock.wall_ms())?,
         };
         let setting = Setting {
             now_ms: clock.wall_ms(),
             timezone: &timezone,
             to: to.as_deref(),
         };
-        let has_users = (self.users || file.is_some_and(is_system)).then_some(true);
-        let columns = Columns {
-            has_users: self.no_users.then_some(false).or(has_users),
-            has_seconds: self.seconds,
-            is_account,
-            is_program,
+
+        let mut found = self.read(scheduler, file, &setting)?;
+        let updates = match scheduler {
+            Scheduler::Crontab => self.plan_crontab(api, &mut found, file, setting).await?,
+            Scheduler::Dkron => Updates::new(),
         };
-        let mut found = match scheduler {
-            Scheduler::Crontab if self.worker.is_some() => crontab::read_for_worker(&text, columns, &setting),
-            Scheduler::Crontab => crontab::read(&text, columns, &setting),
-            Scheduler::Dkron => dkron::read(&text, &setting).context("the input is not JSON from dkron's /v1/jobs")?,
-        };
+        if self.timezone.is_none() && found.jobs.len() > updates.len() {
+            found.note(
+                "new tasks",
+                format!("the default zone is {timezone}, as for 'date' here (--timezone)"),
+            );
+        }
+        let mut paused = self.pause_new_jobs(&mut found.jobs, &updates);
+
         if api.only_prints() {
             // Standard output has nothing but the commands.
             for (kind, entries) in [("note", &found.notes), ("not imported", &found.left)] {
@@ -113,33 +126,137 @@ impl Foreign {
                     complain(&format!("{kind}: {place}: {text}"));
                 }
             }
-            return create(api, &found.jobs, &Updates::new()).await;
+            return create(api, &found.jobs, &updates, false).await;
         }
-        let updates = match to.as_deref().filter(|_| scheduler == Scheduler::Crontab) {
-            Some(to) => reconcile(&mut found, self.existing(api, to).await?, &self.source(file), to)?,
-            None => Updates::new(),
-        };
+
         let previews = preview(api, &mut found).await?;
         let worker_file = match self.worker.as_ref().zip(to.as_ref()) {
             Some((path, to)) if !found.jobs.is_empty() => Some(WorkerFile::prepare(path, to, &found, api).await?),
             _ => None,
         };
         print(&plan::text(&found, &previews, &updates))?;
-        if found.jobs.is_empty() || !(self.yes || agrees(file.is_some(), found.jobs.len())?) {
+        if found.jobs.is_empty() || !(is_dry_run || self.yes || agrees(file.is_some(), found.jobs.len())?) {
             complain("nothing was created");
             return Ok(Exit::Failed.into());
         }
-        let Some(worker_file) = worker_file else {
-            return create(api, &found.jobs, &updates).await;
-        };
-        worker_file.write()?;
-        let exit = create(api, &found.jobs, &updates).await?;
-        if exit == ExitCode::SUCCESS {
+        if is_dry_run {
+            return create(api, &found.jobs, &updates, true).await;
+        }
+
+        if let Some(worker_file) = &worker_file {
+            worker_file.write()?;
+        }
+        let exit = create(api, &found.jobs, &updates, false).await?;
+        if exit != ExitCode::SUCCESS {
+            complain("some tasks were not created: keep the old jobs, fix the cause, and repeat this command");
+            return Ok(exit);
+        }
+
+        if let Some(worker_file) = &worker_file {
             print(&worker_file.next_steps())?;
-        } else {
-            complain("some tasks were not created: keep the crontab, fix the cause, and repeat this command");
+        }
+        paused.retain(|id| found.jobs.iter().any(|job| job.id == *id));
+        if !paused.is_empty() {
+            let ids = paused.join(" ");
+            print(&format!(
+                "once the old jobs are off, start the new tasks: xcron task resume {ids}\n"
+            ))?;
         }
         Ok(exit)
+    }
+
+    fn check_flags(&self, api: &Api, scheduler: Scheduler, is_dry_run: bool) -> anyhow::Result<()> {
+        if is_dry_run && api.only_prints() {
+            return Err(usage(
+                "--dry-run cannot be used with --curl, which changes nothing either",
+            ));
+        }
+
+        let crontab_flags = [
+            ("--worker", self.worker.is_some()),
+            ("--edited", self.edited),
+            ("--overlap", self.overlap.is_some()),
+            ("--overdue-after", self.overdue_after.is_some()),
+        ];
+        for (flag, is_given) in crontab_flags {
+            if is_given && scheduler != Scheduler::Crontab {
+                return Err(usage(format!("{flag} can be used only with --from crontab")));
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&self, scheduler: Scheduler, file: Option<&Path>, setting: &Setting<'_>) -> anyhow::Result<Found> {
+        let text = match file {
+            Some(path) => {
+                text_file::read(path, Comments::Lines).with_context(|| format!("cannot read {}", path.display()))?
+            }
+            None => text_file::decode(&text_file::bytes_of(io::stdin())?, Comments::Lines)
+                .context("cannot read standard input")?,
+        };
+
+        let has_users = (self.users || file.is_some_and(is_system)).then_some(true);
+        let columns = Columns {
+            has_users: if self.no_users { Some(false) } else { has_users },
+            has_seconds: self.seconds,
+            is_account,
+            is_program,
+        };
+        match scheduler {
+            Scheduler::Crontab if self.worker.is_some() => Ok(crontab::read_for_worker(&text, columns, setting)),
+            Scheduler::Crontab => Ok(crontab::read(&text, columns, setting)),
+            Scheduler::Dkron => dkron::read(&text, setting).context("the input is not JSON from dkron's /v1/jobs"),
+        }
+    }
+
+    /// Matches the lines with the tasks of earlier imports, and gives the other lines their policies.
+    async fn plan_crontab(
+        &self,
+        api: &Api,
+        found: &mut Found,
+        file: Option<&Path>,
+        setting: Setting<'_>,
+    ) -> anyhow::Result<Updates> {
+        let Some(to) = setting.to else {
+            return Ok(Updates::new());
+        };
+        let existing = match self.existing(api, to).await {
+            Ok(existing) => existing,
+            // `--curl` also works without access to the cluster.
+            Err(error) if api.only_prints() => {
+                complain(&format!("warning: {error}, so these commands may duplicate them"));
+                Vec::new()
+            }
+            Err(error) => return Err(error),
+        };
+
+        let import = Reimport {
+            source: &self.source(file),
+            setting,
+            is_zone_given: self.timezone.is_some(),
+            is_edited: self.edited,
+        };
+        let updates = reconcile(found, existing, &import, to)?;
+
+        let policies = Policies {
+            overlap: self.overlap,
+            overdue_after: self.overdue_after,
+        };
+        policies.apply(found, &updates, setting.now_ms);
+        Ok(updates)
+    }
+
+    /// Applies `--paused`, and returns the ids to resume later. A job that was disabled in dkron is not among them.
+    fn pause_new_jobs(&self, jobs: &mut [Job], updates: &Updates) -> Vec<String> {
+        let mut ids = Vec::new();
+        for job in jobs {
+            if self.paused && !updates.contains_key(&job.id) && !job.task.contains_key("paused") {
+                job.task
+                    .insert("paused".to_owned(), json!({ "note": "imported with --paused" }));
+                ids.push(job.id.clone());
+            }
+        }
+        ids
     }
 
     /// The crontab's name, as far as a label can hold it.
@@ -172,12 +289,9 @@ impl Foreign {
             .context("cannot list the tasks of a previous import")
     }
 
-    fn callback_url(&self, api: &Api, scheduler: Scheduler) -> anyhow::Result<Option<String>> {
+    fn callback_url(&self, api: &Api) -> anyhow::Result<Option<String>> {
         if self.worker.is_none() {
             return Ok(self.to.clone());
-        }
-        if scheduler != Scheduler::Crontab {
-            return Err(usage("--worker can be used only with --from crontab"));
         }
         api.refuse_curl()?;
         worker::url(self.to.as_deref(), api).map(Some)
@@ -200,19 +314,6 @@ fn is_program(name: &str) -> bool {
 /// Whether this crontab has a column with users.
 fn is_system(path: &Path) -> bool {
     path == Path::new("/etc/crontab") || path.starts_with("/etc/cron.d")
-}
-
-/// The zone in which cron on this machine reads its lines.
-fn machine_timezone() -> anyhow::Result<String> {
-    let file = Path::new("/etc/localtime");
-    // Without the file, the C library uses UTC.
-    if !file.exists() {
-        return Ok("UTC".to_owned());
-    }
-    let target = std::fs::canonicalize(file).unwrap_or_default();
-    let target = target.to_string_lossy();
-    let name = target.split_once("/zoneinfo/").map(|(_, name)| name.to_owned());
-    name.ok_or_else(|| usage("cannot determine this machine's time zone: pass --timezone, such as Europe/Berlin"))
 }
 
 /// Asks the cluster for the next due times of each job. A job that it refuses is left out.
@@ -252,7 +353,8 @@ fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-async fn create(api: &Api, jobs: &[Job], updates: &Updates) -> anyhow::Result<ExitCode> {
+/// Creates and updates the tasks. In a dry run, the node only checks each request.
+async fn create(api: &Api, jobs: &[Job], updates: &Updates, is_dry_run: bool) -> anyhow::Result<ExitCode> {
     let (mut created, mut exit) = (0, ExitCode::SUCCESS);
     for job in jobs {
         let mut task = job.task.clone();
@@ -269,8 +371,13 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates) -> anyhow::Result<Ex
                 continue;
             }
         };
-        match request.await.map_err(anyhow::Error::new) {
-            Ok(_) => created += 1,
+        let result = if is_dry_run {
+            request.dry_run().await.map(drop)
+        } else {
+            request.await.map(drop)
+        };
+        match result.map_err(anyhow::Error::new) {
+            Ok(()) => created += 1,
             Err(error) if is_only_printed(&error) => {}
             Err(error) => {
                 let (text, code) = explain(&error.context(job.place.clone()));
@@ -279,7 +386,10 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates) -> anyhow::Result<Ex
             }
         }
     }
-    if created > 0 {
+
+    if is_dry_run {
+        print("dry run: nothing was changed\n")?;
+    } else if created > 0 && !api.only_prints() {
         print(&format!(
             "tasks imported: {created}; 'xcron task list --due' shows their next runs\n"
         ))?;

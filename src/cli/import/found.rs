@@ -35,6 +35,36 @@ pub(super) struct Job {
     pub(super) task: Map<String, Value>,
     /// Its next due times by the rules of where it comes from, in milliseconds. `None` if they depend on when that was started.
     pub(super) dues_ms: Option<Vec<u64>>,
+    /// `None` if the job is no line of a crontab.
+    pub(super) identity: Option<LineIdentity>,
+}
+
+impl Job {
+    /// The job's cron expression. Empty for other kinds of schedule.
+    pub(super) fn cron(&self) -> &str {
+        self.task["schedule"]["cron"].as_str().unwrap_or_default()
+    }
+
+    pub(super) fn zone(&self) -> &str {
+        self.task["schedule"]["timezone"].as_str().unwrap_or("UTC")
+    }
+}
+
+/// The text whose digest ends the id of a crontab line's task. It must be the same in all releases. The zone is left
+/// open, so that a task is recognised even if it was imported in another zone.
+#[derive(Debug)]
+pub(super) struct LineIdentity {
+    pub(super) before_zone: String,
+    pub(super) after_zone: String,
+    /// Whether `CRON_TZ` sets the line's zone.
+    pub(super) has_own_zone: bool,
+}
+
+impl LineIdentity {
+    pub(super) fn digest(&self, zone: &str) -> String {
+        let text = format!("{}{zone}{}", self.before_zone, self.after_zone);
+        format!("{:08x}", crc32fast::hash(text.as_bytes()))
+    }
 }
 
 #[derive(Debug, Default)]

@@ -110,6 +110,7 @@ mod tests {
             id: "backup-1".to_owned(),
             command: "backup --all".to_owned(),
             user: None,
+            identity: None,
             task: Map::from_iter([("schedule".to_owned(), json!({"cron": "@daily"}))]),
             dues_ms: Some(vec![1_772_323_200_000]),
         };

@@ -5,14 +5,53 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::import::crontab::program;
-use crate::import::found::{Found, Job};
+use crate::import::found::{Found, Job, Setting};
 use crate::task::body::replacing;
 use xcron_core::task::secret::masked;
 use xcron_types::v1::{CallbackPatch, Schedule, TaskPatch, TaskSpec};
 
+mod matching;
+
 /// The task label that records which crontab the task was imported from.
 const LABEL: &str = "crontab";
+
+/// What the command line says about the crontab that is imported.
+pub(super) struct Reimport<'a> {
+    pub(super) source: &'a str,
+    pub(super) setting: Setting<'a>,
+    /// Whether the zone comes from `--timezone`, and not from this machine.
+    pub(super) is_zone_given: bool,
+    /// Whether `--edited` was passed.
+    pub(super) is_edited: bool,
+}
+
+impl Reimport<'_> {
+    /// The zone that `task` has after `job` has updated it. Importing from another shell must not move its runs.
+    fn zone_for<'z>(&self, job: &'z Job, task: &'z Existing) -> &'z str {
+        let has_own_zone = job.identity.as_ref().is_some_and(|identity| identity.has_own_zone);
+        if self.is_zone_given || has_own_zone || task.definition.schedule.timezone.is_none() {
+            job.zone()
+        } else {
+            task.zone()
+        }
+    }
+
+    /// Moves `job` into the zone that its task keeps. Returns a note if that is not this machine's zone.
+    fn keep_zone(&self, job: &mut Job, task: &Existing) -> Option<String> {
+        let zone = self.zone_for(job, task).to_owned();
+        if zone == job.zone() {
+            return None;
+        }
+
+        let note = format!(
+            "its task keeps the zone {zone}; to change that, pass --timezone {}",
+            job.zone()
+        );
+        job.dues_ms = self.setting.dues_ms(job.cron(), &zone).ok();
+        job.task["schedule"]["timezone"] = json!(zone);
+        Some(note)
+    }
+}
 
 /// A stored task that an earlier crontab import created for the same callback URL.
 #[derive(Debug)]
@@ -59,7 +98,15 @@ impl Existing {
     }
 
     fn has_command(&self, job: &Job) -> bool {
-        self.command == job.command && self.body["user"].as_str() == job.user.as_deref()
+        self.command == job.command && self.has_user(job)
+    }
+
+    fn has_user(&self, job: &Job) -> bool {
+        self.body["user"].as_str() == job.user.as_deref()
+    }
+
+    fn zone(&self) -> &str {
+        self.definition.schedule.timezone.as_deref().unwrap_or("UTC")
     }
 
     fn has_line(&self, job: &Job) -> bool {
@@ -97,6 +144,12 @@ impl Existing {
             let body = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
             patch.callback = CallbackPatch::default().with_body(body).into();
         }
+        if stored.name.is_none()
+            && let Some(name) = job.task["name"].as_str()
+        {
+            patch.name = name.to_owned().into();
+            changes.push(format!("it gets the name {name:?}"));
+        }
         if self.source.is_none() {
             patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(source.to_owned()))]).into();
             changes.push(format!("it gets the label {LABEL}={source}"));
@@ -105,37 +158,18 @@ impl Existing {
     }
 }
 
-/// A rule that tests whether an existing task corresponds to a crontab job.
-type MatchRule<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
-
 /// Gives each crontab job the id of its existing task, if any, and returns the updates to make. Adds a note for each
 /// task of this crontab that no longer has a line.
 pub(super) fn reconcile(
     found: &mut Found,
     mut existing: Vec<Existing>,
-    source: &str,
+    import: &Reimport<'_>,
     to: &str,
 ) -> anyhow::Result<Updates> {
-    let is_ours = |task: &Existing| task.source.as_deref() == Some(source);
-    let may_be_ours = |task: &Existing| is_ours(task) || task.source.is_none();
-    // The matching rules, most reliable first.
-    let rules: [MatchRule<'_>; 5] = [
-        &|job, task| task.id == job.id && task.has_command(job) && task.has_line(job),
-        &|job, task| may_be_ours(task) && task.has_command(job) && task.has_line(job),
-        &|job, task| may_be_ours(task) && task.id == job.id,
-        &|job, task| is_ours(task) && task.has_command(job),
-        &|job, task| is_ours(task) && task.has_line(job) && program(&task.command) == program(&job.command),
-    ];
+    let source = import.source;
     let mut taken: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
-    let mut tasks: Vec<Option<Existing>> = found.jobs.iter().map(|_| None).collect();
-    for rule in rules {
-        for (job, task) in found.jobs.iter().zip(&mut tasks).filter(|(_, task)| task.is_none()) {
-            *task = existing
-                .iter()
-                .position(|other| rule(job, other))
-                .map(|at| existing.remove(at));
-        }
-    }
+    let tasks = matching::pair(&found.jobs, &mut existing, import)?;
+
     let (mut updates, mut commands) = (Updates::new(), std::mem::take(&mut found.commands));
     for (job, task) in found.jobs.iter_mut().zip(tasks) {
         let id = task
@@ -148,6 +182,9 @@ pub(super) fn reconcile(
         rename(job, id, to);
         job.task.insert("labels".to_owned(), json!({ LABEL: source }));
         if let Some(task) = task {
+            if let Some(note) = import.keep_zone(job, &task) {
+                found.notes.push((job.place.clone(), note));
+            }
             updates.insert(task.id.clone(), task.update(job, source)?);
             continue;
         }
@@ -160,7 +197,7 @@ pub(super) fn reconcile(
             found.notes.push((job.place.clone(), text));
         }
     }
-    for Existing { id, command, .. } in existing.iter().filter(|task| is_ours(task)) {
+    for Existing { id, command, .. } in existing.iter().filter(|task| task.source.as_deref() == Some(source)) {
         if command.is_empty() {
             found.note(
                 id,
@@ -199,7 +236,6 @@ fn rename(job: &mut Job, id: String, to: &str) {
 mod tests {
     use super::*;
     use crate::import::crontab::{Columns, read};
-    use crate::import::found::Setting;
 
     const TO: &str = "http://h/run/{id}";
 
@@ -223,12 +259,19 @@ mod tests {
                 &setting,
             )
         });
-        reconcile(&mut first, Vec::new(), "main", TO).expect("nothing to compare");
+        let import = Reimport {
+            source: "main",
+            setting,
+            is_zone_given: false,
+            is_edited: false,
+        };
+        reconcile(&mut first, Vec::new(), &import, TO).expect("nothing to compare");
         let existing = first.jobs.iter().map(|job| {
             let definition = serde_json::from_str(&json!(job.task).to_string()).expect("a definition");
             Existing::of(job.id.clone(), definition, TO, &BTreeMap::new()).expect("it is of a crontab")
         });
-        let updates = reconcile(&mut second, existing.collect(), source, TO).expect("valid bodies");
+        let updates =
+            reconcile(&mut second, existing.collect(), &Reimport { source, ..import }, TO).expect("valid bodies");
         (first.jobs.into_iter().map(|job| job.id).collect(), second, updates)
     }
 
@@ -237,6 +280,10 @@ mod tests {
         for (text, change) in [
             ("PATH=/bin\n0 4 * * * bill.sh -a", "its environment has changed"),
             ("0 5 * * * bill.sh -a", r#"the schedule was "0 4 * * * UTC""#),
+            (
+                "0 4 * * * bill.sh -a --quiet >>log 2>&1",
+                r#"the command was "bill.sh -a""#,
+            ),
             ("0 4 * * * bill.sh -b", r#"the command was "bill.sh -a""#),
         ] {
             let (ids, found, updates) = again("0 4 * * * bill.sh -a", text, "main");

@@ -16,7 +16,7 @@ use crate::exit::{CliError, Exit, usage};
 use crate::import::found::{Command, Found, SIGNED_WITH};
 use crate::online::Api;
 use crate::worker::config::{Config, DEFAULT_CONCURRENCY, DEFAULT_LISTEN};
-use xcron_types::limits::WORKER_RUNS_MAX;
+use xcron_types::limits::{LIVE_FIRES_MAX, WORKER_RUNS_MAX};
 use xcron_types::text::shell_word;
 use xcron_types::text_file::{self, Comments};
 
@@ -40,6 +40,7 @@ struct Settings<'a> {
     secret: Option<String>,
     secret_file: Option<PathBuf>,
     user: Option<&'a str>,
+    /// Enough for all jobs to run at once, so that hung commands block no other line, as under cron.
     concurrency: usize,
     jobs: BTreeMap<&'a str, &'a Command>,
 }
@@ -161,6 +162,28 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
     })
 }
 
+/// How many further commands can run at once because new tasks may overlap themselves.
+fn overlapping_runs(found: &Found) -> usize {
+    let policies = found.jobs.iter().filter_map(|job| job.task.get("overlap"));
+    policies.filter(|policy| **policy == "allow").count() * (LIVE_FIRES_MAX - 1)
+}
+
+/// Returns a warning if the worker file `text` has outgrown its `concurrency`, which may be the user's own choice.
+fn concurrency_warning(text: &str, found: &Found) -> Option<String> {
+    let file: toml::Table = text.parse().ok()?;
+    let allowed = match file.get("concurrency") {
+        Some(value) => usize::try_from(value.as_integer()?).ok()?,
+        None => DEFAULT_CONCURRENCY,
+    };
+
+    let needed = WORKER_RUNS_MAX.min(file.get("jobs")?.as_table()?.len() + overlapping_runs(found));
+    (allowed < needed).then(|| {
+        format!(
+            "warning: raise the worker's `concurrency` from {allowed} to {needed}, or hung commands can block others"
+        )
+    })
+}
+
 impl WorkerFile {
     /// Builds the worker file without writing it. Fails if the worker would refuse the result, or if `path` is an
     /// existing file that no import wrote.
@@ -180,8 +203,7 @@ impl WorkerFile {
             secret: Some("whsec_AAAA".to_owned()),
             secret_file: None,
             user: found.user.as_deref(),
-            // Allow all jobs to run at once, because cron has no concurrency limit either.
-            concurrency: found.jobs.len().clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
+            concurrency: (found.jobs.len() + overlapping_runs(found)).clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
             jobs: commands.collect(),
         };
         Config::parse(path, &toml::to_string(&settings)?, &|_| None).context("the worker could not run these jobs")?;
@@ -206,6 +228,10 @@ impl WorkerFile {
             }
             None => format!("{HEADING}{}", toml::to_string(&settings)?),
         };
+        if let Some(warning) = concurrency_warning(&text, found) {
+            crate::complain(&warning);
+        }
+
         Ok(Self {
             path: path.to_owned(),
             text,
@@ -245,7 +271,8 @@ impl WorkerFile {
         if self.previous.as_ref().is_some_and(|previous| *previous != self.text) {
             let backup = self.backup();
             return format!(
-                "updated {path}; {} has its last version, with any comments. Next: send SIGHUP to the worker\n",
+                "updated {path}; {} has its last version, with any comments. Next: send SIGHUP to the worker, \
+                 and remove any imported lines that cron still runs\n",
                 backup.display()
             );
         }

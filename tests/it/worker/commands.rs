@@ -16,7 +16,8 @@ async fn a_crontab_moves_into_a_worker_and_runs_as_under_cron() {
     let place = Place::new();
     let node = place.node().start().await;
     let (crontab, file) = (place.path("crontab"), place.path("jobs.toml"));
-    let line = r#"0 0 1 1 * cat; [ "$PWD" -ef "$HOME" ] && printf '\%s \033[2J' "$GREETING"; exit 4%one%two"#;
+    let line =
+        r#"0 0 1 1 * cat; [ "$PWD" -ef "$HOME" ] && printf '\%s \033[2J\342\200\256' "$GREETING"; exit 4%one%two"#;
     fs::write(&crontab, format!("GREETING = \"good day\"\n{line}\n")).expect("writable");
     let (api, to) = (format!("--api {}", node.address()), free_address());
     let import = format!(
@@ -31,11 +32,7 @@ async fn a_crontab_moves_into_a_worker_and_runs_as_under_cron() {
     let _worker = Worker::start(&place, "");
     let id = ends(&format!("task list {api} -o id"), 0, "cat-");
     let (code, output, errors) = xcron(&format!("task run {api} --wait {id}"), &[]);
-    assert_eq!(
-        (code, output.as_str()),
-        (1, "one\ntwo\ngood day \\u001b[2J\n"),
-        "{errors}"
-    );
+    assert_eq!((code, output.as_str()), (1, "one\ntwo\ngood day \\u202e\n"), "{errors}");
     assert!(errors.contains("failed: job_failed (exit code 4; log: "), "{errors}");
 
     fs::write(&crontab, format!("GREETING=hello\n{line}\n")).expect("writable");

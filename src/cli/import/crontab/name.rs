@@ -1,0 +1,327 @@
+//! Names a crontab line after the script that does its work: `cd /srv && flock -n x.lock sh payout.sh` is `payout.sh`.
+//!
+//! Names reach chats and read-only users, and a password can look like any other word. So a word enters a name only if
+//! its role is known: a program, a script, a known program's subcommand, or a URL's host. Variables are not expanded.
+
+use std::cell::Cell;
+
+use url::Url;
+
+use crate::import::crontab::words::split;
+use xcron_core::task::secret::is_secret;
+use xcron_types::limits::NAME_CHARS_MAX;
+
+mod launchers;
+#[cfg(test)]
+mod tests;
+
+use launchers::{Launcher, Operands};
+
+/// The name of a line in which no program is recognised.
+const UNNAMED: &str = "cron";
+/// Longest readable part of an id. A digest follows it.
+const ID_PREFIX_CHARS_MAX: usize = 40;
+/// Most commands of a line that are examined, including nested ones. It bounds both time and recursion.
+const COMMANDS_MAX: usize = 128;
+
+const SETUP: &str = ". : [ [[ cd pushd popd source export set unset umask ulimit trap eval test true false exit sleep \
+                     wait for read done fi command which type hash conda workon nvm";
+const UTILITIES: &str = "echo printf date cat tee logger ts mail mailx sendmail mkdir touch chmod chown grep egrep awk \
+                         sed jq head tail cut tr sort wc ps pgrep pidof ping mountpoint env printenv ls xargs yes";
+const SUPPORTING: &str = "git rm mv cp gzip";
+const SCRIPT_EXTENSIONS: &str = "sh bash py php rb pl js mjs cjs ts jar R lua cgi aspx ashx";
+/// File names that say little without their directory.
+const GENERIC_SCRIPTS: &str = "main index run start app cron job script cli";
+const GENERIC_DIRECTORIES: &str = ". .. usr local bin sbin src dist build scripts current public public_html html";
+
+/// How likely a command is to be the purpose of its line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Setup,
+    Utility,
+    /// Work that often only accompanies a script, such as `git pull` or a request to a monitor.
+    Supporting,
+    Main,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    name: String,
+    rank: Rank,
+}
+
+/// Where in a line a command stands.
+#[derive(Clone, Copy, Debug)]
+struct Scope<'a> {
+    /// The argument of the latest `cd`.
+    directory: &'a str,
+    /// How many more commands of the line may be examined.
+    steps_left: &'a Cell<usize>,
+}
+
+/// The display name for a line of shell.
+pub(in crate::import) fn of(line: &str) -> String {
+    let scope = Scope {
+        directory: "",
+        steps_left: &Cell::new(COMMANDS_MAX),
+    };
+    match of_line(line, scope) {
+        Some(candidate) => candidate.name.chars().take(NAME_CHARS_MAX).collect(),
+        None => UNNAMED.to_owned(),
+    }
+}
+
+/// As much of `name` as an id can hold. Alerts show only the id.
+pub(super) fn id_prefix(name: &str) -> String {
+    let parts = name.split(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter));
+    let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+    let mut prefix = parts.join("-");
+    if !prefix.starts_with(|letter: char| letter.is_ascii_alphanumeric() || letter == '_') {
+        prefix.insert_str(0, UNNAMED);
+    }
+
+    prefix.truncate(ID_PREFIX_CHARS_MAX);
+    prefix
+}
+
+/// Picks the first command of the highest rank.
+fn of_line(line: &str, scope: Scope<'_>) -> Option<Candidate> {
+    let commands = split(line);
+    let mut directory = scope.directory;
+    let mut best: Option<Candidate> = None;
+
+    for command in &commands {
+        let best_rank = best.as_ref().map(|best| best.rank);
+        if command.is_fallback && best_rank >= Some(Rank::Supporting) {
+            break;
+        }
+        if let [program, path] = &command.words[..]
+            && program == "cd"
+        {
+            directory = path;
+        }
+
+        if let Some(candidate) = of_command(&command.words, Scope { directory, ..scope })
+            && Some(candidate.rank) > best_rank
+        {
+            best = Some(candidate);
+        }
+    }
+    best
+}
+
+fn of_command(words: &[String], scope: Scope<'_>) -> Option<Candidate> {
+    scope.steps_left.set(scope.steps_left.get().checked_sub(1)?);
+
+    // Words with `=` before the program set variables.
+    let start = words.iter().position(|word| !word.contains('='))?;
+    let (path, arguments) = words[start..].split_first()?;
+    if path.starts_with('-') {
+        return None;
+    }
+
+    let program = file_name(path);
+    if let Some(launched) = of_launcher(program, arguments, scope) {
+        return Some(launched);
+    }
+    if ["curl", "wget", "lynx"].contains(&program) {
+        return Some(Candidate {
+            name: joined(program, request_target(arguments)),
+            rank: Rank::Supporting,
+        });
+    }
+    if program.starts_with(['$', '`']) {
+        return of_variable(program, arguments, scope);
+    }
+    if !is_plain(program) {
+        return None;
+    }
+
+    if program.contains("lock")
+        && let Some(locked) = after_lock_file(arguments, scope)
+    {
+        return Some(locked);
+    }
+
+    let mut name = with_directory(path, scope);
+    let mut rank = rank_of(path);
+    if let Some(script) = script_among(arguments, scope) {
+        if [".", "source"].contains(&program) {
+            name = script.name;
+            rank = Rank::Utility;
+        } else if rank == Rank::Main {
+            // The program may be a wrapper of the user's own.
+            name = joined(&name, Some(script.name));
+        }
+    } else if Launcher::find(program).is_some() {
+        // Inline code, as in `perl -e 'sleep rand 60' && certbot renew`, yields to a named program.
+        rank = rank.min(Rank::Utility);
+    }
+    Some(Candidate { name, rank })
+}
+
+/// Names what `program` launches. `None` if it is no launcher, or if its arguments are not understood.
+fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+    let launcher = Launcher::find(program);
+    let operands = launcher.map_or(arguments, |launcher| launcher.skip_options(arguments));
+    let (first, rest) = operands.split_first()?;
+
+    let with_subcommand = format!("{program} {first}");
+    if Launcher::find(&with_subcommand).is_some() {
+        return of_launcher(&with_subcommand, rest, scope);
+    }
+
+    let launcher = launcher?;
+    match launcher.operands {
+        Operands::Shell(_) if is_command_option(first) => of_line(rest.first()?, scope),
+        _ if first.starts_with('-') => None,
+        Operands::Command(skipped) | Operands::Shell(skipped) => match launcher.skip_options(&operands[skipped..]) {
+            [option, line, ..] if is_command_option(option) => of_line(line, scope),
+            command => of_command(command, scope),
+        },
+        Operands::Remote => of_line(&launcher.skip_options(rest).join(" "), scope),
+        Operands::Subcommand(count) => {
+            // Rake takes a task's arguments in brackets.
+            let words = operands.iter().take(count).filter_map(|word| word.split('[').next());
+            let words = words.map(file_name).take_while(|word| is_plain(word));
+            let words: Vec<&str> = std::iter::once(program).chain(words).collect();
+            let script = script_among(rest, scope).filter(|_| program.ends_with(" run"));
+            Some(script.unwrap_or_else(|| Candidate {
+                name: words.join(" "),
+                rank: rank_of(program),
+            }))
+        }
+    }
+}
+
+/// Names a command such as `$PHP cron.php` after its script, or else after the variable.
+fn of_variable(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+    if let Some(script) = script_among(arguments, scope) {
+        return Some(script);
+    }
+
+    let variable = program.trim_matches(['$', '{', '}']);
+    let is_name = is_plain(variable) && !variable.contains([':', '-', '+']);
+    is_name.then(|| Candidate {
+        name: variable.to_owned(),
+        rank: Rank::Supporting,
+    })
+}
+
+/// Names the command of a home-made `flock`, as in `with-lock -n /run/payout.lock /opt/payout`.
+fn after_lock_file(arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+    let lock_file = arguments.iter().position(|word| extension(word) == "lock")?;
+    match &arguments[lock_file + 1..] {
+        [line] if line.contains('/') => of_line(line, scope),
+        command if command.first()?.contains('/') => of_command(command, scope),
+        _ => None,
+    }
+}
+
+/// Names the first argument that is evidently a script.
+fn script_among(arguments: &[String], scope: Scope<'_>) -> Option<Candidate> {
+    let start = arguments.iter().position(|word| is_script(file_name(word)))?;
+    of_command(&arguments[start..], scope)
+}
+
+/// The host of a request's URL, and its script or endpoint if that cannot be the request's credential.
+fn request_target(arguments: &[String]) -> Option<String> {
+    let text = arguments
+        .iter()
+        .rfind(|word| word.starts_with("http://") || word.starts_with("https://"))?;
+    let url = Url::parse(text).ok()?;
+    // An unescaped `/` or `#` in a password makes the parser take the user's name for the host.
+    if url[url::Position::BeforePath..].contains('@') {
+        return None;
+    }
+
+    let host = url.host_str().filter(|host| is_plain(host))?;
+    let endpoint = file_name(url.path());
+    // The path of a webhook or a monitor's ping is its secret. A request with a secret header needs no such path.
+    let is_authorised = arguments.iter().any(|word| is_secret_header(word));
+    let is_words = endpoint
+        .chars()
+        .all(|letter| matches!(letter, 'a'..='z' | '-' | '_' | '.'));
+
+    if is_plain(endpoint) && is_words && (is_authorised || is_script(endpoint)) {
+        Some(format!("{endpoint} {host}"))
+    } else {
+        Some(host.to_owned())
+    }
+}
+
+fn is_secret_header(word: &str) -> bool {
+    let header = word.split_once(": ");
+    header.is_some_and(|(name, _)| is_plain(name) && is_secret(&name.to_ascii_lowercase()))
+}
+
+fn rank_of(path: &str) -> Rank {
+    let program = path.trim_start_matches("/usr").trim_start_matches("/bin/");
+    if is_listed(SETUP, program) {
+        Rank::Setup
+    } else if is_listed(UTILITIES, program) {
+        Rank::Utility
+    } else if is_listed(SUPPORTING, program) {
+        Rank::Supporting
+    } else {
+        Rank::Main
+    }
+}
+
+/// The file's name, preceded by its project's directory if the name is as generic as `main.py`.
+fn with_directory(path: &str, scope: Scope<'_>) -> String {
+    let file = file_name(path);
+    let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
+    if !is_listed(GENERIC_SCRIPTS, stem) {
+        return file.to_owned();
+    }
+
+    let base = if path.starts_with(['/', '~', '$']) {
+        ""
+    } else {
+        scope.directory
+    };
+    let mut parents = path.rsplit('/').skip(1).chain(base.trim_end_matches('/').rsplit('/'));
+    match parents.find(|parent| !is_listed(GENERIC_DIRECTORIES, parent)) {
+        Some(project) if is_plain(project) => format!("{project}/{file}"),
+        _ => file.to_owned(),
+    }
+}
+
+/// The last part of a path. An option, an assignment or a URL is no path, and is returned whole.
+fn file_name(word: &str) -> &str {
+    if word.starts_with('-') || word.contains('=') || word.contains("://") {
+        return word;
+    }
+    word.trim_end_matches('/').rsplit('/').next().unwrap_or(word)
+}
+
+/// Whether `word` is a shell's `-c`, alone or joined with other options as in `-lc`.
+fn is_command_option(word: &str) -> bool {
+    word == "--command" || word.starts_with('-') && word[1..].trim_matches(['e', 'i', 'l', 'u', 'x']) == "c"
+}
+
+fn extension(file: &str) -> &str {
+    file.rsplit_once('.').map_or("", |(_, extension)| extension)
+}
+
+fn is_script(file: &str) -> bool {
+    let has_extension = is_plain(file) && !file.contains(':') && is_listed(SCRIPT_EXTENSIONS, extension(file));
+    has_extension || file == "artisan"
+}
+
+fn is_plain(word: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || "._-:+".contains(letter);
+    !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
+}
+
+fn is_listed(list: &str, word: &str) -> bool {
+    list.split_whitespace().any(|listed| listed == word)
+}
+
+fn joined(program: &str, detail: Option<String>) -> String {
+    match detail {
+        Some(detail) => format!("{program} {detail}"),
+        None => program.to_owned(),
+    }
+}

@@ -1,0 +1,119 @@
+//! The programs whose arguments say what a crontab line really does, and how to get past their options.
+
+/// What follows a launcher's options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operands {
+    /// This many words, such as a lock file, and then a command or a script.
+    Command(usize),
+    /// Like [`Self::Command`], but the option `-c` introduces a line of shell.
+    Shell(usize),
+    /// A host, and then a line of shell.
+    Remote,
+    /// Up to this many words that name the work, as in `rake db:backup`.
+    Subcommand(usize),
+}
+
+use Operands::{Command, Remote, Shell, Subcommand};
+
+const COMPOSE: &str = "-f= -p= --file= --project-name= --project-directory= --env-file= --profile=";
+const CONTAINER: &str = "-d -i -t -T --rm --init --no-deps --tty --interactive -e= -p= -u= -v= -w= --env= --env-file= \
+                         --mount= --name= --net= --network= --user= --volume= --volumes-from= --workdir=";
+
+/// The launchers' names, operands and options. An option that takes a value ends in `=`.
+#[rustfmt::skip]
+const LAUNCHERS: &[(&str, Operands, &str)] = &[
+    ("!,{,if,then,elif,else,while,until,do,exec,command,nohup,busybox", Command(0), ""),
+    ("chronic,cronic,run-one,nocache,setsid", Command(0), "-e -f -v -w"),
+    ("env", Command(0), "- -i -u= -C="),
+    ("nice", Command(0), "-n= --adjustment="),
+    ("ionice", Command(0), "-t -c= -n= --class= --classdata="),
+    ("stdbuf", Command(0), "-i= -o= -e="),
+    ("time", Command(0), "-a -p -v -f= -o="),
+    ("timeout", Command(1), "-v --foreground --preserve-status --verbose -k= -s= --kill-after= --signal="),
+    ("chroot,chrt,taskset,envdir,gosu,su-exec,setuidgid,s6-setuidgid", Command(1), "-b -c -i"),
+    ("setlock,lockf", Command(1), "-k -n -s -x -t="),
+    ("flock", Shell(1), "-e -n -o -s -x -F --nb --nonblock --exclusive --verbose -w= -E= --wait= --timeout= \
+                         --conflict-exit-code="),
+    ("sudo,doas,runuser", Command(0), "-i -n -E -H -S -g= -u= --user="),
+    ("su", Shell(1), "- -l -m -p --login -s= --shell="),
+    ("sshpass", Command(0), "-e -f= -p="),
+    ("ssh", Remote, "-n -q -t -A -C -T -i= -l= -o= -p= -F= -J="),
+    ("systemd-cat", Command(0), "-p= -t="),
+    ("xvfb-run", Command(0), "-a -s="),
+    ("cronitor exec", Command(1), "--no-stdout"),
+    ("sh,ash,bash,dash,ksh,zsh", Shell(0), "-e -i -l -u -x --login -o="),
+    ("python,pypy", Command(0), "-m -u -B -E -I -O -W= -X="),
+    ("php,php-cli,php-cgi", Command(0), "-f -n -q -c= -d="),
+    ("perl,ruby,lua,Rscript", Command(0), "-w -T --vanilla -I= -r="),
+    ("node,nodejs,tsx,ts-node,npx,dotnet,mono", Command(0), "-y --yes --no-warnings -r= --require= --import="),
+    ("java", Command(0), "-jar -server -cp= -classpath= -D= -X="),
+    ("bundle exec,rbenv exec,pyenv exec,poetry run,pipenv run,uv run,conda run,go run,deno run", Command(0),
+        "-m -q -A --frozen --no-sync -n= --name= --directory= --project="),
+    ("docker exec,podman exec,docker compose exec,docker-compose exec", Command(1), CONTAINER),
+    // The words after an image go to its entry point, so the first of them need not be a program.
+    ("docker run,podman run,docker compose run,docker-compose run", Subcommand(1), CONTAINER),
+    ("docker compose,docker-compose", Subcommand(1), COMPOSE),
+    ("docker,podman,kubectl,apt,apt-get,certbot,rclone,restic,borg", Subcommand(1), "-q -y --quiet"),
+    ("artisan,console,magento,occ,yii,drush,wp,manage.py,django-admin,flask,rake,rails", Subcommand(1),
+        "-q --quiet --silent --allow-root --app= --env="),
+    ("manage.py cron,manage.py runjob,manage.py runjobs,manage.py runscript", Subcommand(1), ""),
+    ("npm,npm run,pnpm,pnpm run,yarn,yarn run,bun,bun run", Subcommand(1), "-s --silent --cwd= --prefix="),
+    ("git,make", Subcommand(1), "-s -f= -C="),
+    ("run-parts", Subcommand(1), "-v --report --verbose"),
+    ("systemctl,service,supervisorctl,invoke-rc.d,scrapy", Subcommand(2), "-q --quiet --user"),
+];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Launcher {
+    pub(super) operands: Operands,
+    options: &'static str,
+}
+
+impl Launcher {
+    /// Looks a launcher up by its name, which may end in a version, as `python3.12` does.
+    pub(super) fn find(name: &str) -> Option<Self> {
+        let name = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+        let &(_, operands, options) = LAUNCHERS
+            .iter()
+            .find(|(names, ..)| names.split(',').any(|known| known == name))?;
+        Some(Self { operands, options })
+    }
+
+    /// Skips the leading options, but stops at an unknown one: the word after it might be its value, and a password.
+    pub(super) fn skip_options(self, mut words: &[String]) -> &[String] {
+        while let Some(length) = words.first().and_then(|word| self.option_length(word)) {
+            words = words.get(length..).unwrap_or_default();
+        }
+        words
+    }
+
+    /// How many words an option and its value take up. `None` if `word` is no known option.
+    fn option_length(self, word: &str) -> Option<usize> {
+        let letters = word.strip_prefix('-')?;
+        if let Some(takes_value) = self.takes_value(word) {
+            return Some(1 + usize::from(takes_value));
+        }
+
+        let has_own_value = word.starts_with("--") && word.contains('=');
+        if word == "--" || has_own_value || letters.parse::<i8>().is_ok() {
+            return Some(1);
+        }
+
+        // Short options can be joined with each other and with a value, as in `-xw10`.
+        let mut letters = letters.chars().peekable();
+        loop {
+            let takes_value = self.takes_value(&format!("-{}", letters.next()?))?;
+            let is_last = letters.peek().is_none();
+            if takes_value || is_last {
+                return Some(1 + usize::from(takes_value && is_last));
+            }
+        }
+    }
+
+    /// Whether `option` takes a value. `None` if the option is unknown.
+    fn takes_value(self, option: &str) -> Option<bool> {
+        let mut options = self.options.split_whitespace();
+        let known = options.find(|known| known.trim_end_matches('=') == option)?;
+        Some(known.ends_with('='))
+    }
+}
