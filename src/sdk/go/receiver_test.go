@@ -1,0 +1,115 @@
+package xcron_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"xcron"
+)
+
+func succeed(context.Context, *xcron.Run) error {
+	return nil
+}
+
+func TestOnlyASuccessIsRemembered(t *testing.T) {
+	calls := 0
+	receiver := newReceiver(nil, func(context.Context, *xcron.Run) error {
+		calls++
+		if calls == 1 {
+			return errors.New("first")
+		}
+		return nil
+	})
+
+	for _, status := range []int{500, 200, 200} {
+		equal(t, send(receiver, callback("run", "{}")).Code, status)
+	}
+	equal(t, calls, 2)
+}
+
+func TestAnOlderGenerationIsRefused(t *testing.T) {
+	receiver := newReceiver(nil, succeed)
+	older := callback("older", "{}")
+	older.Header.Set("Xcron-Generation", "1")
+
+	send(receiver, callback("newer", "{}"))
+
+	equal(t, send(receiver, older).Code, 409)
+}
+
+func TestAnIDWithADotIsRefused(t *testing.T) {
+	equal(t, send(newReceiver(nil, succeed), callback("dotted.id", "{}")).Code, 401)
+}
+
+func TestAnUnknownPathListsTheHandlers(t *testing.T) {
+	request := callback("run", "{}")
+	request.URL.Path = "/xcron/wrok"
+
+	response := send(newReceiver(nil, succeed), request)
+
+	equal(t, response.Code, 404)
+	contains(t, response.Body, "work")
+}
+
+func TestAStoppedReceiverRefusesRuns(t *testing.T) {
+	receiver := newReceiver(nil, succeed)
+
+	equal(t, receiver.Stop(t.Context()), nil)
+	equal(t, send(receiver, callback("run", "{}")).Code, 429)
+}
+
+func sendBatch(receiver *xcron.Receiver, body string) string {
+	request := callback("batch", body)
+	request.Header.Set("Xcron-Batch", "1")
+	request.Header.Set("Xcron-Timeout", "10")
+
+	response := send(receiver, request)
+	return fmt.Sprint(response.Code, " ", response.Body)
+}
+
+func TestTheSizeOfABatchIsLimited(t *testing.T) {
+	receiver := newReceiver(nil, succeed)
+	largest := "[]" + strings.Repeat(" ", 4<<20-2)
+
+	contains(t, sendBatch(receiver, largest), `200 {"failed":[]}`)
+	contains(t, sendBatch(receiver, largest+" "), "413")
+}
+
+func TestAMalformedBatchIsRefused(t *testing.T) {
+	for _, body := range []string{"", "{}", "[null]", "[{}]", `[{"id": 1}]`} {
+		contains(t, sendBatch(newReceiver(nil, succeed), body), "400")
+	}
+}
+
+func TestABatchRespondsWithoutItsHungRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		receiver := newReceiver(nil, func(_ context.Context, run *xcron.Run) error {
+			if run.ID == "hung" {
+				time.Sleep(time.Hour)
+			}
+			return nil
+		})
+		defer receiver.Stop(t.Context())
+
+		contains(t, sendBatch(receiver, `[{"id": "hung", "task": "a"}, {"id": "quick", "task": "b"}]`), `{"failed":["hung"]}`)
+	})
+}
+
+func TestABadConfigNamesItsField(t *testing.T) {
+	for field, config := range map[string]xcron.Config{
+		"Secret":      {Secret: "shop"},
+		"SignWith":    {Secret: secret, URL: "http://shop.invalid"},
+		"URL":         {Secret: secret, URL: "/xcron", SignWith: "shop"},
+		"Lease":       {Secret: secret, Lease: 15},
+		"MaxJobs":     {Secret: secret, MaxJobs: -1},
+		"TimersTable": {Secret: secret, TimersTable: "my timers"},
+	} {
+		_, err := xcron.NewReceiver(fakeClient(nil), config)
+		contains(t, err, "Config."+field)
+	}
+}

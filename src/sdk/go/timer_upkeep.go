@@ -1,0 +1,126 @@
+package xcron
+
+// This file has the requests that ScheduleTx and CancelTx leave to the background. No timer is lost without them:
+// reconcile creates an unsent task, and an obsolete task costs one ignored callback.
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+)
+
+const (
+	unsentMax   = 1000
+	obsoleteMax = 10_000
+	// commitWaitMax is how long a cancellation may take to commit, before its task is left in xcron.
+	commitWaitMax = 30 * time.Second
+)
+
+type unsentTask struct {
+	timer       timerRow
+	fingerprint string
+}
+
+type obsoleteTask struct {
+	timer    timerRow
+	queuedAt time.Time
+}
+
+// offer drops the item if the queue is full.
+func offer[T any](queue chan T, item T) {
+	select {
+	case queue <- item:
+	default:
+	}
+}
+
+// takeQueued returns up to limit items without waiting. The caller must be the queue's only reader.
+func takeQueued[T any](queue chan T, limit int) []T {
+	items := make([]T, min(len(queue), limit))
+	for index := range items {
+		items[index] = <-queue
+	}
+	return items
+}
+
+func (t *timers) maintain(ctx context.Context) {
+	for sleep(ctx, time.Second) {
+		t.setup.runIfDue(ctx, t.tasks)
+		if t.setup.isDown.Load() {
+			continue
+		}
+
+		for page := range slices.Chunk(takeQueued(t.obsolete, obsoleteMax), pageRows) {
+			if err := t.deleteObsolete(ctx, page); err != nil && ctx.Err() == nil {
+				t.config.Logger.Warn("xcron: the tasks of cancelled timers were not deleted", "error", err)
+				break
+			}
+		}
+	}
+}
+
+func (t *timers) discard(timer timerRow) {
+	if timer.token != "" {
+		timer.definition = ""
+		offer(t.obsolete, obsoleteTask{timer: timer, queuedAt: time.Now()})
+	}
+}
+
+// deleteObsolete reads the rows to see which cancellations have committed, because Go's transactions have no hook.
+func (t *timers) deleteObsolete(ctx context.Context, page []obsoleteTask) error {
+	var ids []any
+	for _, task := range page {
+		ids = append(ids, task.timer.id)
+	}
+	stored, err := t.readRows(ctx, ids)
+	if err != nil {
+		return err
+	}
+
+	isLive := map[string]bool{}
+	for _, row := range stored {
+		isLive[row.token] = true
+	}
+
+	var gone []timerRow
+	for _, task := range page {
+		if !isLive[task.timer.token] {
+			gone = append(gone, task.timer)
+		} else if time.Since(task.queuedAt) < commitWaitMax {
+			offer(t.obsolete, task)
+		}
+	}
+	return t.tasks.delete(ctx, gone)
+}
+
+func (t *timers) readRows(ctx context.Context, ids []any) ([]timerRow, error) {
+	return bookkeepResult(ctx, t.db, func(s session) ([]timerRow, error) { return t.table.read(s, ids...) })
+}
+
+// sendUnsent creates tasks for the callers that hold SQLite's write lock.
+func (t *timers) sendUnsent(ctx context.Context) {
+	for {
+		select {
+		case first := <-t.unsent:
+			t.sendPage(ctx, append(takeQueued(t.unsent, pageRows-1), first))
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *timers) sendPage(ctx context.Context, page []unsentTask) {
+	byFingerprint := map[string][]timerRow{}
+	for _, task := range page {
+		byFingerprint[task.fingerprint] = append(byFingerprint[task.fingerprint], task.timer)
+	}
+
+	for fingerprint, rows := range byFingerprint {
+		if err := cmp.Or(t.tasks.create(ctx, rows, fingerprint)...); err != nil {
+			t.config.Logger.Warn("xcron: the task of a timer is left to reconcile", "error", err)
+			// The next ScheduleTx waits for xcron, and so learns of the refusal or the outage.
+			t.setup.acceptedOptions.clear()
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package xcron
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"xcron/internal/admission"
+)
+
+type timerHandler func(ctx context.Context, tx any, key string, body json.RawMessage) error
+
+// timers implements the protocol in the manual's design/timers.md.
+type timers struct {
+	config Config
+	db     *database
+	table  table[timerRow]
+	work   *group
+	upkeep *group
+
+	// tasks is for background work. quickTasks is for callers that hold a transaction.
+	tasks      timerTasks
+	quickTasks timerTasks
+
+	handlers     registry[timerHandler]
+	setup        *timerSetup
+	fingerprints *fingerprints
+	slots        admission.Slots
+
+	isStarted atomic.Bool
+	unsent    chan unsentTask
+	obsolete  chan obsoleteTask
+}
+
+func newTimers(receiver *Receiver, db *database) *timers {
+	config := receiver.config
+	url := config.URL + "/" + timersRoute
+
+	return &timers{
+		config:       config,
+		db:           db,
+		table:        newTimersTable(config.TimersTable),
+		work:         receiver.work,
+		upkeep:       receiver.upkeep,
+		tasks:        timerTasks{client: receiver.client.with(5*time.Second, 1), url: url, signWith: config.SignWith},
+		quickTasks:   timerTasks{client: receiver.client.with(config.ScheduleTimeout, 0), url: url, signWith: config.SignWith},
+		setup:        newTimerSetup(config),
+		fingerprints: &fingerprints{db: db, table: config.TimersTable},
+		unsent:       make(chan unsentTask, unsentMax),
+		obsolete:     make(chan obsoleteTask, obsoleteMax),
+	}
+}
+
+func (t *timers) start(ctx context.Context) error {
+	if t.upkeep.ctx.Err() != nil {
+		return errors.New("xcron: a stopped App cannot start again: create a new one")
+	}
+	if err := t.db.bookkeep(ctx, t.table.check); err != nil {
+		return err
+	}
+	if _, err := t.fingerprints.record(ctx); err != nil {
+		return err
+	}
+	if err := t.setup.runFirst(ctx, t.tasks); err != nil {
+		return err
+	}
+
+	if !t.isStarted.Swap(true) {
+		t.upkeep.spawn(t.maintain)
+		t.upkeep.spawn(t.sendUnsent)
+	}
+	return nil
+}
+
+func (t *timers) schedule(s session, timer timerRow) error {
+	t.setup.runIfOverdue(s.ctx, t.quickTasks)
+	if t.setup.isOld.Load() {
+		return ErrOldCluster
+	}
+
+	if t.waitsForXcron(timer) {
+		timer.checkMs = max(timer.dueMs, nowMs()) + t.config.ReconcileEvery.Milliseconds()
+	}
+
+	// The row is locked before its task exists, so that an early callback waits for this transaction to end.
+	stored, err := t.table.lock(s, timer)
+	if err != nil {
+		return err
+	}
+	isNewKey := stored.token == timer.token
+
+	hasTask, err := t.createTask(s, timer)
+	if !hasTask {
+		timer.checkMs = 0
+	}
+	if err == nil && stored != timer {
+		err = t.table.update(s, timer)
+	}
+
+	if err != nil && isNewKey {
+		// The caller may ignore the error and still commit. If this delete fails too, the transaction is broken.
+		_ = t.table.delete(s.uncancelled(), timer.id)
+	}
+	if err == nil && !isNewKey {
+		t.discard(stored)
+	}
+	return err
+}
+
+func (t *timers) waitsForXcron(timer timerRow) bool {
+	if t.setup.isDown.Load() {
+		return false
+	}
+	if t.db.dialect != SQLite || t.setup.isTestClock.Load() || !t.isStarted.Load() {
+		return true
+	}
+
+	// The caller holds SQLite's only write lock. It waits only if reconcile could not create a lost task in time, or if
+	// xcron might refuse the options.
+	isSoon := timer.dueMs < msFromNow(3*t.config.ReconcileEvery)
+	return isSoon || !t.setup.acceptedOptions.get(optionsKey(timer))
+}
+
+// optionsKey identifies the options of a row that this process has just encoded, and which therefore parses.
+func optionsKey(timer timerRow) string {
+	definition, _ := timer.parse()
+	options, _ := encodeJSON(definition.timerOptions)
+	return string(options)
+}
+
+// createTask reports whether xcron has the task now. It does not wait for xcron if the timer's checkMs is 0.
+func (t *timers) createTask(s session, timer timerRow) (bool, error) {
+	fingerprint, err := t.fingerprints.requireReachable(s)
+	if err != nil {
+		return false, err
+	}
+
+	if timer.checkMs == 0 {
+		if !t.setup.isDown.Load() {
+			offer(t.unsent, unsentTask{timer: timer, fingerprint: fingerprint})
+		}
+		return false, nil
+	}
+
+	err = t.quickTasks.create(s.ctx, []timerRow{timer}, fingerprint)[0]
+	if isRefused(err) {
+		// The row decides, so the outcome is certain even if an earlier attempt has created the task.
+		var refusal *APIError
+		errors.As(err, &refusal)
+		return false, refusal
+	}
+	if err != nil {
+		// A caller that has gone away says nothing about xcron.
+		if s.ctx.Err() != context.Canceled {
+			t.setup.markDown(err)
+		}
+		return false, s.ctx.Err()
+	}
+
+	if t.db.dialect == SQLite {
+		t.setup.acceptedOptions.put(optionsKey(timer), true)
+	}
+	return true, nil
+}
+
+func (t *timers) cancel(s session, key string) (bool, error) {
+	stored, err := t.table.lock(s, timerRow{id: key})
+	if err != nil {
+		return false, err
+	}
+	if err := t.table.delete(s, key); err != nil {
+		return false, err
+	}
+
+	t.discard(stored)
+	return stored.token != "", nil
+}

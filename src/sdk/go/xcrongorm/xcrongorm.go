@@ -1,0 +1,76 @@
+// Package xcrongorm connects an [xcron.App] to PostgreSQL, MySQL or SQLite through GORM.
+package xcrongorm
+
+import (
+	"context"
+	"database/sql"
+
+	"gorm.io/gorm"
+
+	"xcron"
+)
+
+// New returns a driver whose transactions are [gorm.DB] values from Transaction or Begin.
+func New(db *gorm.DB) xcron.Driver[*gorm.DB] {
+	return driver{db: db}
+}
+
+type driver struct {
+	db *gorm.DB
+}
+
+func (d driver) Dialect() xcron.Dialect {
+	return xcron.Dialect(d.db.Name())
+}
+
+// Transact uses the driver for database/sql, because GORM's own transactions do not guard against swallowed errors.
+func (d driver) Transact(ctx context.Context, work func(*gorm.DB) error) error {
+	pool, err := d.db.DB()
+	if err != nil {
+		return err
+	}
+
+	return xcron.NewSQLDriver(pool, d.Dialect()).Transact(ctx, func(tx *sql.Tx) error {
+		// A session with a context has its own Statement, so this does not change the application's value.
+		session := d.db.Session(&gorm.Session{NewDB: true, Context: context.WithoutCancel(ctx)})
+		session.Statement.ConnPool = tx
+		return work(session)
+	})
+}
+
+func (driver) Exec(ctx context.Context, tx *gorm.DB, statement string, args ...any) (int64, error) {
+	conn, err := connection(tx)
+	if err != nil {
+		return 0, err
+	}
+
+	result, err := conn.ExecContext(ctx, statement, args...)
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected()
+}
+
+func (driver) Query(ctx context.Context, tx *gorm.DB, statement string, args ...any) (xcron.Rows, error) {
+	conn, err := connection(tx)
+	if err != nil {
+		return nil, err
+	}
+	return conn.QueryContext(ctx, statement, args...)
+}
+
+// connection refuses a pool, which has the same type in GORM as a transaction.
+func connection(tx *gorm.DB) (gorm.ConnPool, error) {
+	if tx == nil {
+		return nil, xcron.ErrNoTransaction
+	}
+	if tx.Error != nil {
+		return nil, tx.Error
+	}
+
+	// With the option PrepareStmt, a transaction is not a *sql.Tx.
+	if _, isTransaction := tx.Statement.ConnPool.(gorm.TxCommitter); !isTransaction {
+		return nil, xcron.ErrNoTransaction
+	}
+	return tx.Statement.ConnPool, nil
+}

@@ -1,0 +1,57 @@
+// Package xcronpgx connects an [xcron.App] to PostgreSQL through pgx.
+package xcronpgx
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"xcron"
+)
+
+// New returns a driver whose transactions are [pgx.Tx]. Give the pool at least five connections.
+func New(pool *pgxpool.Pool) xcron.Driver[pgx.Tx] {
+	return driver{pool: pool}
+}
+
+type driver struct {
+	pool *pgxpool.Pool
+}
+
+func (driver) Dialect() xcron.Dialect {
+	return xcron.PostgreSQL
+}
+
+func (d driver) Transact(ctx context.Context, work func(pgx.Tx) error) error {
+	return d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+		return pgx.BeginFunc(context.WithoutCancel(ctx), conn, work)
+	})
+}
+
+func (driver) Exec(ctx context.Context, tx pgx.Tx, statement string, args ...any) (int64, error) {
+	if tx == nil {
+		return 0, xcron.ErrNoTransaction
+	}
+
+	tag, err := tx.Exec(ctx, statement, args...)
+	return tag.RowsAffected(), err
+}
+
+func (driver) Query(ctx context.Context, tx pgx.Tx, statement string, args ...any) (xcron.Rows, error) {
+	if tx == nil {
+		return nil, xcron.ErrNoTransaction
+	}
+
+	result, err := tx.Query(ctx, statement, args...)
+	return rows{result}, err
+}
+
+type rows struct {
+	pgx.Rows
+}
+
+func (r rows) Close() error {
+	r.Rows.Close()
+	return r.Err()
+}
