@@ -1,7 +1,7 @@
 //! Runs one execution of a long job, which passes through these states:
 //!
 //! 1. Claiming: the first heartbeat asks xcron for the sole right to run the job. If the claim loses, nothing runs.
-//! 2. Running: the handler works while heartbeats are sent in the background.
+//! 2. Running: the handler works while heartbeats and its log are sent in the background.
 //! 3. Stopping, only after a cancellation: the handler is dropped, and heartbeats continue until every clone of its
 //!    `Claim` is dropped too.
 //! 4. Reporting: the result is retried until a node accepts it.
@@ -10,7 +10,7 @@
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -19,9 +19,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::Result;
 use crate::instance;
+use crate::job_log::JobLog;
+use crate::output_sender::OutputSender;
 use crate::reporter::{Execution, JobHeaders, Reporter, Shutdown, locked};
 use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
-use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
+use xcron_types::limits::JOB_MESSAGE_BYTES_MAX;
 use xcron_types::webhook::TEST_ID_PREFIX;
 
 /// The shortest and longest interval between heartbeats.
@@ -46,14 +48,18 @@ pub struct Claim {
     pub(crate) period: Option<String>,
     fence: Option<u64>,
     is_cancelled: watch::Receiver<bool>,
+    run_id: String,
+    log: Arc<Mutex<JobLog>>,
 }
 
 impl Claim {
-    pub(crate) fn of_test_call() -> Self {
+    pub(crate) fn of_test_call(run_id: String) -> Self {
         Self {
             fence: None,
             period: None,
             is_cancelled: watch::channel(false).1,
+            run_id,
+            log: Arc::default(),
         }
     }
 
@@ -68,6 +74,14 @@ impl Claim {
     /// [`Receiver::receive_job`](crate::Receiver::receive_job) sets the label, from a header that is not signed.
     pub fn period(&self) -> Option<&str> {
         self.period.as_deref()
+    }
+
+    /// Adds a line to the job's output, of which xcron shows the last 16 KiB during and after the run. Also emits the
+    /// line as a `tracing` event at the level `INFO`. Never waits for xcron.
+    pub fn log(&self, text: impl Display) {
+        let line = text.to_string();
+        locked(&self.log).push(&line);
+        tracing::info!(run = self.run_id, "{line}");
     }
 
     /// Whether xcron has told the job to stop.
@@ -139,10 +153,13 @@ impl Reporter {
         locked(&self.executions).insert(id.to_owned(), Arc::downgrade(&execution));
 
         let (cancelled, is_cancelled) = watch::channel(false);
+        let log = Arc::new(Mutex::new(JobLog::default()));
         let work = start(Claim {
             period: None,
             fence,
             is_cancelled,
+            run_id: id.to_owned(),
+            log: log.clone(),
         });
         let shut_down = async {
             drop(phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
@@ -150,10 +167,11 @@ impl Reporter {
             drop(phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
         };
         let (finished, is_abandoned) = tokio::select! {
-                    biased;
-                    () = shut_down => (None, true),
-                    finished = until_cancelled(work, &cancelled) => (finished, false),
-                    never = self.send_heartbeats(job, &execution, &cancelled) => match never {},
+            biased;
+            () = shut_down => (None, true),
+            finished = until_cancelled(work, &cancelled) => (finished, false),
+            never = self.send_heartbeats(job, &execution, &cancelled) => match never {},
+            never = Box::pin(self.send_log(&execution, &log)) => match never {},
         };
         let was_cancelled = finished.is_none();
         let reason = if self.is_closing() {
@@ -162,6 +180,7 @@ impl Reporter {
             "stopped at xcron's request"
         };
         let mut report = execution.report(finished.unwrap_or_else(|| failure(reason)));
+        report.output = report.output.map(|ending| locked(&log).followed_by(&ending));
         report.in_doubt = is_abandoned.then_some(true);
         *locked(&execution.result) = Some(report.clone());
         let delivered = self.deliver(job, &execution.path(), &report).await;
@@ -206,6 +225,15 @@ impl Reporter {
         }
     }
 
+    async fn send_log(&self, execution: &Execution, log: &Mutex<JobLog>) -> std::convert::Infallible {
+        let mut sender = OutputSender::default();
+        loop {
+            let mut update = locked(log).update();
+            update.claimant = Some(execution.claimant.clone());
+            sender.send_and_wait(self, &execution.path(), update).await;
+        }
+    }
+
     /// Sends a report, retrying until a node accepts it, the error is permanent, or the job's timeout has passed.
     async fn deliver(&self, job: &JobHeaders, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
         let deadline = sleep(job.timeout.unwrap_or_default().max(REPEAT_FOR_MIN)).deadline();
@@ -230,7 +258,7 @@ async fn until_cancelled<E: Display>(
         biased;
         () = async { drop(cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
         result = AssertUnwindSafe(work).catch_unwind() => return Some(match result {
-            Ok(Ok(output)) => success(&output),
+            Ok(Ok(output)) => success(output),
             // The alternate format `{:#}` makes error types such as those of anyhow and eyre include their causes.
             Ok(Err(error)) => failure(&format!("{error:#}")),
             Err(_) => failure("the handler panicked"),
@@ -240,11 +268,9 @@ async fn until_cancelled<E: Display>(
     None
 }
 
-/// Builds a success report. Keeps only the end of a long output, because a node rejects an oversized report entirely.
-fn success(output: &str) -> ReportRequest {
-    let start = output.ceil_char_boundary(output.len().saturating_sub(JOB_OUTPUT_BYTES_MAX));
+fn success(output: String) -> ReportRequest {
     ReportRequest {
-        output: Some(output[start..].to_owned()),
+        output: Some(output),
         ..ReportRequest::new(ReportStatus::Succeeded)
     }
 }

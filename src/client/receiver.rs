@@ -203,7 +203,8 @@ impl Receiver {
             (Ok(Err(_)), _) => return response(StatusCode::BAD_REQUEST, "a long job cannot be a batch"),
         };
         if run.is_test() {
-            let is_done = !self.takes_test_calls || handle(run, Claim::of_test_call()).await.is_ok();
+            let claim = Claim::of_test_call(run.id.clone());
+            let is_done = !self.takes_test_calls || handle(run, claim).await.is_ok();
             return response(status_of(is_done), "");
         }
         if reporter.is_closing() {

@@ -96,7 +96,7 @@ pub(crate) enum Shutdown {
 /// The state of a running job that a repeated callback for the same run needs to read or update.
 #[derive(Debug)]
 pub(crate) struct Execution {
-    claimant: String,
+    pub(crate) claimant: String,
     /// The path of the report URL from the newest callback.
     pub(crate) path: Mutex<String>,
     pub(crate) result: Mutex<Option<ClaimedReport>>,
@@ -186,6 +186,15 @@ impl Reporter {
             }
         }
         Err(failure.expect("there is an origin"))
+    }
+
+    pub(crate) fn current_origin(&self) -> usize {
+        self.current.load(Ordering::Relaxed)
+    }
+
+    /// The client for the origin with this index. The index wraps around.
+    pub(crate) fn client(&self, origin: usize) -> &Client {
+        &self.clients[origin % self.clients.len()]
     }
 
     /// Whether repeating the report is useless, as with an expired URL.

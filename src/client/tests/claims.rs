@@ -139,3 +139,58 @@ async fn a_test_call_is_never_claimed_and_reaches_only_a_handler_that_wants_it()
     assert_eq!(reporter.run(&job, ready(Err("ran"))).await.expect("skipped"), None);
     assert_eq!(script.hosts(), "");
 }
+
+const KEPT: &str = r#"{"kept":true}"#;
+
+/// Runs a job that logs `text` and then works for so long.
+async fn log_and_work(reporter: &Reporter, text: &str, seconds: u64) {
+    let handle = async |claim: Claim| {
+        claim.log(text);
+        work(claim, seconds).await
+    };
+    reporter.run_claimed(&job(1), handle).await.expect("reported");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unchanged_log_is_repeated_apart_from_heartbeats_and_precedes_the_result() {
+    let (script, reporter) = node([WON, KEPT, KEPT, WON, WON].map(ok));
+    log_and_work(&reporter, "a\nb", 11).await;
+
+    let outputs = json!([null, "a\nb\n", "a\nb\n", null, "a\nb\nSome(7)"]);
+    assert_eq!(json!(sent(&script, "output")), outputs);
+    assert!(script.urls()[1].ends_with("/v1/reports/ab12.1/output"));
+    assert!(has_one_claimant(&script));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_log_is_cut_at_a_line_and_keeps_its_line_count() {
+    let (script, reporter) = node([WON, KEPT, WON].map(ok));
+    log_and_work(&reporter, &"料金表\n".repeat(9_000), 1).await;
+
+    assert_eq!(sent(&script, "lines")[1], 9_000);
+    for output in &sent(&script, "output")[1..] {
+        let output = output.as_str().expect("text");
+        assert!(output.len() <= 16 << 10);
+        assert!(output.starts_with("[earlier output omitted]\n料金表\n"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_refuses_the_log_still_gets_heartbeats_and_the_result() {
+    let (script, reporter) = node([ok(WON), respond(404, &[], &[]), ok(WON), ok(WON)]);
+    log_and_work(&reporter, "a", 15).await;
+
+    assert_eq!(
+        json!(sent(&script, "status")),
+        json!(["running", null, "running", "succeeded"])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_log_moves_to_the_next_origin_when_its_request_hangs() {
+    let script = Script::new([ok(WON), Step::Hang, Step::Hang, ok(WON)]);
+    let reporter = Reporter::with_settings(&script.builder(&[]), ["a", "b"]).expect("valid");
+    log_and_work(&reporter, "a", 4).await;
+
+    assert_eq!(script.hosts(), "aaba");
+}

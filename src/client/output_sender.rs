@@ -1,0 +1,69 @@
+//! Sends the output of a running job to xcron, for the SDK's long jobs and for `xcron worker`.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use crate::reporter::Reporter;
+use xcron_types::job_output::OutputUpdate;
+use xcron_types::jobs::REPORTS_PATH;
+
+/// The time between two updates, and the time limit of each.
+const ROUND: Duration = Duration::from_secs(3);
+/// Unchanged output is sent again after skipping this many rounds, because a failover loses it.
+const SKIPPED_ROUNDS_MAX: u8 = 2;
+/// The pause while a job has no output. It is short, so that the first lines appear soon.
+const SILENT_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a 4xx response, which is what a node of release 0.4.0 gives.
+const REFUSED_PAUSE: Duration = Duration::from_mins(1);
+
+/// Paces the live output of one running job. [`Claim::log`](crate::Claim::log) uses it for you; you need it only if you
+/// send a job's reports yourself.
+#[derive(Debug, Default)]
+pub struct OutputSender {
+    /// The last update that a node has kept.
+    kept: Option<OutputUpdate>,
+    skipped_rounds: u8,
+    /// The index of the origin to use. It is separate from the reporter's, so that output never redirects heartbeats.
+    origin: Option<usize>,
+}
+
+impl OutputSender {
+    /// Sends `update` unless xcron has received it recently, and waits until the next update is due. Call this in a
+    /// loop beside the job, and drop the future when the job ends. Errors are ignored, so that they cannot fail a job.
+    pub async fn send_and_wait(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
+        if update.output.is_empty() {
+            return sleep(SILENT_PAUSE).await;
+        }
+
+        let round = sleep(ROUND);
+        if self.kept.as_ref() == Some(&update) && self.skipped_rounds < SKIPPED_ROUNDS_MAX {
+            self.skipped_rounds += 1;
+        } else {
+            self.send(reporter, report_path, update).await;
+        }
+        round.await;
+    }
+
+    async fn send(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
+        self.kept = None;
+        self.skipped_rounds = 0;
+
+        let origin = self.origin.unwrap_or_else(|| reporter.current_origin());
+        let token = report_path.trim_start_matches(REPORTS_PATH);
+        let request = reporter.client(origin).send_job_output(token, &update);
+        let status = match timeout(ROUND, request).await {
+            Ok(Ok(receipt)) => {
+                self.kept = receipt.kept.then_some(update);
+                return;
+            }
+            Ok(Err(error)) => error.status(),
+            Err(_) => None,
+        };
+
+        self.origin = Some(origin + 1);
+        if status.is_some_and(|status| status.is_client_error()) {
+            sleep(REFUSED_PAUSE).await;
+        }
+    }
+}
