@@ -7,17 +7,25 @@
 //! 3. `run_store.rs` records the run on disk, so that a duplicate request does not start it again.
 //! 4. `runs.rs` claims the run from xcron, and sends its heartbeats and its result.
 //! 5. `command.rs` and `guard.rs` start and stop the command's processes.
+//! 6. `capture.rs` and `relay.rs` clean the command's output, and bring it back to the worker.
 
 mod admission;
+mod capture;
 mod command;
 pub(super) mod config;
+mod encoding;
 pub(super) mod guard;
+mod init;
 mod logs;
 mod output;
 mod parameters;
+mod processes;
+mod programs;
+mod relay;
 mod request;
 mod run_store;
 mod runs;
+mod secrets;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -35,6 +43,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
+use crate::exit::usage;
 use crate::{logging, print, systemd};
 use config::Config;
 use run_store::RunStore;
@@ -78,36 +87,69 @@ pub(super) struct Args {
     /// TOML file with the jobs and the worker's settings
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Check the file and exit
+    /// Check the file, warn about missing programs and variables, and exit
     #[arg(long)]
     check: bool,
 }
 
 /// Runs the worker until SIGTERM or SIGINT. With `--check`, only validates the configuration file.
 pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
+    if !args.check && !cfg!(target_os = "linux") {
+        return Err(usage(
+            "the worker runs only on Linux, where it can stop all processes of a command; \
+             run it in a Linux container, or pass --check to check the file here",
+        ));
+    }
+    if !args.check && rustix::process::getpid().is_init() {
+        return init::run();
+    }
+
     let config = Config::load(&args.config)?;
     for note in placeholder_notes(&config) {
         crate::complain(&format!("note: {note}"));
     }
     if args.check {
-        for (name, job) in config.jobs.iter().filter(|(_, job)| !job.directory.is_dir()) {
-            let warning = format!(
-                "warning: the directory of job {name} does not exist: {}",
-                job.directory.display()
-            );
-            crate::complain(&xcron_types::text::escaped(&warning));
+        for warning in machine_warnings(&config) {
+            crate::complain(&format!("warning: {}", xcron_types::text::escaped(&warning)));
         }
         let jobs = counted(config.jobs.len() as u64, "job");
         print(&format!("{} is valid: {jobs}\n", args.config.display()))?;
         return Ok(ExitCode::SUCCESS);
     }
+
     config.check_user()?;
+    config.check_variables()?;
     logging::start(&Log::default())?;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(2).enable_all().build()?;
     let result = runtime.block_on(serve(&args.config, config, clock));
     logging::flush();
     result.map(|()| ExitCode::SUCCESS)
+}
+
+/// Lists what the jobs need and this machine lacks. These are not errors, because a file may be checked on another
+/// machine, and because one broken job must not block the reload of all others.
+fn machine_warnings(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Err(cause) = config.check_variables() {
+        warnings.push(cause.to_string());
+    }
+
+    for (name, job) in &config.jobs {
+        if job.directory.is_dir() {
+            warnings.extend(
+                programs::problems(job)
+                    .iter()
+                    .map(|problem| format!("job {name}: {problem}")),
+            );
+        } else {
+            warnings.push(format!(
+                "the directory of job {name} does not exist: {}",
+                job.directory.display()
+            ));
+        }
+    }
+    warnings
 }
 
 fn placeholder_notes(config: &Config) -> impl Iterator<Item = String> {
@@ -168,6 +210,7 @@ fn reload(path: &Path, worker: &Worker) {
     let old = worker.config();
     let loaded = Config::load(path).and_then(|new| {
         new.check_user()?;
+        new.check_variables()?;
         let is_in_place = (new.listen, &new.state) == (old.listen, &old.state);
         anyhow::ensure!(is_in_place, "a change of `listen` or `state` needs a restart");
         Ok(new)

@@ -1,9 +1,13 @@
 //! `xcron worker` as a process, against a stand-in for the nodes. `worker/commands.rs` has it with a real one.
 
+mod check;
 mod claims;
 mod commands;
+mod container;
 pub mod fixture;
+mod output;
 mod processes;
+mod recipe;
 
 use std::fs;
 

@@ -1,14 +1,14 @@
 //! Decides whether the worker refuses a request, acknowledges it as a duplicate, starts a run, or handles it as a test
-//! call.
+//! call or a health probe.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -19,8 +19,8 @@ use crate::worker::run_store::{RunState, RunStore};
 use crate::worker::runs::{ClaimResult, Worker};
 use crate::worker::{command, parameters};
 use xcron_types::jobs::ReportStatus;
-use xcron_types::json;
 use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::{json, webhook};
 
 /// Longest time that the worker delays its HTTP response while it waits for xcron to confirm a claim (the worker's
 /// request for the sole right to execute a run), or for the command of a test call to end.
@@ -47,7 +47,25 @@ impl Worker {
         response.body(Full::from(text)).expect("the head is a valid constant")
     }
 
+    /// Responds to a health probe. `None` for any other request, including a callback to a probe's path.
+    fn probe(&self, request: &Request<Incoming>) -> Option<(StatusCode, &'static str)> {
+        let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
+        if !is_read || request.headers().contains_key(webhook::ID) {
+            return None;
+        }
+
+        match request.uri().path() {
+            "/readyz" if self.is_stopping() => Some((StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping")),
+            "/healthz" | "/readyz" => Some((StatusCode::OK, "ok")),
+            _ => None,
+        }
+    }
+
     async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Result<(StatusCode, String), Refusal> {
+        if let Some((status, text)) = self.probe(&request) {
+            return Ok((status, text.to_owned()));
+        }
+
         let (head, body) = request.into_parts();
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
         let body = body.map_err(|_| refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is truncated or too large"))?;
@@ -144,7 +162,7 @@ impl Worker {
             sleep(limit).await;
             format!("timed out after {}", json::Duration::from(limit))
         };
-        let report = command::run(job, request, &lock, log, stop).await;
+        let report = command::run(job, request, &lock, log, &watch::Sender::default(), stop).await;
         let status = if report.status == ReportStatus::Succeeded {
             StatusCode::OK
         } else {

@@ -11,26 +11,33 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::watch;
 use tokio::time::sleep;
+use tracing::info;
 
 use crate::worker::config::Job;
-use crate::worker::guard::{self, Exit, Launch, signal_descendants};
+use crate::worker::guard::{self, Exit, Launch};
+use crate::worker::processes::{kill_orphans, signal_descendants};
+use crate::worker::relay::NewOutput;
 use crate::worker::request::RunRequest;
 use crate::worker::run_store::private_file;
+use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SURVIVORS: &str = "some of its processes cannot be killed";
 
 /// Runs a job's command and returns the final report. The command is terminated if this future is dropped, or if `stop`
 /// completes; the output of `stop` is the reason to report.
 ///
-/// `lock` is the file that the guard process keeps locked until the command has ended.
+/// `lock` is the file that the guard process keeps locked until the command has ended. `live` gets the latest output.
 pub(super) async fn run(
     job: &Job,
     request: RunRequest,
     lock: &Path,
     log: PathBuf,
+    live: &watch::Sender<OutputUpdate>,
     stop: impl Future<Output = String>,
 ) -> ClaimedReport {
     let launch = Launch {
@@ -41,7 +48,10 @@ pub(super) async fn run(
             .clone()
             .map_or_else(|| request.body.to_vec(), String::into_bytes),
         kill_after: job.kill_after,
+        harmless_exit_codes: job.harmless_exit_codes.clone(),
+        copies_output: job.copies_output,
         log: log.into(),
+        identity: lock.with_extension("pid").into(),
     };
     let mut guard = match spawn_guard(&job.directory, lock) {
         Ok(guard) => guard,
@@ -53,11 +63,11 @@ pub(super) async fn run(
         }
     };
     let mut lifeline = guard.stdin.take().expect("it is piped");
-    let mut lines = BufReader::new(guard.stdout.take().expect("it is piped")).lines();
+    let messages = guard.stdout.take().expect("it is piped");
     let launch = serde_json::to_string(&launch).expect("its keys are strings") + "\n";
     // A failed write means that the guard has died, which the read below detects as the end of its output.
     drop(lifeline.write_all(launch.as_bytes()).await);
-    let mut exit = pin!(async { serde_json::from_str(&lines.next_line().await.ok()??).ok() });
+    let mut exit = pin!(read_until_exit(messages, &request.job, &request.id, live));
     let (exit, why) = tokio::select! {
         exit = &mut exit => (exit, String::new()),
         why = stop => {
@@ -70,9 +80,46 @@ pub(super) async fn run(
         if let Some(session) = guard.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             signal_descendants(session, None, &[Signal::KILL]);
         }
-        return in_doubt(failure("the command's guard process was killed".to_owned()));
+        let mut report = end_unguarded(lock, "the command's guard process was killed").await;
+        report.output = Some(live.borrow().output.clone()).filter(|output| !output.is_empty());
+        return report;
     };
     final_report(exit, &why)
+}
+
+/// Passes on the output that a guard sends, and returns the command's exit. `None` means that the guard has died.
+async fn read_until_exit(
+    messages: ChildStdout,
+    job: &str,
+    id: &str,
+    live: &watch::Sender<OutputUpdate>,
+) -> Option<Exit> {
+    let mut messages = BufReader::new(messages).lines();
+    loop {
+        let message = messages.next_line().await.ok()??;
+        let Ok(output) = serde_json::from_str::<NewOutput>(&message) else {
+            return serde_json::from_str(&message).ok();
+        };
+
+        if let Some(update) = output.live {
+            live.send_replace(update);
+        }
+        for line in output.copied {
+            info!(job, id, "output: {line}");
+            // Heartbeats share this task, and must not wait for thousands of lines.
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Kills what is left of a command whose guard has died, and returns the final report.
+async fn end_unguarded(lock: &Path, why: &str) -> ClaimedReport {
+    let marker = format!("XCRON_PROGRESS_FILE={}", lock.with_extension("progress").display());
+    if kill_orphans(&lock.with_extension("pid"), &marker).await {
+        in_doubt(failure(why.to_owned()))
+    } else {
+        in_doubt(failure(format!("{why}; {SURVIVORS}")))
+    }
 }
 
 fn spawn_guard(directory: &Path, lock: &Path) -> io::Result<Child> {
@@ -102,7 +149,7 @@ pub(super) async fn recover(lock: &Path) -> ClaimedReport {
     }
     match serde_json::from_slice(&fs::read(lock).unwrap_or_default()) {
         Ok(exit) => final_report(exit, "terminated because the worker crashed during this run"),
-        Err(_) => in_doubt(failure("the worker or its machine crashed during this run".to_owned())),
+        Err(_) => end_unguarded(lock, "the worker or its machine crashed during this run").await,
     }
 }
 
@@ -126,17 +173,17 @@ fn final_report(exit: Exit, why: &str) -> ClaimedReport {
         status
             .and_then(|status| status.code())
             .map(|code| format!("exit code {code}")),
+        (exit.is_harmless && !exit.was_terminated).then(|| "listed in `harmless_exit_codes`".to_owned()),
         status
             .and_then(|status| status.signal())
             .map(|signal| format!("killed by signal {signal}")),
         (status.is_none() && !exit.has_survivors).then(|| "cannot start the command".to_owned()),
-        exit.has_survivors
-            .then(|| "some of its processes cannot be killed".to_owned()),
+        exit.has_survivors.then(|| SURVIVORS.to_owned()),
         exit.log_error.map(|cause| format!("cannot write the log: {cause}")),
     ];
     let mut report = failure(parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
     report.output = Some(exit.output).filter(|output| !output.is_empty());
-    let is_success = status.is_some_and(|status| status.success());
+    let is_success = exit.is_harmless || status.is_some_and(|status| status.success());
     // After our SIGTERM, exit code 0 can mean "finished the work" or "stopped cleanly", so the result is unknown.
     if exit.has_survivors || (is_success && exit.was_terminated) {
         return in_doubt(report);

@@ -1,7 +1,7 @@
 //! Parses the worker's TOML file, which has its settings and jobs. Errors name the file, the line and the field, and
 //! never quote a secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -35,7 +35,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit for a node's response to a report. Real responses are far smaller.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const SECRET_VARIABLE: &str = "WEBHOOK_SECRET";
-/// The environment variables that commands inherit from the worker. All others are withheld, as they may hold secrets.
+/// The environment variables that every command inherits from the worker. Others may hold secrets, so they are
+/// withheld unless `pass_environment` names them.
 const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
 
 #[derive(Debug)]
@@ -49,6 +50,8 @@ pub(crate) struct Config {
     pub(super) stop_timeout: Duration,
     pub(super) jobs: BTreeMap<String, Job>,
     user: Option<String>,
+    /// The names in `pass_environment` that the worker's environment lacks.
+    unset_variables: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -66,6 +69,10 @@ pub(super) struct Job {
     pub(super) kill_after: Duration,
     pub(super) parameters: BTreeMap<String, Pattern>,
     pub(super) takes_test_calls: bool,
+    /// The exit codes that count as success, besides 0.
+    pub(super) harmless_exit_codes: Vec<i32>,
+    /// Whether the command's output also goes to the worker's own log.
+    pub(super) copies_output: bool,
 }
 
 type Variables = BTreeMap<Spanned<String>, Spanned<String>>;
@@ -83,7 +90,11 @@ struct Document {
     concurrency: Option<Spanned<usize>>,
     stop_timeout: Option<json::Duration>,
     #[serde(default)]
+    copy_output: bool,
+    #[serde(default)]
     environment: Variables,
+    #[serde(default)]
+    pass_environment: Vec<Spanned<String>>,
     #[serde(default)]
     jobs: BTreeMap<Spanned<String>, JobTable>,
 }
@@ -96,6 +107,8 @@ struct JobTable {
     directory: Option<PathBuf>,
     #[serde(default)]
     environment: Variables,
+    #[serde(default)]
+    pass_environment: Vec<Spanned<String>>,
     stdin: Option<String>,
     concurrency: Option<NonZeroUsize>,
     timeout: Option<Spanned<json::Duration>>,
@@ -104,6 +117,8 @@ struct JobTable {
     parameters: Variables,
     #[serde(default)]
     test_calls: bool,
+    #[serde(default)]
+    harmless_exit_codes: Vec<Spanned<i32>>,
 }
 
 /// A configuration file being parsed: its path, its text, and a lookup for the worker's environment variables.
@@ -134,9 +149,11 @@ impl Config {
         let inherited = INHERITED.map(|name| Some((name.to_owned(), variable(name)?)));
         let mut environment = inherited.into_iter().flatten().collect();
         source.add_variables(&mut environment, &file.environment)?;
+        source.pass_variables(&mut environment, &file.pass_environment, &file.environment)?;
         let mut jobs = BTreeMap::new();
         for (name, table) in &file.jobs {
-            jobs.insert(name.get_ref().clone(), source.job(name, table, environment.clone())?);
+            let job = source.job(name, table, environment.clone(), file.copy_output)?;
+            jobs.insert(name.get_ref().clone(), job);
         }
         if jobs.is_empty() {
             return Err(source.lacks("it has no jobs: add a table such as [jobs.backup], with `command` or `shell`"));
@@ -152,8 +169,23 @@ impl Config {
             concurrency,
             stop_timeout: file.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, Into::into),
             jobs,
+            unset_variables: source.unset_variables(&file),
             user: file.user,
         })
+    }
+
+    /// Fails if the worker lacks a variable that it should pass on. This is not a parsing error, because `--check` may
+    /// run where the variables are not set, such as in the build of an image.
+    pub(super) fn check_variables(&self) -> anyhow::Result<()> {
+        if self.unset_variables.is_empty() {
+            return Ok(());
+        }
+
+        let names: Vec<_> = self.unset_variables.iter().map(String::as_str).collect();
+        Err(usage(format!(
+            "`pass_environment` has variables that are not set, or not UTF-8: {}; set them, or remove them from the list",
+            names.join(", ")
+        )))
     }
 
     /// Fails if the setting `user` names another user than the worker runs as. Commands that were written for one user
@@ -286,6 +318,45 @@ impl Source<'_> {
         Ok(())
     }
 
+    /// Copies the variables `names` from the worker's environment. `fixed` is the `environment` of the same table.
+    fn pass_variables(
+        &self,
+        environment: &mut BTreeMap<String, String>,
+        names: &[Spanned<String>],
+        fixed: &Variables,
+    ) -> anyhow::Result<()> {
+        for name in names {
+            self.check_variable_name(name, "pass_environment")?;
+            if fixed.contains_key(name) {
+                let why = format!("names {}, which `environment` sets too; remove one", name.get_ref());
+                return Err(self.error(name.span(), "pass_environment", why));
+            }
+
+            if let Some(value) = (self.variable)(name.get_ref()) {
+                environment.insert(name.get_ref().clone(), value);
+            }
+        }
+        Ok(())
+    }
+
+    fn unset_variables(&self, file: &Document) -> BTreeSet<String> {
+        let of_jobs = file.jobs.values().flat_map(|job| &job.pass_environment);
+        let names = of_jobs.chain(&file.pass_environment).map(Spanned::get_ref);
+        names.filter(|name| (self.variable)(name).is_none()).cloned().collect()
+    }
+
+    fn harmless_exit_codes(&self, job: &str, codes: &[Spanned<i32>]) -> anyhow::Result<Vec<i32>> {
+        if let Some(code) = codes.iter().find(|code| !(1..=255).contains(code.get_ref())) {
+            return Err(self.error(
+                code.span(),
+                &format!("{job}.harmless_exit_codes"),
+                "must be from 1 to 255",
+            ));
+        }
+
+        Ok(codes.iter().map(|code| *code.get_ref()).collect())
+    }
+
     /// Requires a valid shell variable name, because every command starts through a shell, which drops other names.
     fn check_variable_name(&self, name: &Spanned<String>, field: &str) -> anyhow::Result<()> {
         let why = "must be a name of letters, digits and _ that does not start with a digit";
@@ -325,11 +396,13 @@ impl Source<'_> {
         name: &Spanned<String>,
         table: &JobTable,
         mut environment: BTreeMap<String, String>,
+        copies_output: bool,
     ) -> anyhow::Result<Job> {
         let field = format!("jobs.{}", name.get_ref());
         TaskId::parse(name.get_ref())
             .map_err(|why| self.error(name.span(), &field, format!("is a name, and {why}")))?;
         self.add_variables(&mut environment, &table.environment)?;
+        self.pass_variables(&mut environment, &table.pass_environment, &table.environment)?;
         let (key, span, argv) = match (&table.command, &table.shell) {
             (Some(argv), None) => ("command", argv.span(), argv.get_ref().clone()),
             (None, Some(line)) => {
@@ -357,6 +430,8 @@ impl Source<'_> {
             argv,
             parameters: self.parameters(&field, &table.parameters, &environment)?,
             takes_test_calls: table.test_calls,
+            harmless_exit_codes: self.harmless_exit_codes(&field, &table.harmless_exit_codes)?,
+            copies_output,
             directory: self.resolved(table.directory.as_deref().unwrap_or(Path::new(""))),
             environment,
             stdin: table.stdin.clone(),
@@ -381,111 +456,4 @@ fn origin(text: &str) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HEAD: &str = "origins = [\"http://127.0.0.1:8000/\"]\nsecret = \"whsec_c2VjcmV0\"\n";
-
-    fn parse(text: &str) -> anyhow::Result<Config> {
-        let variable = |name: &str| match name {
-            "HOME" => Some("/srv/ann".to_owned()),
-            "SHELL" | "XCRON_TOKEN" => Some("of the worker".to_owned()),
-            _ => None,
-        };
-        Config::parse(Path::new("/etc/x/jobs.toml"), text, &variable)
-    }
-
-    #[test]
-    fn a_job_has_the_variables_of_the_file_and_few_of_the_worker() {
-        let jobs = "[environment]\nA = 'all'\nB = 'all'\n[jobs.a]\nshell = 'x | y'\nenvironment = { B = 'own' }\n";
-        let config = parse(&format!("{HEAD}{jobs}")).expect("valid");
-        let job = &config.jobs["a"];
-        assert_eq!(job.argv, ["/bin/sh", "-c", "x | y"]);
-        let variables: Vec<_> = job
-            .environment
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
-        assert_eq!(variables, ["A=all", "B=own", "HOME=/srv/ann"]);
-    }
-
-    #[test]
-    fn paths_are_relative_to_the_file_or_to_the_home_directory() {
-        let jobs = "[jobs.a]\ncommand = ['x']\n[jobs.b]\ncommand = ['x']\ndirectory = '~/b'\n";
-        let config = parse(&format!("{HEAD}{jobs}")).expect("valid");
-        assert_eq!(config.state, Path::new("/etc/x/jobs.state"));
-        assert_eq!(config.jobs["a"].directory, Path::new("/etc/x"));
-        assert_eq!(config.jobs["b"].directory, Path::new("/srv/ann/b"));
-    }
-
-    #[test]
-    fn a_file_from_windows_has_the_same_jobs() {
-        let text = format!("{HEAD}[jobs.a]\nshell = '''\none\ntwo\n'''\nstdin = \"\"\"\nthree\n\"\"\"\n");
-        let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        let file = tempfile::NamedTempFile::new().expect("writable");
-        std::fs::write(&file, from_windows).expect("writable");
-        let from_windows = read_text(file.path()).expect("text");
-        assert_eq!(
-            parse(&from_windows).expect("valid").jobs,
-            parse(&text).expect("valid").jobs
-        );
-    }
-
-    #[test]
-    fn an_error_names_the_file_the_line_and_the_field() {
-        for (rest, wanted) in [
-            ("[jobs.a]\ncomand = ['x']", "line 4: `comand`: unknown field"),
-            ("[jobs.a]\ncommand = 'x y'", "line 4: `command`: invalid type"),
-            ("[jobs.a]\ncommand = []", "line 4: `jobs.a.command` must not be empty"),
-            ("[jobs.a]\nshell = ' '", "line 4: `jobs.a.shell` must not be empty"),
-            ("[jobs.a]\nstdin = ''", "line 3: `jobs.a` must have either"),
-            ("[jobs.'a b']\nshell = 'x'", "line 3: `jobs.a b` is a name"),
-            ("[jobs.a]\nshell = 'x'\ntimeout = 'soon'", "line 5: `timeout`: "),
-            (
-                "[jobs.a]\nshell = 'x'\ntimeout = '0s'",
-                "line 5: `jobs.a.timeout` must be",
-            ),
-            ("[environment]\n'A-B' = 'x'", "line 4: `environment.A-B` must be a name"),
-            ("concurrency = 0", "line 3: `concurrency` must be from 1"),
-            ("listen = '8700'", "line 3: `listen`: invalid socket address"),
-            (
-                "secret_file = 'x'\n[jobs.a]\nshell = 'x'",
-                "line 2: `secret` cannot be used",
-            ),
-        ] {
-            let error = parse(&format!("{HEAD}{rest}\n")).expect_err(rest).to_string();
-            assert!(error.starts_with(&format!("/etc/x/jobs.toml, {wanted}")), "{error}");
-        }
-    }
-
-    #[test]
-    fn a_worker_needs_origins_a_secret_and_a_job() {
-        for (text, wanted) in [
-            (
-                "origins = ['http://a']\njobs.a.shell = 'x'",
-                "WEBHOOK_SECRET is required",
-            ),
-            ("secret = 'whsec_YQ=='\njobs.a.shell = 'x'", "`origins` is required"),
-            ("origins = []\njobs.a.shell = 'x'", "at least one node"),
-            ("origins = ['http://a/v1']\njobs.a.shell = 'x'", "only a scheme"),
-            ("origins = ['a:8000']\njobs.a.shell = 'x'", "only a scheme"),
-            (HEAD, "no jobs"),
-        ] {
-            let error = parse(text).expect_err(text).to_string();
-            assert!(error.contains(wanted), "{error}");
-        }
-    }
-
-    #[test]
-    fn no_error_quotes_the_secret() {
-        for line in [
-            "secret = whsec_c2VjcmV0",
-            "whsec_c2VjcmV0==",
-            "listen = ['whsec_c2VjcmV0']",
-            "concurrency = 'whsec_c2VjcmV0'",
-        ] {
-            let error = parse(line).expect_err(line).to_string();
-            assert!(error.contains("line 1") && !error.contains("c2VjcmV0"), "{error}");
-        }
-    }
-}
+mod tests;

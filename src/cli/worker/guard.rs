@@ -6,18 +6,18 @@
 //!
 //! - Standard input carries one line with a [`Launch`]. When the worker closes this pipe or dies, the guard terminates
 //!   the command.
-//! - Standard output carries the [`Exit`] back to the worker.
+//! - Standard output carries the output (see `relay.rs`) and then the [`Exit`] back to the worker.
 //! - Standard error is a locked file that gets a copy of the [`Exit`], for a restarted worker to read.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process_group, setsid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, setsid, wait};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::unix::pipe;
@@ -27,17 +27,14 @@ use tokio::time::timeout;
 
 use crate::worker::config::DEFAULT_SHELL;
 use crate::worker::logs::LogFile;
-use crate::worker::output::Tail;
+use crate::worker::processes::{KILL_INTERVAL, KILLS_MAX, save_identity, signal_descendants};
+use crate::worker::relay::{Relay, write_line};
 
 /// The `argv[0]` that makes the xcron binary act as a guard process.
 pub(crate) const NAME: &str = "xcron-guard";
 /// How long to keep reading output after the command exits, for example from a `tee`. A limit is needed because a
 /// background process may keep the pipe open forever.
 const LATE_OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval at which SIGKILL is repeated, to catch newly forked processes. The repeats stop at `KILLS_MAX`, because
-/// processes of another user cannot be killed.
-const KILL_INTERVAL: Duration = Duration::from_millis(250);
-const KILLS_MAX: usize = 40;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Launch {
@@ -45,7 +42,11 @@ pub(super) struct Launch {
     pub(super) environment: BTreeMap<String, String>,
     pub(super) input: Vec<u8>,
     pub(super) kill_after: Duration,
+    pub(super) harmless_exit_codes: Vec<i32>,
+    pub(super) copies_output: bool,
     pub(super) log: OsString,
+    /// The file that identifies the command's process, in case the guard is killed.
+    pub(super) identity: OsString,
 }
 
 /// How a command ended. A worker of a later release may read this JSON, so a new field needs a serde default.
@@ -53,6 +54,9 @@ pub(super) struct Launch {
 pub(super) struct Exit {
     /// The raw status from `wait`. `None` if the command never started or could not be killed.
     pub(super) status: Option<i32>,
+    /// Whether the exit code is one of the job's `harmless_exit_codes`.
+    #[serde(default)]
+    pub(super) is_harmless: bool,
     pub(super) was_terminated: bool,
     pub(super) has_survivors: bool,
     /// The tail of the command's standard output and standard error, or the reason why it could not start.
@@ -63,10 +67,12 @@ pub(super) struct Exit {
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if let Err(cause) = runtime.block_on(guard()) {
-        publish(&Exit {
+        let exit = Exit {
             output: cause.to_string(),
             ..Exit::default()
-        });
+        };
+        save_and_unlock(&exit);
+        write_line(io::stdout(), &exit);
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -75,6 +81,8 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
 /// not been started.
 async fn guard() -> io::Result<()> {
     setsid()?;
+    // Other systems have no subreapers, so the worker refuses to start there.
+    #[cfg(target_os = "linux")]
     rustix::process::set_child_subreaper(Some(getpid()))?;
     // Ignore signals meant for the worker, by installing handlers that do nothing. Tokio keeps a handler installed
     // after its `Signal` is dropped, and the command does not inherit handlers.
@@ -86,9 +94,11 @@ async fn guard() -> io::Result<()> {
     let launch: Launch = serde_json::from_str(&line)?;
     let (closed, stop) = oneshot::channel();
     std::thread::Builder::new().spawn(move || closed.send(io::stdin().read_line(&mut line)))?;
-    let (mut tail, mut log) = (Tail::default(), LogFile::create(launch.log.as_ref()));
+
+    let relay = Relay::start(&launch.environment, launch.copies_output)?;
+    let mut log = LogFile::create(launch.log.as_ref());
     let mut keep = |bytes: &[u8]| {
-        tail.push(bytes);
+        relay.push(bytes);
         log.push(bytes);
     };
     let (mut tree, mut output) = ProcessTree::spawn(launch)?;
@@ -96,7 +106,7 @@ async fn guard() -> io::Result<()> {
         read_all(&mut output, &mut keep).await;
         std::future::pending().await
     };
-    let exit = tokio::select! {
+    let mut exit = tokio::select! {
         exit = tree.finish(stop) => exit,
         never = reading => never,
     };
@@ -104,11 +114,18 @@ async fn guard() -> io::Result<()> {
     let written = rustix::io::ioctl_fionread(&output).unwrap_or(0);
     read_all((&mut output).take(written), &mut keep).await;
     drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut output, &mut keep)).await);
-    publish(&Exit {
-        output: tail.text(),
-        log_error: log.close().err().map(|cause| cause.to_string()),
-        ..exit
-    });
+
+    let was_killed = exit.status.and_then(exit_code).is_none();
+    exit.output = if was_killed || exit.was_terminated {
+        relay.tail.lock().unfinished_text()
+    } else {
+        relay.tail.lock().text()
+    };
+    exit.log_error = log.close().err().map(|cause| cause.to_string());
+    save_and_unlock(&exit);
+    relay.finish();
+    write_line(io::stdout(), &exit);
+
     // Keep draining the pipe. Closing it would kill a background process that still writes to it.
     tokio::select! {
         () = read_all(&mut output, |_| {}) => {}
@@ -117,13 +134,14 @@ async fn guard() -> io::Result<()> {
     Ok(())
 }
 
-/// Writes the exit to the lock file (standard error), unlocks it, and sends the exit to the worker (standard output).
-/// Errors are ignored, because the disk may be full or the worker dead.
-fn publish(exit: &Exit) {
-    let line = format!("{}\n", serde_json::json!(exit));
-    drop(io::stderr().write_all(line.as_bytes()));
+/// Writes the exit to the lock file (standard error), and unlocks that file.
+fn save_and_unlock(exit: &Exit) {
+    write_line(io::stderr(), exit);
     let _ = flock(io::stderr(), FlockOperation::Unlock);
-    drop(io::stdout().write_all(line.as_bytes()));
+}
+
+fn exit_code(status: i32) -> Option<i32> {
+    ExitStatus::from_raw(status).code()
 }
 
 async fn read_all(mut pipe: impl AsyncRead + Unpin, mut keep: impl FnMut(&[u8])) {
@@ -139,6 +157,7 @@ struct ProcessTree {
     status: Option<i32>,
     is_gone: bool,
     kill_after: Duration,
+    harmless_exit_codes: Vec<i32>,
     deaths: unix::Signal,
 }
 
@@ -163,11 +182,14 @@ impl ProcessTree {
             .stderr(stdout.try_clone()?)
             .stdout(stdout)
             .spawn()?;
+        save_identity(Pid::from_child(&child), launch.identity.as_ref());
+
         let tree = Self {
             command: Pid::from_child(&child),
             status: None,
             is_gone: false,
             kill_after: launch.kill_after,
+            harmless_exit_codes: launch.harmless_exit_codes,
             deaths,
         };
         Ok((tree, output))
@@ -184,16 +206,22 @@ impl ProcessTree {
         }
         let was_terminated = self.status.is_none();
         let is_over = match self.status {
-            Some(0) => true,
+            Some(status) if status == 0 || self.is_harmless() => true,
             Some(_) => self.is_gone_within(LATE_OUTPUT_TIMEOUT).await || self.terminate().await,
             None => self.terminate().await,
         };
         Exit {
             status: self.status,
+            is_harmless: self.is_harmless(),
             was_terminated,
             has_survivors: !is_over,
             ..Exit::default()
         }
+    }
+
+    fn is_harmless(&self) -> bool {
+        let code = self.status.and_then(exit_code);
+        code.is_some_and(|code| self.harmless_exit_codes.contains(&code))
     }
 
     /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether every process has ended.
@@ -242,42 +270,4 @@ impl ProcessTree {
             }
         };
     }
-}
-
-/// Signals the process group `first`, and then the group of every process that descends from `guard` or is in its
-/// session.
-///
-/// Signalling whole groups also reaches processes that are being forked. Parents are signalled first, so that a script
-/// does not continue with its next line when its child dies.
-pub(super) fn signal_descendants(guard: Pid, first: Option<Pid>, signals: &[Signal]) {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut others: Vec<_> = entries.filter_map(|entry| ids(entry.file_name().to_str()?)).collect();
-    let (mut tree, mut groups) = (vec![guard], Vec::from_iter(first));
-    loop {
-        let child = others.iter().position(|[_, parent, ..]| tree.contains(parent));
-        let Some(index) = child.or_else(|| others.iter().position(|[.., session]| *session == guard)) else {
-            break;
-        };
-        let [pid, _, group, _] = others.remove(index);
-        tree.push(pid);
-        if group != guard && !groups.contains(&group) {
-            groups.push(group);
-        }
-    }
-    for signal in signals {
-        for group in &groups {
-            // Ignore errors: the group may have exited since `/proc` was read.
-            let _ = kill_process_group(*group, *signal);
-        }
-    }
-}
-
-/// Reads the process, parent, process group and session ids from `/proc/<name>/stat`. `None` if they cannot be read.
-fn ids(name: &str) -> Option<[Pid; 4]> {
-    let parse = |text: &str| Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?);
-    let (pid, stat) = (parse(name)?, std::fs::read(format!("/proc/{name}/stat")).ok()?);
-    // The program name in parentheses can contain any bytes, so parse from the last `)`.
-    let stat = String::from_utf8_lossy(&stat);
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(1).map(parse);
-    Some([pid, fields.next()??, fields.next()??, fields.next()??])
 }

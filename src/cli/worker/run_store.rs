@@ -16,7 +16,7 @@
 //! Each run is a file in the state directory, which is replaced atomically and synced. One worker at a time holds the
 //! directory's lock. Every method may block on the disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -83,6 +83,8 @@ pub(super) enum RunState {
 pub(super) struct RunStore {
     directory: PathBuf,
     records: BTreeMap<String, Record>,
+    /// The ids of the runs that the previous worker process left running, until they end.
+    inherited: BTreeSet<String>,
     _lock: File,
 }
 
@@ -107,7 +109,7 @@ impl RunStore {
         // not an error.
         File::open(state)?.sync_all()?;
         drop(File::open(state.join("..")).and_then(|parent| parent.sync_all()));
-        let mut records = BTreeMap::new();
+        let mut records = BTreeMap::<String, Record>::new();
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             let name = path.file_name().and_then(|name| name.to_str());
@@ -122,8 +124,10 @@ impl RunStore {
                 records.insert(id.to_owned(), record.with_context(damaged)?);
             }
         }
+        let running = records.iter().filter(|(_, record)| record.ended.is_none());
         let mut run_store = Self {
             directory,
+            inherited: running.map(|(id, _)| id.clone()).collect(),
             records,
             _lock: lock,
         };
@@ -135,7 +139,7 @@ impl RunStore {
         self.records.get(id)
     }
 
-    /// The path of the run's file with this extension: `json`, `guard` or `progress`.
+    /// The path of the run's file with this extension: `json`, `guard`, `pid` or `progress`.
     pub(super) fn path(&self, id: &str, extension: &str) -> PathBuf {
         self.directory.join(format!("{id}.{extension}"))
     }
@@ -144,6 +148,14 @@ impl RunStore {
     pub(super) fn running(&self, job: Option<&str>) -> usize {
         let running = self.records.values().filter(|record| record.ended.is_none());
         running.filter(|record| job.is_none_or(|job| job == record.job)).count()
+    }
+
+    /// Whether a command of `job` that the previous worker process started may still be running.
+    pub(super) fn has_inherited_run(&self, job: &str) -> bool {
+        self.inherited
+            .iter()
+            .filter_map(|id| self.get(id))
+            .any(|record| record.job == job)
     }
 
     /// The ids of the runs that are still running, or whose result is not reported yet.
@@ -218,11 +230,12 @@ impl RunStore {
         self.update(id, |record| {
             (record.ended, record.unreported) = (Some(ending), Some(report));
         });
+        self.inherited.remove(id);
         self.remove_command_files(id);
     }
 
     fn remove_command_files(&self, id: &str) {
-        for extension in ["guard", "progress"] {
+        for extension in ["guard", "pid", "progress"] {
             // Ignore errors: most commands never create a progress file.
             drop(fs::remove_file(self.path(id, extension)));
         }

@@ -1,7 +1,7 @@
 //! Drives each run in the worker through three stages:
 //!
 //! 1. Claim: ask xcron for the sole right to execute the run. If the claim is lost or refused, forget the run.
-//! 2. Run: execute the command and send heartbeats, until it exits, times out or is cancelled.
+//! 2. Run: execute the command and send heartbeats and output, until it exits, times out or is cancelled.
 //! 3. Report: send the result until a node accepts it, or until retrying is pointless.
 //!
 //! A restarted worker resumes from the stored state. For example, after a crash in stage 2, it waits for the guard
@@ -9,6 +9,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,14 +21,16 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{debug, error, info, warn};
 
+use crate::worker::capture::Cleaner;
 use crate::worker::command::{self, failure};
 use crate::worker::config::{Config, Job};
 use crate::worker::logs;
 use crate::worker::output::{message_with_log, read_progress};
 use crate::worker::request::RunRequest;
 use crate::worker::run_store::{Ending, Record, RunStore};
-use xcron_client::{Error, Reporter};
+use xcron_client::{Error, OutputSender, Reporter};
 use xcron_runtime::clock::Clock;
+use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportStatus};
 use xcron_types::json;
 use xcron_types::limits::WORKER_REMEMBERED_MS;
@@ -253,16 +256,65 @@ impl Run {
     }
 
     async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
-        info!(job = request.job, id = self.id, "job started");
         let of_task = request.headers.timeout.map(|limit| (limit + TIMEOUT_MARGIN, limit));
         let timeout = of_task.into_iter().chain(job.timeout.map(|limit| (limit, limit))).min();
         request.set("XCRON_PROGRESS_FILE", self.path("progress").display());
         if let Some(fence) = fence {
             request.set("XCRON_FENCE", fence);
         }
-        let (lock, log, cancelled) = (self.path("guard"), self.worker.log_path(&request), Notify::new());
-        let finished = command::run(job, request, &lock, log, self.reason_to_stop(timeout, &cancelled));
-        self.with_heartbeats(Box::pin(finished), &cancelled).await
+
+        let cancelled = Notify::new();
+        let finished = self.run_after_inherited(job, request, self.reason_to_stop(timeout, &cancelled));
+        self.with_heartbeats(Box::pin(finished), &cancelled, Some(Cleaner::new(&job.environment)))
+            .await
+    }
+
+    /// Runs the command once the job's commands from before a crash have ended. xcron cannot prevent that overlap: it
+    /// gave up on those runs if their heartbeats stopped for long enough.
+    async fn run_after_inherited(
+        &self,
+        job: &Job,
+        request: RunRequest,
+        stop: impl Future<Output = String>,
+    ) -> ClaimedReport {
+        let mut stop = pin!(stop);
+        let is_free = |run_store: &RunStore| !run_store.has_inherited_run(&request.job);
+        if !self.worker.run_store(|run_store| is_free(run_store)) {
+            info!(
+                job = request.job,
+                id = self.id,
+                "job waits for its command from before the restart"
+            );
+            tokio::select! {
+                () = self.worker.until(is_free) => {}
+                why = &mut stop => {
+                    return failure(format!("{why}; the command has not started, because an earlier one was stopping"));
+                }
+            }
+        }
+
+        info!(job = request.job, id = self.id, "job started");
+        let lock = self.path("guard");
+        let log = self.worker.log_path(&request);
+        let live = watch::Sender::default();
+        tokio::select! {
+            report = command::run(job, request, &lock, log, &live, stop) => report,
+            never = self.send_output(&live) => match never {},
+        }
+    }
+
+    /// Sends the command's latest output to the run's newest report URL, until the future is dropped.
+    async fn send_output(&self, live: &watch::Sender<OutputUpdate>) -> std::convert::Infallible {
+        drop(live.subscribe().wait_for(|update| !update.output.is_empty()).await);
+
+        let mut sender = OutputSender::default();
+        loop {
+            let record = self.record();
+            let path = record.reports.last().expect("an unsettled run has a report URL");
+            let mut update = live.borrow().clone();
+            update.claimant = record.claimant;
+            sender.send_and_wait(&self.worker.config().reporter, path, update).await;
+        }
     }
 
     async fn resume(&self) {
@@ -271,7 +323,7 @@ impl Run {
             self.end(if record.is_unconfirmed {
                 failure("the worker or its machine crashed before the command started".to_owned())
             } else {
-                self.with_heartbeats(command::recover(&self.path("guard")), &Notify::new())
+                self.with_heartbeats(command::recover(&self.path("guard")), &Notify::new(), None)
                     .await
             });
         }
@@ -290,17 +342,29 @@ impl Run {
         }
     }
 
-    async fn with_heartbeats<T>(&self, work: impl Future<Output = T>, cancelled: &Notify) -> T {
+    /// Sends heartbeats during `work`. They carry no progress without a `cleaner`: a restarted worker does not know
+    /// which secrets an inherited command was given.
+    async fn with_heartbeats<T>(
+        &self,
+        work: impl Future<Output = T>,
+        cancelled: &Notify,
+        cleaner: Option<Cleaner>,
+    ) -> T {
         let progress = self.path("progress");
         tokio::select! {
             result = work => result,
-            never = self.send_heartbeats(&progress, cancelled) => match never {},
+            never = self.send_heartbeats(&progress, cancelled, cleaner) => match never {},
         }
     }
 
     /// Sends heartbeats until the future is dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats
     /// continue after a cancellation, because xcron holds back the task's next run until this one has ended.
-    async fn send_heartbeats(&self, progress: &Path, cancelled: &Notify) -> std::convert::Infallible {
+    async fn send_heartbeats(
+        &self,
+        progress: &Path,
+        cancelled: &Notify,
+        mut cleaner: Option<Cleaner>,
+    ) -> std::convert::Infallible {
         let clock = &self.worker.clock;
         let (mut report, mut next, mut is_failing) = (ReportRequest::new(ReportStatus::Running), Duration::ZERO, false);
         let (interval, mut claimed) = (Duration::from_millis(self.record().heartbeat_ms), Vec::new());
@@ -308,7 +372,9 @@ impl Run {
         sleep(interval.min(TICK)).await;
         loop {
             let record = self.record();
-            if let Some(new) = read_progress(progress).filter(|new| *new != report) {
+            if let Some(cleaner) = &mut cleaner
+                && let Some(new) = read_progress(progress, cleaner).filter(|new| *new != report)
+            {
                 (report, next) = (new, Duration::ZERO);
             }
             // When xcron sends this run again, the request has a new report URL, at which the worker must claim the run

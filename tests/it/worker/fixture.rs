@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -19,6 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use xcron::cli::receiver::{Receive, serve};
 use xcron::signature::SigningSecret;
 
+use crate::harness::client::Client;
 use crate::harness::node::Place;
 use crate::harness::{eventually, wall_secs};
 
@@ -36,11 +37,15 @@ impl Worker {
     }
 
     pub fn start_with(place: &Place, file: &str, variables: &[(&str, &str)]) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_xcron"));
+        command.args(["worker", "--config"]).arg(place.path(file));
+        Self::spawn(place, command.envs(variables.iter().copied()))
+    }
+
+    /// Runs a command that starts a worker, and waits until the worker listens.
+    pub fn spawn(place: &Place, command: &mut Command) -> Self {
         let log = place.path("worker.log");
-        let mut child = Command::new(env!("CARGO_BIN_EXE_xcron"))
-            .args(["worker", "--config"])
-            .arg(place.path(file))
-            .envs(variables.iter().copied())
+        let mut child = command
             .env("HOME", place.path(""))
             .env_remove("STATE_DIRECTORY")
             .stdout(Stdio::piped())
@@ -56,7 +61,16 @@ impl Worker {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it is our child");
+        kill_process(self.pid(), signal).expect("it is our child");
+    }
+
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
+    }
+
+    pub async fn probe(&self, path: &str) -> u16 {
+        let reply = Client::new(self.address).request(Method::GET, path, "").await;
+        reply.expect("it listens").status.as_u16()
     }
 
     pub fn log(&self) -> String {
@@ -129,6 +143,8 @@ impl Receive for Recorder {
     }
 }
 
+/// Runs the command that follows as process 1 of a new PID namespace.
+pub const AS_PROCESS_1: &str = "unshare --map-root-user --pid --kill-child --mount-proc";
 pub const CONTINUE: &str = r#"{"cancel":false}"#;
 pub const CANCEL: &str = r#"{"cancel":true}"#;
 pub const EXPIRED: &str = r#"{"type":"about:blank","title":"","status":403,"code":"report_url_expired","detail":"too late",
@@ -212,6 +228,18 @@ impl Setup {
         self.worker = Worker::start(&self.place, SECRET);
     }
 
+    /// Like [`Self::crash`], but starts the worker from a shell, with `prefix` before its command line.
+    pub async fn restart_with(&mut self, prefix: &str) {
+        self.worker.signal(Signal::KILL);
+        self.worker.exit_code().await;
+
+        let line = format!("{prefix} \"$0\" worker --config jobs.toml");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &line, env!("CARGO_BIN_EXE_xcron")]);
+        shell.current_dir(self.place.path("")).env("WEBHOOK_SECRET", SECRET);
+        self.worker = Worker::spawn(&self.place, &mut shell);
+    }
+
     pub fn touch(&self, name: &str) {
         fs::write(self.place.path(name), "").expect("writable");
     }
@@ -279,6 +307,10 @@ impl Setup {
 pub fn message(report: &Value) -> &str {
     let parts = report["message"].as_str().and_then(|text| text.split_once("; log: "));
     parts.expect("it names the log").0
+}
+
+pub fn parse_pid(text: &str) -> Pid {
+    text.trim().parse().ok().and_then(Pid::from_raw).expect("a process id")
 }
 
 /// Whether the process with this id can run no more: it is gone, a zombie, or has SIGKILL pending.

@@ -1,0 +1,84 @@
+//! Passes a command's output from its guard to the worker. A separate thread does the writing, so that a stalled worker
+//! blocks neither the command nor the guard.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::worker::capture::{Cleaner, CopyQueue, Tail};
+use xcron_types::job_output::OutputUpdate;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a guard tells the worker about the output since its previous message.
+#[derive(Serialize, Deserialize)]
+pub(super) struct NewOutput {
+    pub(super) live: Option<OutputUpdate>,
+    /// The lines for the worker's log. Empty without `copy_output`.
+    pub(super) copied: Vec<String>,
+}
+
+pub(super) struct Relay {
+    pub(super) tail: Arc<Mutex<Tail>>,
+    copies: Option<Arc<Mutex<CopyQueue>>>,
+    /// Dropping this sender makes the thread write its last message.
+    running: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Relay {
+    pub(super) fn start(environment: &BTreeMap<String, String>, copies_output: bool) -> io::Result<Self> {
+        let tail = Arc::new(Mutex::new(Tail::new(Cleaner::new(environment))));
+        let copies = copies_output.then(|| Arc::new(Mutex::new(CopyQueue::new(Cleaner::new(environment)))));
+        let (running, stopped) = mpsc::channel();
+
+        Ok(Self {
+            tail: tail.clone(),
+            copies: copies.clone(),
+            running,
+            thread: thread::Builder::new().spawn(move || {
+                while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    let live = tail.lock().take_update();
+                    send(live, copies.as_deref());
+                }
+                send(None, copies.as_deref());
+            })?,
+        })
+    }
+
+    pub(super) fn push(&self, bytes: &[u8]) {
+        self.tail.lock().push(bytes);
+        if let Some(copies) = &self.copies {
+            copies.lock().push(bytes);
+        }
+    }
+
+    /// Sends the remaining lines, and waits until they are written.
+    pub(super) fn finish(self) {
+        if let Some(copies) = &self.copies {
+            copies.lock().end_line();
+        }
+
+        drop(self.running);
+        drop(self.thread.join());
+    }
+}
+
+fn send(live: Option<OutputUpdate>, copies: Option<&Mutex<CopyQueue>>) {
+    let copied = copies.map(|copies| copies.lock().take_lines()).unwrap_or_default();
+    if live.is_some() || !copied.is_empty() {
+        write_line(io::stdout(), &NewOutput { live, copied });
+    }
+}
+
+/// Writes a line of JSON. Errors are ignored, because the disk may be full or the worker dead.
+pub(super) fn write_line(mut stream: impl Write, message: &impl Serialize) {
+    let line = format!("{}\n", serde_json::json!(message));
+    drop(stream.write_all(line.as_bytes()));
+}
