@@ -3,11 +3,13 @@
 import inspect
 from datetime import UTC, date, datetime, timedelta
 
+import flask
 import httpx
 import pytest
 from support import eventually, reserved_address
 
 import xcron
+from xcron.testing import serve
 
 FUTURE = datetime(2099, 1, 1, 8, tzinfo=UTC)
 
@@ -264,3 +266,30 @@ def test_a_node_that_is_down_is_passed_over(connect, node):
 def test_a_write_that_reaches_no_node_is_not_sent(connect, later):
     with reserved_address() as down, pytest.raises(xcron.NotSentError):
         connect(f"http://{down}", retries=0).create_task(**later)
+
+
+def test_a_put_sets_and_removes_a_fixed_delay(client: xcron.Client, sink: str) -> None:
+    # With `delivery`, the body looks like one that an older client has read and written back.
+    rest = {"callback": {"url": sink}, "delivery": "at_least_once"}
+    client.put_task("a", schedule={"every": timedelta(hours=1), "fixed_delay": True}, **rest)
+    assert client.get_task("a")["schedule"]["fixed_delay"]
+
+    client.put_task("a", schedule={"every": "1h"}, **rest)
+    assert "fixed_delay" not in client.get_task("a")["schedule"]
+
+
+def test_sent_output_can_be_read(client: xcron.Client) -> None:
+    tokens: list[str] = []
+    app = flask.Flask("shop")
+
+    @app.post("/")
+    def accept() -> tuple[str, int]:
+        tokens.append(flask.request.headers["xcron-report-url"].rpartition("/")[2])
+        return "", 202
+
+    with serve(app) as url:
+        client.put_task("a", schedule={"after": "1ms"}, callback={"url": url, "completion": {"timeout": "1h"}})
+        eventually(lambda: tokens and client.get_live_output("a"))
+
+    assert client.send_job_output(tokens[0], output="one\n", lines=1)["kept"]
+    assert [(job["output"], job["lines"]) for job in client.get_live_output("a")] == [("one\n", 1)]

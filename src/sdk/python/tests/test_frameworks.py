@@ -78,6 +78,25 @@ def test_a_job_reports_its_progress_and_output(shop):
     assert (run["reason"], run["log"][-1]["report"]["output"]) == ("job_succeeded", "all")
 
 
+@pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "async"])
+def test_a_log_line_shows_while_the_job_runs(shop: SimpleNamespace, is_async: bool) -> None:
+    def is_shown() -> bool:
+        return [job["output"] for job in shop.client.get_live_output("a")] == ["账本\n"]
+
+    def blocking(job: xcron.Job) -> str:
+        job.log("账本")
+        eventually(is_shown)
+        return "all"
+
+    async def awaiting(job: xcron.Job) -> str:
+        job.log("账本")
+        await asyncio.to_thread(eventually, is_shown)
+        return "all"
+
+    shop.add("long_job", awaiting if is_async else blocking, capture="always")
+    assert shop.ended()["log"][-1]["report"]["output"] == "账本\nall"
+
+
 def test_a_failed_job_is_rerun(shop):
     def handler(job):
         assert job.attempt > 1

@@ -198,8 +198,8 @@ def test_texts_are_cut_to_the_limits_in_bytes():
     nodes = Nodes()
     nodes.start(lambda job: job.progress(message="长" * 1024) or "长" * 16384 + "\ud800end")
     outcome = nodes.outcome()
-    assert (len(outcome["message"].encode()), len(outcome["output"].encode())) == (1023, 16384)
-    assert outcome["output"].endswith("end")
+    assert len(outcome["message"].encode()) == 1023
+    assert outcome["output"] == "[earlier output omitted]\n" + "长" * 5451 + "?end"
 
 
 def test_heartbeats_go_on_while_the_handler_blocks():

@@ -97,7 +97,7 @@ def test_the_long_job_example(xcron_node, shop):
     shop["client"].put_task("reindex", schedule={"after": "1m"}, callback=callback)
     xcron_node.advance("2m", wait="60s")
     (run,) = shop["client"].task_history("reindex")
-    assert run["log"][-1]["report"]["output"] == "2 shards"
+    assert run["log"][-1]["report"]["output"] == "reindexed a\nreindexed b\n2 shards"
 
 
 # It defines a test, which pytest collects from here.

@@ -30,7 +30,7 @@ MODULES = {
     "runs": """FailedPage FailedQuery FirePage RedriveRequest RedriveResponse ResolveRequest ResolveResponse RunPage
         RunQuery""",
     "periods": "PeriodList PeriodQuery RunTaskRequest",
-    "callbacks": "BatchedRun ReportRequest ReportResponse ResultNotification",
+    "callbacks": "BatchedRun LiveOutputList OutputReceipt OutputUpdate ReportRequest ReportResponse ResultNotification",
     "resources": """AlertDefinition AlertList CalendarDefinition CalendarList ChannelDefinition ChannelList ChannelTest
         FlowLimits FlowList PauseFlow Removed""",
 }

@@ -14,6 +14,10 @@ T = TypeVar("T")
 
 READ, IDEMPOTENT, UNREPEATABLE = Effect.READ, Effect.IDEMPOTENT, Effect.UNREPEATABLE
 
+# Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, because released programs rely
+# on a PUT keeping them.
+_KNOWN_FIELDS = {"xcron-known-fields": "schedule.fixed_delay"}
+
 
 class TaskWritten(t.TaskRevision):
     """The result of creating or changing a task."""
@@ -119,7 +123,7 @@ def put_task(
     - `open_runs` keeps or cancels all unfinished runs. The result's `notes` list the cancelled ones.
     """
     params = {"revive": revive or None, "restart": restart or None, "max_wait": max_wait, "open_runs": open_runs}
-    headers = {**_if_match(if_match), "if-none-match": "*" if if_absent else None}
+    headers = {**_KNOWN_FIELDS, **_if_match(if_match), "if-none-match": "*" if if_absent else None}
     return Call("PUT", _path("tasks", task_id), IDEMPOTENT, definition, params, headers, idempotency_key)
 
 
@@ -204,6 +208,19 @@ def task_history(task_id: str, /, *, page_size: int | None = None) -> Pages[t.Fi
     return Pages(Call("GET", _path("tasks", task_id, "/fires"), READ, params={"page_size": page_size}), "fires")
 
 
+def get_live_output(task_id: str, /) -> Call[list[t.LiveOutput]]:
+    """Lists the running jobs of a task, with their latest output. Requires the scope `write`."""
+    return Call("GET", _path("tasks", task_id, "/output"), READ, pick="jobs")
+
+
+def send_job_output(token: str, /, **update: Unpack[t.OutputUpdate]) -> Call[t.OutputReceipt]:
+    """Replaces the output that is shown for a running job. `token` is the last segment of the job's report URL.
+
+    A handler of a `Receiver` calls `job.log` instead.
+    """
+    return Call("POST", _path("reports", token, "/output"), IDEMPOTENT, update)
+
+
 def list_periods(task_id: str, /, **query: Unpack[t.PeriodQuery]) -> Pages[t.PeriodStatus]:
     """Iterates over the periods of a task (the days, weeks or months that its runs process), newest first."""
     return Pages(Call("GET", _path("tasks", task_id, "/periods"), READ, params=query), "periods")
@@ -240,7 +257,8 @@ def preview_put(
     task_id: str, /, *, open_runs: Literal["keep", "cancel"] | None = None, **definition: Unpack[t.Definition]
 ) -> Call[t.Explanation]:
     """Validates and explains a `put_task` without applying it. If the task exists, `diff` says what would change."""
-    return Call("PUT", _path("tasks", task_id), READ, definition, {"dry_run": True, "open_runs": open_runs})
+    params = {"dry_run": True, "open_runs": open_runs}
+    return Call("PUT", _path("tasks", task_id), READ, definition, params, _KNOWN_FIELDS)
 
 
 def preview_patch(

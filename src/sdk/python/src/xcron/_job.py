@@ -10,12 +10,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from ._errors import JobCancelledError
+from ._output import JobOutput
 from ._reports import Reporter
 from ._run import Run
 from .types import ReportRequest
 
 MESSAGE_BYTES_MAX = 1 << 10
-OUTPUT_BYTES_MAX = 16 << 10
 # A long stack trace keeps this much of its start and of its end.
 TRACE_END_BYTES = 4000
 # The longest interval between heartbeats. Kept short, because only their responses tell a job of its cancellation.
@@ -47,8 +47,7 @@ def failure_report(reason: str | BaseException) -> ReportRequest:
     trace = "".join(error.format())
     if len(trace.encode(errors="replace")) > 2 * TRACE_END_BYTES:
         trace = f"{clip(trace, TRACE_END_BYTES)}\n...\n{clip(trace, TRACE_END_BYTES, keep_end=True)}"
-    output = clip(trace + instance(), OUTPUT_BYTES_MAX)
-    return {"status": "failed", "message": clip(message, MESSAGE_BYTES_MAX), "output": output}
+    return {"status": "failed", "message": clip(message, MESSAGE_BYTES_MAX), "output": trace + instance()}
 
 
 class Heartbeats:
@@ -57,6 +56,7 @@ class Heartbeats:
     def __init__(self, reporter: Reporter | None = None, limit: str = "", require_progress: bool = False) -> None:
         """`limit` is the `xcron-job-heartbeat` header: the most seconds that may pass between two reports."""
         self.reporter = reporter
+        self.output = JobOutput(reporter)
         self.cancelled = threading.Event()
         self.has_won = self.saw_cancel = False
         # Set once the heartbeats have ended.
@@ -86,11 +86,12 @@ class Heartbeats:
             self._changed.notify()
 
     def end(self, *, abandon: bool = False) -> None:
-        """Stops the heartbeats.
+        """Stops the heartbeats and the live output.
 
         With `abandon`, the heartbeat thread also reports the job as failed and in doubt (its work may or may not be
         done). That thread is reused, because no new one can start while Python exits.
         """
+        self.output.end()
         with self._changed:
             self._is_abandoned = abandon and not self._has_ended
             self._has_ended = True
@@ -120,7 +121,8 @@ class Heartbeats:
                 self.fence = response.get("fence", self.fence)
         if self._is_abandoned:
             message = "the receiver shut down while the job was running"
-            self.reporter.deliver(failure_report(message) | {"in_doubt": True}, self.cancelled)
+            report = self.output.added_to(failure_report(message))
+            self.reporter.deliver(report | {"in_doubt": True}, self.cancelled)
         self.stopped.set()
 
 
@@ -129,6 +131,9 @@ class Job(Run):
     """A long job: a run that continues after the HTTP response. A `Job` constructed in a unit test sends no reports."""
 
     _heartbeats: Heartbeats = field(default_factory=Heartbeats, repr=False, compare=False)
+
+    def _append_output(self, text: str) -> None:
+        self._heartbeats.output.append(text)
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:

@@ -27,7 +27,7 @@ from ._drivers import per_process, tls_context
 from ._errors import DatabaseSetupError, JobCancelledError, SignatureError, XcronError
 from ._exchange import parse_endpoints
 from ._handlers import NO_TIMER, BusyError, ErrorResponse, KeyLockedError, Loop, Response, resolve, respond
-from ._job import OUTPUT_BYTES_MAX, Heartbeats, Job, clip, failure_report
+from ._job import Heartbeats, Job, clip, failure_report
 from ._process import PerProcess
 from ._reports import Origins, Reporter, report_path
 from ._run import TEST_ID_PREFIX, Run, read_runs
@@ -94,7 +94,7 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
             # although its work is not done.
             return failure_report("returned after it was cancelled")
         if isinstance(output, str):
-            return {"status": "succeeded", "output": clip(output, OUTPUT_BYTES_MAX, keep_end=True)}
+            return {"status": "succeeded", "output": output}
     except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
         return failure_report("cancelled")
     except BaseException as error:  # Even `sys.exit()` must be reported.
@@ -395,7 +395,7 @@ class Receiver:
             if not heartbeats.has_won:
                 response.set_result(_ACCEPTED if claim else respond(500, "no node in `origins` accepted the claim"))
             if outcome:
-                heartbeats.reporter.deliver(heartbeats.latest | outcome, self._give_up)
+                heartbeats.reporter.deliver(heartbeats.latest | heartbeats.output.added_to(outcome), self._give_up)
         finally:
             with self._changed:
                 self._unreported -= 1

@@ -11,11 +11,11 @@ from dataclasses import replace
 import httpx
 
 from ._drivers import send
-from ._errors import RejectedError, UnexpectedResponseError, XcronError
+from ._errors import NotSentError, RejectedError, UnexpectedResponseError, XcronError
 from ._exchange import Call, Effect, Settings, backoff
 from ._process import PerProcess
 from ._run import Run
-from .types import ReportRequest, ReportResponse
+from .types import OutputUpdate, ReportRequest, ReportResponse
 
 log = logging.getLogger("xcron")
 
@@ -25,6 +25,9 @@ RETRY_INTERVAL_MAX = 5.0
 # The timeout of one report. Leaves one second of RETRY_INTERVAL_MAX for the pause after a heartbeat.
 TIMEOUT = 4.0
 PATHS_MAX = 4
+OUTPUT_TIMEOUT = 3.0
+# The most updates of live output in flight. They share httpx's 100 connections with heartbeats, which must not wait.
+OUTPUT_REQUESTS_MAX = 16
 # How long a report is retried. A report URL expires a week after the job's timeout, which is at most a week.
 RETRY_SECS_MAX = 14 * 24 * 3600
 
@@ -54,6 +57,9 @@ class Origins:
         self._urls = urls
         self._transport = transport
         self._current = 0
+        # Live output fails over separately, because a node may accept reports but be too old for output.
+        self._output_origin = 0
+        self._output_permits = threading.Semaphore(OUTPUT_REQUESTS_MAX)
 
     def send(self, path: str, report: ReportRequest, timeout: float) -> ReportResponse:
         """Tries each origin once, until one accepts the report.
@@ -89,6 +95,21 @@ class Origins:
         body = {name: value for name, value in report.items() if name not in ("claimant", "in_doubt")}
         return send(self._transport.get(), settings, replace(call, body=body))
 
+    def send_output(self, path: str, update: OutputUpdate) -> None:
+        """Sends live output to one origin. After a failure, the next update goes to the next origin."""
+        if not self._output_permits.acquire(timeout=OUTPUT_TIMEOUT):
+            raise NotSentError("too many updates are in flight")
+
+        index = self._output_origin
+        settings = Settings([self._urls[index]], timeout=OUTPUT_TIMEOUT, retries=0, max_response_bytes=64 << 10)
+        try:
+            send(self._transport.get(), settings, Call("POST", f"{path}/output", Effect.READ, update))
+        except XcronError:
+            self._output_origin = (index + 1) % len(self._urls)
+            raise
+        finally:
+            self._output_permits.release()
+
     def close(self) -> None:
         self._transport.get().close()
 
@@ -99,6 +120,7 @@ class Reporter:
     def __init__(self, origins: Origins, run_id: str, path: str) -> None:
         self._origins, self._run_id = origins, run_id
         self._paths = [path]
+        self._accepted_path = path
         self._claimant = uuid.uuid4().hex
 
     def redirect(self, path: str) -> None:
@@ -112,11 +134,20 @@ class Reporter:
         first, *others = self._paths
         for path in reversed(others):
             try:
-                return self._origins.send(path, report, timeout)
+                return self._send_to(path, report, timeout)
             except XcronError as error:
                 if not _is_permanent(error):
                     raise
-        return self._origins.send(first, report, timeout)
+        return self._send_to(first, report, timeout)
+
+    def _send_to(self, path: str, report: ReportRequest, timeout: float) -> ReportResponse:
+        response = self._origins.send(path, report, timeout)
+        self._accepted_path = path
+        return response
+
+    def send_output(self, update: OutputUpdate) -> None:
+        """Sends live output once, to the report URL that xcron accepted last."""
+        self._origins.send_output(self._accepted_path, {**update, "claimant": self._claimant})
 
     def heartbeat(self, report: ReportRequest, interval: float) -> ReportResponse | None:
         """Sends one heartbeat, and returns the response. `None` means that the heartbeat must be sent again."""

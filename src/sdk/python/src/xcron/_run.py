@@ -1,8 +1,11 @@
 """A run as a handler sees it, read from a callback or from a batch."""
 
 import json
+import logging
 import re
+import threading
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
@@ -10,6 +13,15 @@ from typing import Any
 from .types import BatchedRun
 
 TEST_ID_PREFIX = "7e577e577e577e57"
+
+_logger = logging.getLogger("xcron.run")
+
+
+class _ThreadState(threading.local):
+    is_logging: bool = False
+
+
+_this_thread = _ThreadState()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,6 +59,29 @@ class Run:
     def json(self) -> Any:
         """The parsed body."""
         return json.loads(self.body)
+
+    def log(self, text: object) -> None:
+        """Writes a line to the logger `xcron.run` at INFO. In a long job, xcron also shows it as the job's output.
+
+        Any thread or coroutine may call this method. It never waits for xcron, and never raises.
+        """
+        # A logging handler that forwards records to this method would otherwise recurse.
+        if _this_thread.is_logging:
+            return
+
+        _this_thread.is_logging = True
+        try:
+            with suppress(Exception):
+                self._append_output(str(text))
+
+            with suppress(Exception):
+                ids = {"xcron_task": self.task, "xcron_run": self.id}
+                _logger.info("run %s of task %s: %s", self.id, self.task, text, extra=ids, stacklevel=2)
+        finally:
+            _this_thread.is_logging = False
+
+    def _append_output(self, text: str) -> None:
+        """Does nothing, because only a long job has output."""
 
 
 def _number(value: object) -> int:

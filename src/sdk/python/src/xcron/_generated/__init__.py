@@ -1,5 +1,15 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
-from .callbacks import BatchedRun, ReportRequest, ReportResponse, ReportStatus, ResultNotification
+from .callbacks import (
+    BatchedRun,
+    LiveOutput,
+    LiveOutputList,
+    OutputReceipt,
+    OutputUpdate,
+    ReportRequest,
+    ReportResponse,
+    ReportStatus,
+    ResultNotification,
+)
 from .definitions import (
     Batching,
     BatchingPatch,
@@ -217,6 +227,8 @@ __all__ = [
     "LearnedLimits",
     "LedgerEffect",
     "ListOrder",
+    "LiveOutput",
+    "LiveOutputList",
     "Method",
     "Misfire",
     "MisfirePatch",
@@ -230,6 +242,8 @@ __all__ = [
     "OnResult",
     "OnResultPatch",
     "Outcome",
+    "OutputReceipt",
+    "OutputUpdate",
     "Overlap",
     "Pause",
     "PauseFlow",

@@ -24,6 +24,40 @@ class BatchedRun(TypedDict):
     """The id of the task."""
 
 
+class LiveOutput(TypedDict):
+    """The output of one running job."""
+
+    attempt: int
+    """The number of the attempt that started the job."""
+    fire_id: str
+    """The `webhook-id` of the run."""
+    lines: int | None
+    """How many line feeds the job had written up to the end of `output`. Null if the job did not say."""
+    output: str | None
+    """The end of the output, without secrets and colour codes. Null if the task's current leader has received none."""
+    received_at: str | None
+    """When `output` was received."""
+
+
+class OutputReceipt(TypedDict):
+    """The response to an update of a job's output."""
+
+    kept: bool
+    """Whether readers can see the output. False if the job is not running, or belongs to another claimant."""
+
+
+class OutputUpdate(TypedDict):
+    """The latest output of a running job."""
+
+    claimant: NotRequired[str | None]
+    """The id with which the job was claimed. Output from any other claimant is ignored."""
+    lines: NotRequired[int | None]
+    """How many line feeds the job has written since it started, including those in `output`. Readers use the count
+    to tell which lines are new."""
+    output: str
+    """The end of the job's output, of which the last 16 KiB are kept. Replaces the previous update."""
+
+
 ReportStatus: TypeAlias = Literal["running", "succeeded", "failed"]
 """`running`: a heartbeat. `succeeded` and `failed`: the outcome of the job."""
 
@@ -40,6 +74,13 @@ class ReportResponse(TypedDict):
     """The job had already ended in another way, which this report does not change. Absent if false."""
 
 
+class LiveOutputList(TypedDict):
+    """The running jobs of a task, with their output."""
+
+    jobs: list[LiveOutput]
+    """Up to 32 running jobs, oldest first."""
+
+
 class ReportRequest(TypedDict):
     """A heartbeat of a long job, or its outcome."""
 
@@ -51,7 +92,7 @@ class ReportRequest(TypedDict):
     message: NotRequired[str | None]
     """A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays."""
     output: NotRequired[str | None]
-    """The job's output, at most 16 KiB. Not allowed in a heartbeat."""
+    """The job's output, of which the last 16 KiB are kept. The output of a heartbeat is shown while the job runs."""
     progress: NotRequired[float | None]
     """How much of the job is done, from 0 to 1. If omitted, the last value stays."""
     status: ReportStatus

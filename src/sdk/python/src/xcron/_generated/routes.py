@@ -32,6 +32,7 @@ UNSCOPED = [
     "POST /v1/cluster/unfreeze",
     "POST /v1/cluster/verify",
     "POST /v1/reports/[^/]+",
+    "POST /v1/reports/[^/]+/output",
     "PUT /v1/cluster/replicas",
     "PUT /v1/default-quota",
     "PUT /v1/namespaces/[^/]+",
