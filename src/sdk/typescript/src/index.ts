@@ -18,6 +18,7 @@ export { MemoryStore } from "./store.js";
 export { Timers } from "./timers.js";
 
 export type { Job, JobHandler } from "./job.js";
+export type { RunLog } from "./log.js";
 export type { Pager } from "./pager.js";
 export type { Endpoint, Handler, HandlerOptions, ReceiverOptions, Reply } from "./receiver.js";
 export type { Alerts, Calendars, Channels, Flows } from "./resources.js";

@@ -5,6 +5,8 @@
 // For example, if two processes get the same callback, both send a claim, and only the winner calls its handler.
 import { instance, stackTrace, summary } from "./diagnosis.js";
 import { describe, RejectedError, throwIfErrorResponse, UnexpectedResponseError, XcronError } from "./errors.js";
+import { createLog, type OnLog, type RunLog } from "./log.js";
+import { JobOutput } from "./output.js";
 import type { Run } from "./run.js";
 import { type ClientOptions, Sender } from "./sender.js";
 import type { Schemas } from "./types.js";
@@ -28,7 +30,7 @@ export interface Job<Body = unknown> extends Run<Body> {
   readonly progress: (fraction: number, message?: string) => void;
 }
 
-/** Does the work of a long job. A returned string becomes the run's `output`. */
+/** Does the work of a long job. A returned string ends the run's `output`. */
 export type JobHandler<Body> = (job: Job<Body>) => unknown;
 
 /** Where, how often and until when a job reports. Read from callback headers that the signature does not cover. */
@@ -39,7 +41,7 @@ export interface ReportSettings {
 }
 
 const MESSAGE_BYTES_MAX = 1 << 10;
-const OUTPUT_BYTES_MAX = 16 << 10;
+const OUTPUT_TIMEOUT_MS = 3_000;
 /** The interval between progress reports. A node stores at most one heartbeat a second, so more would be wasted. */
 const PROGRESS_MS = 1_000;
 /** The longest interval between heartbeats. They are sent even if the task needs none, to fetch cancellations. */
@@ -75,10 +77,13 @@ export function parseReportSettings(headers: Headers, run: Run): ReportSettings 
 export class Reporter {
   /** One sender for each origin. The one whose origin accepted the last report comes first. */
   #senders: Sender[];
+  /** Live output fails over separately, because a node may accept reports but be too old for output. */
+  #outputSenders: Sender[];
 
   constructor(origins: string | readonly string[], fetch: ClientOptions["fetch"]) {
     const settings = { fetch, retries: 0, maxResponseBytes: 64 << 10 };
     this.#senders = baseUrls(origins).map((origin) => new Sender({ ...settings, endpoints: [origin] }));
+    this.#outputSenders = this.#senders;
   }
 
   /**
@@ -109,6 +114,19 @@ export class Reporter {
     }
     throw failure;
   }
+
+  /** Sends live output to one origin. After a failure, the next update goes to the next origin. */
+  async sendOutput(path: string, body: Schemas["OutputUpdate"], signal: AbortSignal): Promise<void> {
+    const [sender, ...others] = this.#outputSenders;
+    if (!sender) return;
+
+    try {
+      await sender.send("POST", `${path}/output`, { body, timeoutMs: OUTPUT_TIMEOUT_MS, signal, safety: "read" });
+    } catch (error) {
+      if (!signal.aborted) this.#outputSenders = [...others, sender];
+      throw error;
+    }
+  }
 }
 
 function inDoubt(message: string): Report {
@@ -132,6 +150,7 @@ export class RunningJob {
   readonly #cancelled = new AbortController();
   readonly #claimant = crypto.randomUUID();
   readonly #ended = new AbortController();
+  readonly #output = new JobOutput((update) => this.#sendOutput(update), this.#ended.signal);
   #hasWon = false;
   #usesSignal = false;
   #sawCancel = false;
@@ -175,7 +194,7 @@ export class RunningJob {
   }
 
   /** Runs the handler with heartbeats, and returns the final report. */
-  async work(handler: JobHandler<unknown>): Promise<Report> {
+  async work(handler: JobHandler<unknown>, onLog: OnLog | undefined): Promise<Report> {
     const { signal } = this.#cancelled;
     const ended = this.#ended;
     const heartbeats = this.#sendHeartbeats(ended.signal);
@@ -183,13 +202,13 @@ export class RunningJob {
       // Yield first, so that the 202 is sent even if the handler blocks the event loop.
       await sleep(0);
       signal.throwIfAborted();
-      const output = await handler(this.#job());
+      const output = await handler(this.#job(onLog));
       throwIfErrorResponse(output);
       if (this.#sawCancel) throw signal.reason;
       // The outcome is unknown: the handler may have stopped early because of the signal, or done all its work.
       if (this.#usesSignal && signal.aborted) return inDoubt(describe(signal.reason));
       const report: Report = { ...this.#status, status: "succeeded", progress: 1 };
-      return typeof output === "string" ? { ...report, output: clip(output, OUTPUT_BYTES_MAX, "end") } : report;
+      return typeof output === "string" ? { ...report, output } : report;
     } catch (error) {
       if (error !== signal.reason) this.#onError(error);
       const output = `${stackTrace(error)}\n${instance()}`;
@@ -215,10 +234,11 @@ export class RunningJob {
    */
   async report(report: Report, giveUp: AbortSignal): Promise<ReportResponse | undefined> {
     const what = report.status === "running" ? "the claim" : "the final report";
+    const body = report.status === "running" ? report : this.#output.addedTo(report);
     for (let retries = 0; ; retries++) {
       const latestMs = performance.now() + RETRY_INTERVAL_MAX_MS;
       try {
-        return await this.#send(report, REPORT_TIMEOUT_MS);
+        return await this.#send(body, REPORT_TIMEOUT_MS);
       } catch (cause) {
         if (isPermanent(cause) || giveUp.aborted || Date.now() > this.#reportSettings.expiresAtMs) {
           this.#onError(new XcronError(`${what} was not accepted: ${describe(cause)}`, { cause }));
@@ -231,7 +251,7 @@ export class RunningJob {
   }
 
   /** Builds the handler's `Job`, with getters that record whether the handler used the signal or saw it aborted. */
-  #job(): Job {
+  #job(onLog: OnLog | undefined): Job & RunLog {
     const [own, given] = [this.#cancelled.signal, new AbortController()];
     own.addEventListener("abort", () => given.abort(own.reason));
     Object.defineProperty(given.signal, "aborted", { get: () => (this.#sawCancel ||= own.aborted) });
@@ -239,8 +259,12 @@ export class RunningJob {
       this.#usesSignal = true;
       return given.signal;
     };
-    const job: Omit<Job, "signal"> = { ...this.#run, progress: (...status) => this.#setProgress(...status) };
-    return Object.defineProperties(job as Job, {
+    const job: Omit<Job, "signal"> & RunLog = {
+      ...this.#run,
+      progress: (...status) => this.#setProgress(...status),
+      log: createLog(this.#run, onLog, this.#output),
+    };
+    return Object.defineProperties(job as Job & RunLog, {
       signal: { enumerable: true, get: signal },
       fence: { enumerable: true, get: () => this.#fence },
     });
@@ -251,6 +275,11 @@ export class RunningJob {
     // of its own.
     const body = { ...(report.status === "running" && { message: instance() }), ...report, claimant: this.#claimant };
     return this.#reporter.send(this.#reportSettings.path, body, timeoutMs, signal);
+  }
+
+  #sendOutput(update: Schemas["OutputUpdate"]): Promise<void> {
+    const body = { ...update, claimant: this.#claimant };
+    return this.#reporter.sendOutput(this.#reportSettings.path, body, this.#ended.signal);
   }
 
   #setProgress(fraction: number, message?: string): void {

@@ -2,7 +2,8 @@
 import { runBatch } from "./batch.js";
 import { summary } from "./diagnosis.js";
 import { describe, throwIfErrorResponse } from "./errors.js";
-import { type JobHandler, parseReportSettings, Reporter, RunningJob, type ReportSettings } from "./job.js";
+import { type Job, type JobHandler, parseReportSettings, Reporter, RunningJob, type ReportSettings } from "./job.js";
+import { createLog, type OnLog, type RunLog, withLog } from "./log.js";
 import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
 import type { ClientOptions } from "./sender.js";
 import { SignatureError, Verifier } from "./signature.js";
@@ -23,6 +24,8 @@ interface Settings {
   batchConcurrency?: number | undefined;
   /** Gets the errors of handlers, the store and reports. Default: `console.error`. */
   onError?: ((error: unknown, run: Run) => void) | undefined;
+  /** Gets the lines that handlers write with `run.log`. Default: `console.info`. */
+  onLog?: OnLog | undefined;
   /** Replaces the global `fetch` for reports. */
   fetch?: ClientOptions["fetch"];
 }
@@ -129,9 +132,9 @@ export class Receiver {
   }
 
   /** Creates an endpoint that calls `handler` for the callback, or for each run of a batch, and then responds. */
-  handler<Body = unknown>(handler: Handler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
+  handler<Body = unknown>(handler: (run: Run<Body> & RunLog) => unknown, { testCalls }: HandlerOptions = {}): Endpoint {
     const handle = async (run: Run): Promise<Reply> => {
-      const start = (): Promise<Reply> => this.#handle(run, handler as Handler<unknown>);
+      const start = (): Promise<Reply> => this.#handle(withLog(run, this.#settings.onLog), handler as Handler<unknown>);
       if (run.isTest) return testCalls ? start() : TEST_SKIPPED;
       if ("xcronDeduplicates" in handler) return start();
       return this.#claim(run, async () => {
@@ -166,7 +169,7 @@ export class Receiver {
    * Creates an endpoint for long jobs, which responds 202. If xcron grants this process the sole right to run the job,
    * `handler` runs in the background with heartbeats, and its result is reported.
    */
-  job<Body = unknown>(handler: JobHandler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
+  job<Body = unknown>(handler: (job: Job<Body> & RunLog) => unknown, { testCalls }: HandlerOptions = {}): Endpoint {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");
     if (origins === undefined) throw new TypeError("long jobs need `reportOrigins` or XCRON_API");
     const reporter = new Reporter(origins, this.#settings.fetch);
@@ -177,7 +180,8 @@ export class Receiver {
       if (!reportSettings) return reply(400, "there is no report URL for this run: set `callback.completion` in the task");
       if (isUnprovenTest(headers, [run])) return TEST_UNPROVEN;
       if (run.isTest) {
-        const job = { ...(run as Run<Body>), signal: this.#graceOver.signal, progress: () => undefined };
+        const log = createLog(run, this.#settings.onLog);
+        const job = { ...(run as Run<Body>), signal: this.#graceOver.signal, progress: () => undefined, log };
         return testCalls ? this.#handle(run, () => handler(job)) : TEST_SKIPPED;
       }
       const result = await this.#claim(run, () => this.#start(run, reportSettings, reporter, handler as JobHandler<unknown>));
@@ -269,7 +273,7 @@ export class Receiver {
       // A claim abandoned at shutdown may still have won, so xcron needs a result. The job is already cancelled, so it
       // reports a failure without calling the handler.
       const mayHaveWon = claim === "won" || (claim === "unanswered" && giveUp.aborted);
-      const report = mayHaveWon ? await job.work(handler) : undefined;
+      const report = mayHaveWon ? await job.work(handler, this.#settings.onLog) : undefined;
       this.#jobs.delete(run.id);
       // Release the run before reporting, because the report may trigger a rerun at once.
       await this.#settle(run, report?.status === "succeeded");

@@ -166,6 +166,12 @@ export class Tasks {
     return pager(this.#sender, `${path(id)}/fires`, query, options, (page) => page.fires);
   }
 
+  /** The task's running jobs, with their latest output. Requires the scope `write`. */
+  async getLiveOutput(id: string, options?: CallOptions): Promise<Schemas["LiveOutput"][]> {
+    const list = await this.#sender.send<Schemas["LiveOutputList"]>("GET", `${path(id)}/output`, options);
+    return list.jobs;
+  }
+
   /** The periods of a task with `period`, newest first. */
   periods(
     id: string,
@@ -232,6 +238,9 @@ export class Tasks {
         open_runs: openRuns,
       },
       headers: {
+        // Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, because released
+        // programs rely on a PUT keeping them.
+        ...(method === "PUT" && { "xcron-known-fields": "schedule.fixed_delay" }),
         ...(ifMatch !== undefined && { "if-match": `"${ifMatch}"` }),
         ...(ifAbsent && { "if-none-match": "*" }),
       },
@@ -272,6 +281,18 @@ export class Runs {
    */
   async resolve(body: Schemas["ResolveRequest"], options?: CallOptions): Promise<Schemas["ResolveResponse"]> {
     return this.#act("resolve", body, options);
+  }
+
+  /**
+   * Replaces the output that is shown for a running job. `token` is the last segment of the job's report URL. A handler
+   * of a `Receiver` calls `job.log` instead.
+   */
+  async sendJobOutput(
+    token: string,
+    body: Schemas["OutputUpdate"],
+    options?: Omit<CallOptions, "namespace">,
+  ): Promise<Schemas["OutputReceipt"]> {
+    return this.#sender.send("POST", `/v1/reports/${segment(token)}/output`, { ...options, body, safety: "idempotent" });
   }
 
   #act<T>(action: string, body: Schemas["RedriveRequest"], options?: CallOptions): Promise<T> {

@@ -87,6 +87,18 @@ describe.each(Object.entries(apps))("%s", (_, app) => {
     );
   });
 
+  test("a log line shows while the job runs", async () => {
+    const endpoint = (await receiver()).job(async ({ log, task }) => {
+      log("账本");
+      await eventually(async () => expect(await node.xcron.tasks.getLiveOutput(task)).toMatchObject([{ output: "账本\n" }]));
+      return "all";
+    });
+
+    const url = await serve(app(endpoint));
+    const { outcome } = await deliver({ url, sign_with: "shop", capture: "always", completion: { timeout: "1h" } });
+    expect(outcome.log[0].report?.output).toBe("账本\nall");
+  });
+
   test("a body over 4 MiB gets 413", async () => {
     const url = await serve(app((await receiver()).handler(() => {})));
     expect((await fetch(url, { method: "POST", body: new Uint8Array((4 << 20) + 1) })).status).toBe(413);

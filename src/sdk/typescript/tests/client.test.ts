@@ -211,3 +211,26 @@ test("a generic request has the namespace only where the route takes one", async
   expect(await xcron.request("GET", "/v1/secrets/shop")).toMatchObject({ namespace: `test-${namespaces}` });
   await xcron.request("GET", "/v1/whoami");
 });
+
+test("a put sets and removes a fixed delay", async () => {
+  // With `delivery`, the body looks like one that an older client has read and written back.
+  const rest = { callback: { url }, delivery: "at_least_once" } as const;
+  await xcron.tasks.put("a", { ...rest, schedule: { every: "1h", fixed_delay: true } });
+  expect((await xcron.tasks.get("a")).schedule.fixed_delay).toBe(true);
+
+  await xcron.tasks.put("a", { ...rest, schedule: { every: "1h" } });
+  expect((await xcron.tasks.get("a")).schedule.fixed_delay).toBeUndefined();
+});
+
+test("sent output can be read", async () => {
+  let token = "";
+  const url = await serve((request, response) => {
+    token = String(request.headers["xcron-report-url"]).replace(/.*\//, "");
+    response.writeHead(202).end();
+  });
+  await xcron.tasks.put("a", { schedule: { after: "1ms" }, callback: { url, completion: { timeout: "1h" } } });
+
+  const update = { output: "one\n", lines: 1 };
+  await eventually(async () => expect(await xcron.runs.sendJobOutput(token, update)).toEqual({ kept: true }));
+  expect(await xcron.tasks.getLiveOutput("a")).toMatchObject([update]);
+});

@@ -1181,6 +1181,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/reports/{token}/output": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Send the output of a running job
+         * @description Post the end of the job's output every few seconds to its `xcron-report-url`, followed by `/output`. No token is needed. An update is no heartbeat, and is kept in memory only: send it again even if it has not changed, and ignore errors.
+         */
+        post: operations["sendJobOutput"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/runs": {
         parameters: {
             query?: never;
@@ -1431,6 +1451,26 @@ export interface paths {
          * @description Fills the task's unused ledger. If the id has no ledger, this one is kept as a retired ledger. A ledger in use is never changed.
          */
         post: operations["importLedger"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/output": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Read the output of a task's running jobs
+         * @description The latest output that each running job has sent. Once a job has ended, its output is in the task's past runs.
+         */
+        get: operations["getLiveOutput"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -3603,6 +3643,27 @@ export interface components {
              */
             sent_at: string | null;
         };
+        /** @description The output of one running job. */
+        LiveOutput: {
+            /** @description The number of the attempt that started the job. */
+            attempt: number;
+            /** @description The `webhook-id` of the run. */
+            fire_id: string;
+            /** @description How many line feeds the job had written up to the end of `output`. Null if the job did not say. */
+            lines: number | null;
+            /** @description The end of the output, without secrets and colour codes. Null if the task's current leader has received none. */
+            output: string | null;
+            /**
+             * Format: date-time
+             * @description When `output` was received.
+             */
+            received_at: string | null;
+        };
+        /** @description The running jobs of a task, with their output. */
+        LiveOutputList: {
+            /** @description Up to 32 running jobs, oldest first. */
+            jobs: components["schemas"]["LiveOutput"][];
+        };
         /**
          * @description The HTTP method of a callback.
          * @enum {string}
@@ -4069,6 +4130,20 @@ export interface components {
             /** @description The final result. */
             verdict: components["schemas"]["Verdict"];
         };
+        /** @description The response to an update of a job's output. */
+        OutputReceipt: {
+            /** @description Whether readers can see the output. False if the job is not running, or belongs to another claimant. */
+            kept: boolean;
+        };
+        /** @description The latest output of a running job. */
+        OutputUpdate: {
+            /** @description The id with which the job was claimed. Output from any other claimant is ignored. */
+            claimant?: string | null;
+            /** @description How many line feeds the job has written since it started, including those in `output`. Readers use the count to tell which lines are new. */
+            lines?: number | null;
+            /** @description The end of the job's output, of which the last 16 KiB are kept. Replaces the previous update. */
+            output: string;
+        };
         /** @description A page of overdue runs, in no particular order. A page can be empty even if more pages follow. */
         OverduePage: {
             /** @description The `page_token` of the next page; null on the last one. */
@@ -4431,7 +4506,7 @@ export interface components {
             in_doubt?: boolean | null;
             /** @description A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays. */
             message?: string | null;
-            /** @description The job's output, at most 16 KiB. Not allowed in a heartbeat. */
+            /** @description The job's output, of which the last 16 KiB are kept. The output of a heartbeat is shown while the job runs. */
             output?: string | null;
             /**
              * Format: double
@@ -4972,6 +5047,8 @@ export interface components {
             every?: string | null;
             /** @description Times at which the task does not run, up to 32 entries. Recurring schedules only. */
             exclude?: components["schemas"]["Exclusion"][] | null;
+            /** @description Count `every` from the end of the previous run, instead of its due time. A patch that sets `every` without this field keeps the task's value, so send `false` to return to a fixed rate. */
+            fixed_delay?: boolean | null;
             /**
              * @description Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides the delay.
              * @example 90s
@@ -9742,6 +9819,86 @@ export interface operations {
             };
         };
     };
+    sendJobOutput: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The last part of the path in `xcron-report-url`.
+                 * @example 5dc5206f0c511f4c61d8151760b1e501.AAAAAAAAAAAAAAAAAAAAAQH6K3y3o7aHsjzjto1u6MhxAYCFi_asNAAAAYCFi_asNAAAAACAurcDAIDF1r-vNLhnneoJKbKKWxCtxD6RauwQbfhKlXjbcwgiMcTcPrFQ
+                 */
+                token: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["OutputUpdate"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["OutputReceipt"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            /** @description `not_allowed`: Permission denied; `foreign_origin`: Cross-origin request; `foreign_host`: Host not allowed; `bad_report_url`: Invalid report URL; `report_url_expired`: Report URL has expired */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     listRuns: {
         parameters: {
             query?: {
@@ -11245,6 +11402,11 @@ export interface operations {
                 page_size?: number;
                 /** @description The `next_page_token` of the previous page. */
                 page_token?: string;
+                /**
+                 * @description Only the open failure with this `fire_id`, and its last attempt. It is found even if the history no longer has it.
+                 * @example 5dc5206f0c511f4c61d8151760b1e501
+                 */
+                open_failure?: string;
             };
             header?: never;
             path: {
@@ -11411,6 +11573,70 @@ export interface operations {
                 headers: {
                     /** @description How long to wait before a retry, in seconds. May be absent. */
                     "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    getLiveOutput: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LiveOutputList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
                     [name: string]: unknown;
                 };
                 content: {

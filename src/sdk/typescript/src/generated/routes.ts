@@ -35,5 +35,6 @@ export const UNSCOPED: readonly string[] = [
   "GET /v1/limits",
   "PUT /v1/namespaces/{name}",
   "POST /v1/reports/{token}",
+  "POST /v1/reports/{token}/output",
   "GET /v1/whoami",
 ];
