@@ -26,6 +26,11 @@ public final class Definition {
         return schedule("every", interval);
     }
 
+    /** Runs repeatedly. Each run is due {@code delay} after the previous run has ended. */
+    public static Definition fixedDelay(Duration delay) {
+        return every(delay).with("/schedule/fixed_delay", true);
+    }
+
     /** Runs on a cron schedule. Five fields are read as in a crontab, and six as in Spring's {@code @Scheduled}. */
     public static Definition cron(String expression, String zone) {
         Definition task = schedule("cron", expression).with("/schedule/timezone", zone);
@@ -94,6 +99,10 @@ public final class Definition {
         } catch (IOException | ClassCastException e) {
             throw new IllegalArgumentException("not a JSON object: " + e.getMessage(), e);
         }
+    }
+
+    boolean hasFixedDelay() {
+        return fields.at("/schedule/fixed_delay").asBoolean();
     }
 
     ObjectNode fields() {

@@ -48,6 +48,7 @@ final class Job {
 
     private final CompletableFuture<Void> givenUp = new CompletableFuture<>();
     private final String claimant = Texts.randomId();
+    private final JobOutput output = new JobOutput(() -> Background.daemon(this::sendOutput).start());
     private final Sender sender;
     private final Run run;
     private volatile String path;
@@ -59,6 +60,7 @@ final class Job {
         this.sender = sender;
         this.run = run;
         path = reportPath(run);
+        run.setOutput(output);
     }
 
     /**
@@ -78,6 +80,7 @@ final class Job {
      * sent, because the report may trigger a rerun at once.
      */
     void execute(Handler handler, Consumer<Boolean> finish) {
+        LoggingContext context = LoggingContext.enter(run);
         try {
             Optional<JsonNode> claim = deliver(run.jobState().heartbeat());
             claim.ifPresent(run.jobState()::applyResponse);
@@ -89,10 +92,11 @@ final class Job {
             ended.complete(null);
             finish.accept(outcome.path("status").asText().equals("succeeded"));
             if (mayHaveWon) {
-                deliver(outcome);
+                deliver(output.addedTo(outcome));
             }
         } finally {
             reported.complete(null);
+            context.leave();
         }
     }
 
@@ -135,8 +139,9 @@ final class Job {
     void abandon() {
         if (ended.complete(null)) {
             Background.daemon(() -> {
-                deliver(isRolledBack ? failure(ROLLED_BACK)
-                        : failure("the receiver shut down while the job was running").put("in_doubt", true));
+                ObjectNode outcome = isRolledBack ? failure(ROLLED_BACK)
+                        : failure("the receiver shut down while the job was running").put("in_doubt", true);
+                deliver(output.addedTo(outcome));
                 reported.complete(null);
             }).start();
         }
@@ -198,6 +203,16 @@ final class Job {
             } catch (XcronException e) {
                 Background.LOG.log(Level.WARNING, "a heartbeat of run " + run.id() + " failed: " + e.getMessage());
             }
+        }
+    }
+
+    /** Sends live output until the job ends. It has its own thread, so that a slow node cannot delay a heartbeat. */
+    private void sendOutput() {
+        OutputSender updates = new OutputSender(sender);
+        Duration pause = OutputSender.FIRST_PAUSE;
+
+        while (!Background.await(ended, pause) && !Thread.currentThread().isInterrupted()) {
+            pause = updates.sendIfDue(path, output.update().put("claimant", claimant));
         }
     }
 

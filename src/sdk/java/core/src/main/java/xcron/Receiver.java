@@ -134,6 +134,7 @@ public final class Receiver {
     }
 
     private Reply run(Handler handler, Run run, Job job) {
+        LoggingContext context = LoggingContext.enter(run);
         try {
             // 409 makes xcron retry. So would 429 and 503, but they also make xcron slow down the callbacks of other
             // tasks to this receiver.
@@ -154,6 +155,8 @@ public final class Receiver {
             // Respond with the message only for the SDK's own exceptions. Other messages may hold secrets, and are in
             // the log.
             return reply(500, e instanceof XcronException ? e.getMessage() : e.getClass().getSimpleName());
+        } finally {
+            context.leave();
         }
     }
 

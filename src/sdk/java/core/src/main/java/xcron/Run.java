@@ -16,6 +16,8 @@ import java.util.stream.IntStream;
 public final class Run {
     static final String TEST_ID_PREFIX = "7e577e577e577e57";
 
+    private static final System.Logger LOG = System.getLogger("xcron.run");
+
     private final String id;
     private final String namespace;
     private final String task;
@@ -25,6 +27,8 @@ public final class Run {
     private final Function<String, String> headers;
     private final JobState jobState = new JobState();
     private TimerResponse timerResponse = new TimerResponse((name, value) -> { });
+    /** The output of a long job, or null in any other run. */
+    private volatile JobOutput output;
 
     private Run(JsonNode item, Function<String, String> headers) {
         id = name(item.path("id").textValue());
@@ -123,6 +127,25 @@ public final class Run {
             throw new CancellationException("the run was cancelled or has timed out, or the receiver is closing");
         }
         jobState.setProgress(fraction, message);
+    }
+
+    /**
+     * Writes a line to the logger {@code xcron.run} at INFO. In a long job, xcron also shows it as the job's output.
+     * Any thread may call this method. It never waits for xcron, and never throws.
+     */
+    public void log(String text) {
+        try {
+            if (output != null) {
+                output.append(String.valueOf(text));
+            }
+            LOG.log(System.Logger.Level.INFO, "run " + id + " of task " + task + ": " + text);
+        } catch (RuntimeException e) {
+            // A broken logger must not fail the run, and leaves nowhere to report its own error.
+        }
+    }
+
+    void setOutput(JobOutput jobOutput) {
+        output = jobOutput;
     }
 
     TimerResponse timerResponse() {

@@ -47,7 +47,7 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         return new Sender(http, nodes, current, token, otherTimeout, otherRetries);
     }
 
-    /** Sends a batch once, without retries. After a failure, each call in the batch can retry through {@code send}. */
+    /** Posts to the current node, without retries. If a batch fails, its calls can retry through {@code send}. */
     Attempt postOnce(String target, Object body, Map<String, String> headers) {
         return attempt(prepare("POST", body, Effect.IDEMPOTENT, headers), target, current.get());
     }

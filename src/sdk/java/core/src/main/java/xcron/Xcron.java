@@ -102,7 +102,10 @@ public final class Xcron {
      * A definition with {@code delivery} likewise keeps {@code overdue_after}.
      */
     public Written put(String id, Definition task) {
-        return Json.as(call("PUT", path("tasks", id), task.fields()), Written.class);
+        // Makes the PUT remove a fixed delay that it omits. Fields such as `period` are not listed, because released
+        // programs rely on a PUT keeping them.
+        Map<String, String> headers = Map.of("xcron-known-fields", "schedule.fixed_delay");
+        return Json.as(call("PUT", path("tasks", id), task.fields(), headers).json(), Written.class);
     }
 
     public Optional<JsonNode> get(String id) {
@@ -119,6 +122,24 @@ public final class Xcron {
     /** Deletes a task. Once this call has returned, xcron starts no further attempt to send the task's callback. */
     public Deleted delete(String id) {
         return Json.as(shared(Json.object().put("delete", id), "DELETE", path("tasks", id), null), Deleted.class);
+    }
+
+    /** Returns an array of the task's running jobs, with their latest output. Requires the scope {@code write}. */
+    public JsonNode getLiveOutput(String id) {
+        return call("GET", path("tasks", id) + "/output", null).path("jobs");
+    }
+
+    /**
+     * Replaces the output that is shown for a running job, and returns whether readers can see it. A handler of a
+     * {@link Receiver} calls {@link Run#log} instead.
+     *
+     * @param token the last segment of the job's report URL
+     * @param lines how many line feeds the job has written since it started
+     * @param claimant the id with which the job was claimed, or null if it was not claimed
+     */
+    public boolean sendJobOutput(String token, String output, long lines, String claimant) {
+        JsonNode update = Json.object().put("output", output).put("lines", lines).put("claimant", claimant);
+        return call("POST", path("reports", token) + "/output", update).path("kept").asBoolean();
     }
 
     /** Creates or replaces a calendar whose weekend is Saturday and Sunday. */

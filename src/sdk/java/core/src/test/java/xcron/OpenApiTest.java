@@ -54,7 +54,8 @@ class OpenApiTest {
         Duration hour = Duration.ofHours(1);
         Definition all = Definition.cron("0 0 1 * * *", "UTC").to("url", "shop").calendar("bank").period("day")
                 .retry("none").longJob(hour, hour);
-        Stream.of(all, Definition.at(Instant.EPOCH), Definition.after(hour), Definition.every(hour))
+        Stream.of(all, Definition.at(Instant.EPOCH), Definition.after(hour), Definition.every(hour),
+                        Definition.fixedDelay(hour))
                 .forEach(task -> assertTrue(fits(task.fields(), schema("Definition")), task.fields().toString()));
         assertFalse(fits(all.with("/callback/signWith", "shop").fields(), schema("Definition")));
     }

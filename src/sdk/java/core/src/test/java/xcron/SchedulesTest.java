@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.time.Duration;
 import java.time.LocalDate;
 import java.util.List;
 import java.util.Map;
@@ -118,6 +119,27 @@ class SchedulesTest {
         start(Map.of("a", daily(1).with("/schedule/end_at", "2026-12-01T00:00:00Z"), "b", daily(2)));
         assertTrue(node.client().get("a").isEmpty());
         assertEquals("0 2 * * *", cron("b"));
+    }
+
+    @Test
+    void restartsDeploysAndRollbacksKeepTheDueTimeOfAFixedDelay() {
+        Definition poll = Definition.fixedDelay(Duration.ofHours(1)).to("http://127.0.0.1:9000/", "shop");
+
+        for (Definition task : List.of(poll, poll, poll.body("changed"), poll)) {
+            runRounds(3, start(Map.of("a", task)));
+            assertEquals("2027-01-01T01:00:00.000Z", node.client().get("a").orElseThrow().path("next_due_at").asText());
+            node.advance(Duration.ofMinutes(10));
+        }
+    }
+
+    @Test
+    void aPutRemovesAFixedDelayByOmittingIt() {
+        Definition rate = Definition.every(Duration.ofHours(1)).to("http://127.0.0.1:9000/", "shop")
+                .with("/delivery", "at_least_once");
+        start(Map.of("a", rate.with("/schedule/fixed_delay", true)));
+
+        node.client().put("a", rate);
+        assertTrue(node.client().get("a").orElseThrow().at("/schedule/fixed_delay").isMissingNode());
     }
 
     @Test

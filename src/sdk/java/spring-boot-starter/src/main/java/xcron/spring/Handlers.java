@@ -2,15 +2,16 @@ package xcron.spring;
 
 import java.sql.Connection;
 import java.time.Duration;
-import java.time.ZoneId;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.EmbeddedValueResolver;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.env.Environment;
 import xcron.Definition;
@@ -127,14 +128,16 @@ final class Handlers {
 
     private Definition define(String id, XcronJob job) {
         Duration timeout = DurationStyle.detectAndParse(resolve(job.timeout()));
-        String zone = resolve(job.zone());
-        StartupChecks.checkSchedule(id, resolve(job.cron()), zone, resolve(job.fields()), ZoneId.systemDefault());
-        Definition task = Definition.cron(resolve(job.cron()), zone.isEmpty() ? "UTC" : zone)
-                .longJob(timeout, Collections.min(List.of(timeout, Duration.ofMinutes(1))))
-                .with("/callback/completion/rerun", job.rerun()).merge(resolve(job.fields()))
-                .with("/labels/version", String.valueOf(job.version())).body(body(id, null));
         String calendar = resolve(job.calendar());
         String period = resolve(job.period());
+        String fields = resolve(job.fields());
+        JobSchedule schedule = new JobSchedule(id, evaluate(job.cron()), evaluate(job.fixedDelay()),
+                evaluate(job.every()), evaluate(job.zone()), calendar, period, fields);
+
+        Definition task = schedule.toDefinition()
+                .longJob(timeout, Collections.min(List.of(timeout, Duration.ofMinutes(1))))
+                .with("/callback/completion/rerun", job.rerun()).merge(fields)
+                .with("/labels/version", String.valueOf(job.version())).body(body(id, null));
         task = calendar.isEmpty() ? task : task.calendar(calendar);
         return period.isEmpty() ? task
                 : task.period(period).with("/callback/template", true).body(body(id, "{{period}}"));
@@ -142,6 +145,12 @@ final class Handlers {
 
     private static Map<String, String> body(String id, String period) {
         return period == null ? Map.of("job", id) : Map.of("job", id, "period", period);
+    }
+
+    /** Resolves placeholders and then SpEL expressions, as {@code @Scheduled} does. */
+    private String evaluate(String text) {
+        String value = new EmbeddedValueResolver(beans).resolveStringValue(resolve(text));
+        return Objects.toString(value, "");
     }
 
     private String resolve(String text) {

@@ -8,6 +8,8 @@ import java.lang.annotation.Target;
 /**
  * Declares a recurring task, and runs the method for it as a long job: in the background, with heartbeats, and with its
  * result reported to xcron. String attributes may contain Spring property placeholders.
+ *
+ * <p>Set exactly one of {@link #cron}, {@link #fixedDelay} and {@link #every}.
  */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
@@ -16,7 +18,16 @@ public @interface XcronJob {
     String id() default "";
 
     /** The cron expression: five fields as in a crontab, or six as in {@code @Scheduled}. */
-    String cron();
+    String cron() default "";
+
+    /**
+     * The time from the end of one run to the start of the next, at least a second. Write it as for
+     * {@code @Scheduled}'s {@code fixedDelayString}: "5s", "PT5S", or "5000" for milliseconds.
+     */
+    String fixedDelay() default "";
+
+    /** The time between due times, like {@code @Scheduled}'s {@code fixedRate}. Write it as for {@link #fixedDelay}. */
+    String every() default "";
 
     /** A time zone, such as "Asia/Shanghai". Default: UTC, with a warning if the JVM has another zone. */
     String zone() default "";
