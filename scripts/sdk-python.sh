@@ -73,6 +73,8 @@ mypy --strict --cache-dir "$tools/mypy"
 (run_tests own tests)
 tables=$(realpath ../../../tests/releases/test_sql_tables.py)
 (PYTHONDONTWRITEBYTECODE=1 run_tests tables "$tables")
+quick_start=$(realpath ../../../tests/readme/test_quick_start.py)
+(PYTHONDONTWRITEBYTECODE=1 run_tests quick-start "$quick_start")
 # The examples of a release work with today's SDK, and with the SDK of that release.
 for archive in ../../../tests/releases/*/sdks.tar.gz; do
     release=$(mktemp -d -p "$work")
