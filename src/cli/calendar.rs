@@ -22,19 +22,21 @@ mod icalendar;
 mod import;
 mod json;
 mod kinds;
+mod regions;
 mod spreadsheet;
 mod table;
 #[cfg(test)]
 mod tests;
+mod warnings;
 mod words;
 
 use dates::Dates;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
+  xcron calendar import bank business-days.txt --as business-days
   xcron calendar import cn holidays.ics --dry-run
   xcron calendar import cn holidays.csv
-  xcron calendar import sse trading-days.txt --as business-days
   xcron calendar import uk bank-holidays.json --region scotland
   xcron calendar import lk holidays.csv --end exclusive --kind 'Bank holiday=skip'
   xcron calendar set cn --holiday 2100-10-08 --workday 2100-10-09
@@ -70,10 +72,14 @@ pub(super) enum Command {
     },
     /// Read dates from an iCalendar, CSV or JSON file; they replace the stored dates from the file's first to its last
     ///
+    /// Banks do not follow a government's list of holidays. Prefer a list of your market's business days, with `--as business-days`;
+    /// the manual's page on calendars has a script that prints one.
+    ///
     /// CSV: one date in each row, and optionally columns such as `end`, `type`, `region` or `is_open`. JSON: a list of dates or of such
     /// rows, a map from dates to names, a calendar of the API, or gov.uk's bank holidays.
     ///
-    /// If anything in the file is ambiguous, nothing is saved: the error shows the rows, and the flag that settles them.
+    /// If the file is ambiguous, nothing is saved: the error shows the rows, and the flag that settles them. Rows that may be
+    /// misread or have no effect get a warning.
     Import {
         #[command(flatten)]
         change: Change,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_types::json::Date;
 
-use crate::calendar::entry::{ImportFlags, assigned, question, read_date};
+use crate::calendar::entry::{ImportFlags, assigned, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
 /// A table row: its position in the file, such as `line 5`, and the heading and text of each non-empty cell.
@@ -65,13 +65,10 @@ pub(super) fn date_format<'r>(rows: &[Row], reading: &'r ImportFlags) -> Result<
         (Some((place, cell)), []) => Err(format!(
             "{place}: {cell:?} has another format than later dates: write them all alike"
         )),
-        (Some((place, cell)), [first, ..]) => {
-            let text = format!(
-                "{place}: {cell:?} is ambiguous: pass --date-format with {}",
-                fitting.join(" or ")
-            );
-            Err(question(&text, "--date-format", first))
-        }
+        (Some((place, cell)), _) => Err(format!(
+            "{place}: {cell:?} is ambiguous: pass --date-format with {}",
+            fitting.join(" or ")
+        )),
     }
 }
 
@@ -170,10 +167,9 @@ pub(super) fn roles<'r>(
         // `--as` already says what the dates are.
         if reading.meaning.is_none() || what != "yes and no" {
             let Cell { text, place, .. } = cells[0];
-            let text = format!(
-                "{place}: the column {heading:?} has {what}, such as {text:?}: pass --column with its role: {choices} or ignore"
-            );
-            return Err(question(&text, "--column", &format!("{heading}=ignore")));
+            return Err(format!(
+                "{place}: the column {heading:?} has {what}, such as {text:?}: pass --column HEADING=ROLE, where the role is {choices} or ignore"
+            ));
         }
     }
     // If no heading identifies the holiday names, take the column with the most distinct texts.

@@ -36,6 +36,8 @@ pub(super) struct Dates {
     pub(super) covers: Option<(Date, Date)>,
     /// Messages for the user about the parts of the file that were not imported.
     pub(super) skipped: Vec<String>,
+    /// Messages about the parts of the file that may have been misread, or that have no effect.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Dates {
@@ -153,9 +155,9 @@ impl Dates {
         }
     }
 
-    /// Warnings about likely mistakes in the new calendar: dates after `valid_until`, or a year without holidays.
+    /// Warnings about likely mistakes in the input, about dates after `valid_until`, and about a year without holidays.
     pub(super) fn doubts(&self, new: &CalendarDefinition) -> Vec<String> {
-        let mut doubts = Vec::new();
+        let mut doubts = self.warnings.clone();
         if let Some((last, until)) = self
             .days
             .keys()

@@ -69,11 +69,6 @@ pub(super) fn assigned<T: Copy>(flags: &[(String, T)], name: &str) -> Option<T> 
         .map(|(_, value)| *value)
 }
 
-/// Builds an error message about an ambiguous file, ending with an example flag that the user can paste to resolve it.
-pub(super) fn question(text: &str, flag: &str, value: &str) -> String {
-    format!("{text}\n  for example: {flag} {}", xcron_types::text::shell_word(value))
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum End {
     Inclusive,
@@ -82,17 +77,8 @@ pub(super) enum End {
 
 /// Builds the error that asks whether the end date of the row at `place` is inclusive or exclusive.
 pub(super) fn end_question(place: &str, first: Date, end: Date) -> String {
-    let text = format!(
+    format!(
         "{place}: it starts on {first} and ends on {end}: pass --end inclusive if {end} is also a day off, or else --end exclusive"
-    );
-    question(
-        &text,
-        "--end",
-        if first.0.tomorrow().ok() == Some(end.0) {
-            "exclusive"
-        } else {
-            "inclusive"
-        },
     )
 }
 
@@ -152,12 +138,14 @@ pub(super) struct Entry {
     pub(super) excludes_regions: bool,
     /// A remark that mentions further days, such as a make-up workday. The import does not extract dates from it.
     pub(super) remark: Option<String>,
-    /// The row's country, which is treated as a region if the file has several countries.
+    /// The row's country, which `--region` can name if the file has several countries.
     pub(super) country: Option<String>,
     /// The file's own word for this kind of day, which `--kind` can name.
     pub(super) kind: Option<String>,
     /// True if the kind of day is ambiguous. The import then fails unless `--kind` or `--as` resolves it.
     pub(super) is_unclear: bool,
+    /// The kind of day that the user chose with `--kind`. The texts of such a row need no warning.
+    pub(super) assigned: Option<Mark>,
     /// The row's texts that the import does not recognise, each with the field that it came from. They are compared
     /// across rows to find fields that sort the rows into kinds of days, such as a type column in an unknown language.
     pub(super) unread: Vec<(Field, String)>,
@@ -195,11 +183,12 @@ impl Entry {
             .split([',', ';', '|'])
             .map(str::trim)
             .filter(|region| !region.is_empty());
-        self.regions.extend(
-            regions
-                .filter(|region| !words::is_in("all nat national nationwide bundesweit 全国", region))
-                .map(str::to_owned),
-        );
+
+        let (nationwide, named): (Vec<_>, Vec<_>) =
+            regions.partition(|region| words::is_in("all nat national nationwide bundesweit 全国", region));
+        if nationwide.is_empty() {
+            self.regions.extend(named.into_iter().map(str::to_owned));
+        }
     }
 
     /// Infers or refines the kind of day from markers in the entry's names, such as "(regional holiday)". A suspicious

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use jiff::civil::{self, Weekday};
 
-use crate::calendar::entry::{End, Entry, Field, end_question};
-use crate::calendar::words::{self, Mark};
+use crate::calendar::entry::{End, Entry, Field, ImportFlags, assigned, end_question};
+use crate::calendar::words::{self, Column, Mark};
 use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;
@@ -14,6 +14,8 @@ use xcron_types::limits::CALENDAR_YEAR_MAX;
 /// The iCalendar property with which Apple's calendars mark days off and make-up workdays (weekend days that are worked
 /// in exchange for a holiday). In those calendars, events without the property are not days off.
 const APPLE: &str = "X-APPLE-SPECIAL-DAY";
+/// The heading by which `--column` refers to an event's `LOCATION`.
+pub(super) const LOCATION: &str = "location";
 const TIMED: &str = "event with a time of day";
 const DAY_MS: u64 = 86_400_000;
 
@@ -55,7 +57,7 @@ pub(super) fn with_whole_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
 pub(super) fn read(
     text: &str,
     until: Option<Date>,
-    end: Option<End>,
+    reading: &ImportFlags,
     skipped: &mut Vec<String>,
 ) -> Result<Vec<Entry>, String> {
     let (events, mut entries) = (events(text)?, Vec::new());
@@ -65,7 +67,7 @@ pub(super) fn read(
     let mut spans = events
         .iter()
         .filter_map(|event| Some((event.line, date(event, "DTSTART")?, date(event, "DTEND")?)));
-    if end.is_none()
+    if reading.end.is_none()
         && spans.clone().any(|(_, first, end)| first == end)
         && let Some((line, first, end)) = spans.find(|(_, first, end)| first < end)
     {
@@ -85,7 +87,7 @@ pub(super) fn read(
         } else {
             entries.push(
                 event
-                    .entry(until, end, is_apples)
+                    .entry(until, reading, is_apples)
                     .map_err(|why| format!("the event in line {}: {why}", event.line))?,
             );
         }
@@ -246,7 +248,6 @@ impl Event {
         let unread = vec![
             (Field::Prose("description".to_owned()), first.to_owned()),
             (Field::Prose("categories".to_owned()), categories.clone()),
-            (Field::Column("location".to_owned()), self.text("LOCATION")),
         ];
         let mut entry = Entry {
             place: format!("line {}", self.line),
@@ -279,12 +280,20 @@ impl Event {
         entry
     }
 
-    fn entry(&self, until: Option<Date>, end: Option<End>, is_apples: bool) -> Result<Entry, String> {
+    fn entry(&self, until: Option<Date>, reading: &ImportFlags, is_apples: bool) -> Result<Entry, String> {
         let (mut entry, start) = (
             self.described(is_apples),
             date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?,
         );
-        let (days, is_all_day) = self.days(start, end)?;
+
+        let location = self.text("LOCATION");
+        match assigned(&reading.columns, LOCATION) {
+            Some(Column::Region) => entry.add_regions(&location),
+            Some(Column::Ignored) => {}
+            _ => entry.unread.push((Field::Column(LOCATION.to_owned()), location)),
+        }
+
+        let (days, is_all_day) = self.days(start, reading.end)?;
         let days = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
         // An event with a time of day is ambiguous, unless it is a working day: those often list their office hours.
         if !is_all_day

@@ -12,9 +12,9 @@ use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
 use xcron_types::text_file::{self, Comments};
 
 use crate::calendar::dates::{Dates, Kind, between, weekend_of};
-use crate::calendar::entry::{Entry, ImportFlags, Meaning, question};
+use crate::calendar::entry::{Entry, ImportFlags, Meaning};
 use crate::calendar::words::Mark;
-use crate::calendar::{icalendar, json, kinds, spreadsheet, table};
+use crate::calendar::{icalendar, json, kinds, regions, spreadsheet, table, warnings};
 
 /// Limits above which an imported file has suspiciously many holidays, so that the user must confirm it with `--as`.
 /// Each pair is the maximum number of holidays on weekdays, and the number of consecutive days in which they are
@@ -29,21 +29,12 @@ const EXPANDED_MAX: usize = 1 << 20;
 /// the `valid_until` at which endlessly repeating events stop.
 pub(super) fn parse(bytes: &[u8], reading: &ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
     let (text, mut dates) = (decode(bytes, reading.encoding.as_deref())?, Dates::default());
-    let mut entries = match text.trim_start() {
-        start if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) => {
-            icalendar::read(&text, given.valid_until, reading.end, &mut dates.skipped)?
-        }
-        start if start.starts_with(['{', '[']) => table::read(&json::read(&text, &mut dates)?, reading)?,
-        _ => table::read(&spreadsheet::read(&text, reading, &mut dates.skipped)?, reading)?,
-    };
+    let mut entries = read_entries(&text, reading, given, &mut dates)?;
     let weekend = weekend_of(dates.weekend.as_ref().or(given.weekend.as_ref()))?;
     for entry in &mut entries {
         entry.read_names(&weekend);
     }
-    let others = kinds::keep_region(&mut entries, reading.region.as_deref())?;
-    dates
-        .skipped
-        .extend((others > 0).then(|| format!("rows of other regions: {others}")));
+    regions::select(&mut entries, reading, &mut dates)?;
     kinds::find_unclear(&mut entries, &weekend);
     kinds::settle(&mut entries, reading)?;
     let is_list = add(&mut dates, &entries, reading.meaning)?;
@@ -51,12 +42,12 @@ pub(super) fn parse(bytes: &[u8], reading: &ImportFlags, given: &CalendarDefinit
         && reading.meaning.is_none()
         && let Some((entry, remark)) = entries.iter().find_map(|entry| Some((entry, entry.remark.as_ref()?)))
     {
-        let text = format!(
-            "{}: no dates are read from {remark:?}: add a row for each, or confirm that the rows are complete",
+        return Err(format!(
+            "{}: no dates are read from {remark:?}: add a row for each, or pass --as holidays if the rows are complete",
             entry.place
-        );
-        return Err(question(&text, "--as", "holidays"));
+        ));
     }
+
     // A file with `weekend` is in xcron's own API format, so it needs no inference or plausibility checks.
     if dates.weekend.is_none() {
         if dates.days.is_empty() {
@@ -70,16 +61,57 @@ pub(super) fn parse(bytes: &[u8], reading: &ImportFlags, given: &CalendarDefinit
         }
         add_worked_weekends(&mut dates, reading.meaning, &weekend)?;
         let doubt = complete(&mut dates, is_list, &weekend).or_else(|| too_many(&dates, &weekend));
-        if let Some(doubt) = doubt.filter(|_| reading.meaning.is_none()) {
-            return Err(format!(
-                "{doubt}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
-            ));
+        match (doubt, reading.meaning) {
+            (Some(doubt), None) => {
+                return Err(format!(
+                    "{doubt}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
+                ));
+            }
+            (Some(doubt), Some(Meaning::BusinessDays)) => {
+                dates
+                    .warnings
+                    .push(format!("check that the file lists every business day: {doubt}"));
+            }
+            _ => {}
         }
+
+        let warnings = warnings::find(&entries, &dates, reading.meaning, &weekend);
+        dates.warnings.extend(warnings);
     }
+
     if dates.days.len() > CALENDAR_DATES_MAX {
         return Err(format!("a calendar can have at most {CALENDAR_DATES_MAX} dates"));
     }
     Ok(dates)
+}
+
+/// Reads the rows or events of a file in any format. Notes on skipped parts and unused flags go into `dates`.
+fn read_entries(
+    text: &str,
+    reading: &ImportFlags,
+    given: &CalendarDefinition,
+    dates: &mut Dates,
+) -> Result<Vec<Entry>, String> {
+    let start = text.trim_start();
+    if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) {
+        dates
+            .warnings
+            .extend(warnings::unused_columns(reading, [icalendar::LOCATION]));
+        return icalendar::read(text, given.valid_until, reading, &mut dates.skipped);
+    }
+
+    let rows = if start.starts_with(['{', '[']) {
+        json::read(text, dates)?
+    } else {
+        spreadsheet::read(text, reading, &mut dates.skipped)?
+    };
+    let headings = rows
+        .iter()
+        .flat_map(|(_, cells)| cells)
+        .map(|(heading, _)| heading.as_str());
+    dates.warnings.extend(warnings::unused_columns(reading, headings));
+
+    table::read(&rows, reading)
 }
 
 fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
@@ -134,12 +166,9 @@ fn add_worked_weekends(dates: &mut Dates, meaning: Option<Meaning>, weekend: &[W
         .partition(|date| dates.days.contains_key(date));
     match (meaning, missing.first()) {
         (Some(Meaning::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
-        (None, Some(date)) if listed.len() > 8 * missing.len() => {
-            let text = format!(
-                "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
-            );
-            Err(question(&text, "--as", "days-off"))
-        }
+        (None, Some(date)) if listed.len() > 8 * missing.len() => Err(format!(
+            "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
+        )),
         _ => Ok(()),
     }
 }

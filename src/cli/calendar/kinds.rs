@@ -1,4 +1,4 @@
-//! Detects whether a calendar file mixes kinds of days or regions. If neither the file nor a flag explains them, the
+//! Detects whether a calendar file mixes kinds of days. If neither the file nor a flag explains them, the
 //! import fails with an error that says which flag to pass. No I/O.
 //!
 //! The detection works in any language: a text that several differently named rows share, and that other rows lack, is
@@ -8,67 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::civil::Weekday;
 
-use crate::calendar::entry::{Entry, Field, ImportFlags, assigned, question};
-use crate::calendar::words::{self, Mark, NEUTRAL, normal};
+use crate::calendar::entry::{Entry, Field, ImportFlags, assigned};
+use crate::calendar::words::{self, Mark, NEUTRAL};
 use xcron_types::text::{counted, escaped};
 
-/// Maximum number of kinds or regions listed in one error message.
+/// Maximum number of kinds listed in one error message.
 const LISTED_MAX: usize = 60;
-
-/// Keeps the entries that apply in the regions of `--region`, and returns how many were removed. Fails if the file
-/// needs that flag and it is missing.
-pub(super) fn keep_region(entries: &mut Vec<Entry>, wanted: Option<&str>) -> Result<usize, String> {
-    if entries
-        .iter()
-        .flat_map(|entry| &entry.country)
-        .collect::<BTreeSet<_>>()
-        .len()
-        > 1
-    {
-        for entry in &mut *entries {
-            entry.regions.extend(entry.country.take());
-        }
-    }
-    let all: BTreeSet<String> = entries.iter().flat_map(|entry| entry.regions.clone()).collect();
-    let none = entries.iter().any(|entry| entry.regions.is_empty()).then_some("none");
-    let ask = |why: String| {
-        let choices: Vec<_> = none
-            .into_iter()
-            .chain(all.iter().map(String::as_str))
-            .take(LISTED_MAX)
-            .collect();
-        let text = format!(
-            "{why}: pass --region with one or more of {}",
-            escaped(&choices.join(", "))
-        );
-        Err(question(&text, "--region", choices.first().unwrap_or(&"none")))
-    };
-    let before = entries.len();
-    if let Some(wanted) = wanted {
-        let has = |regions: &BTreeSet<String>, name: &str| regions.iter().any(|region| normal(region) == normal(name));
-        let names = || wanted.split(',').filter(|name| *name != "none");
-        if let Some(unknown) = names().find(|name| !has(&all, name)) {
-            return ask(format!("the file has no region {unknown:?}"));
-        }
-        entries.retain(|entry| {
-            entry.regions.is_empty() || names().any(|name| has(&entry.regions, name) != entry.excludes_regions)
-        });
-    } else if let Some(entry) = entries.iter().find(|entry| {
-        !entry.regions.is_empty()
-            && (none.is_some() || entry.excludes_regions || entry.regions != all)
-            && entry.mark != Some(Mark::Ordinary)
-    }) {
-        return ask(format!("{} applies only in some regions", entry.summary()));
-    }
-    for entry in entries.iter_mut().filter(|entry| entry.mark == Some(Mark::Regional)) {
-        if !entry.regions.is_empty() {
-            (entry.mark, entry.is_typed) = (Some(Mark::Off), false);
-        } else if wanted != Some("none") {
-            entry.mark_unclear(&entry.kind.clone().unwrap_or_else(|| "regional".to_owned()));
-        }
-    }
-    Ok(before - entries.len())
-}
 
 /// Finds the fields whose unrecognised values seem to divide the rows into categories, such as a type column in an
 /// unknown language.
@@ -196,6 +141,7 @@ pub(super) fn settle(entries: &mut [Entry], reading: &ImportFlags) -> Result<(),
         used.extend(labels.iter().map(|label| label.trim().to_lowercase()));
         if let Some(mark) = labels.iter().find_map(|label| assigned(&reading.kinds, label)) {
             entry.mark = Some(mark);
+            entry.assigned = Some(mark);
         } else if entry.is_unclear && reading.meaning.is_none() {
             unclear
                 .entry(entry.kind.clone().unwrap_or_default())
@@ -203,12 +149,13 @@ pub(super) fn settle(entries: &mut [Entry], reading: &ImportFlags) -> Result<(),
                 .0 += 1;
         }
     }
-    let Some((first, (count, _))) = unclear.first_key_value() else {
+    if unclear.is_empty() {
         let unused = reading.kinds.iter().find(|(kind, _)| !used.contains(kind));
         return unused.map_or(Ok(()), |(kind, _)| {
             Err(format!("--kind: no row has the kind or name {kind:?}"))
         });
-    };
+    }
+
     let lines = unclear.iter().take(LISTED_MAX).map(|(kind, (count, example))| {
         format!(
             "    \"{}\": {}, such as {example}\n",
@@ -216,16 +163,9 @@ pub(super) fn settle(entries: &mut [Entry], reading: &ImportFlags) -> Result<(),
             counted(*count, "row")
         )
     });
-    let text = format!(
+    Err(format!(
         "it is unclear whether these kinds of rows are days off:\n{}  Pass --kind KIND=holiday, KIND=workday or KIND=skip for each; the kind * stands for all the rest.\n  \
          If a whole column is not understood, pass --column HEADING=region or HEADING=ignore instead.",
         lines.collect::<Vec<_>>().concat()
-    );
-    // Suggest `skip` for a rare kind. That is the safer choice, because the import lists every skipped row.
-    let is_usual = first == "unmarked" || *count * 2 > entries.len() as u64;
-    Err(question(
-        &text,
-        "--kind",
-        &format!("{first}={}", if is_usual { "holiday" } else { "skip" }),
     ))
 }

@@ -4,7 +4,7 @@ use jiff::ToSpan;
 use xcron_types::json::Date;
 
 use crate::calendar::columns::{self, Row, is_meant_as_date};
-use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, question, read_date};
+use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, read_date};
 use crate::calendar::words::{self, Column, Mark};
 
 /// Longest cell that can be a category label. A longer one is treated as free text, whatever its heading.
@@ -114,10 +114,9 @@ impl Cells {
     fn add(&mut self, column: Column, heading: &str, cell: &str, format: Option<&str>) -> Result<(), String> {
         let labelled = format!("{heading}: {cell}");
         let unreadable = || {
-            let text = format!(
-                "{cell:?} under {heading:?} cannot be read: correct it, pass --date-format, or ignore the column"
-            );
-            question(&text, "--column", &format!("{heading}=ignore"))
+            format!(
+                "{cell:?} under {heading:?} cannot be read: correct it, or pass --date-format or --column HEADING=ignore"
+            )
         };
         if words::names_other_days(cell) && column != Column::Length {
             self.entry.remark = Some(cell.to_owned());
@@ -225,7 +224,7 @@ impl Cells {
         }
         self.entry
             .country
-            .take_if(|_| !self.entry.regions.is_empty() || self.kind == Some(Mark::Regional));
+            .take_if(|_| self.entry.regions.is_empty() && self.kind == Some(Mark::Regional));
         let stated = match (self.flag, self.kind) {
             (Some(Mark::Off), Some(Mark::Worked)) => {
                 return Err("it is marked both as a holiday and as a workday".to_owned());

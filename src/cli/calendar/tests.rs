@@ -5,6 +5,9 @@ use crate::calendar::dates::{Dates, between};
 use crate::calendar::entry::{ImportFlags, Meaning};
 use crate::calendar::import;
 
+mod regions;
+mod warnings;
+
 fn parse(bytes: &[u8], valid_until: Option<Date>) -> Result<Dates, String> {
     import::parse(
         bytes,
@@ -303,8 +306,11 @@ fn with_flag(file: &str, flag: &str) -> Result<Dates, String> {
         #[command(flatten)]
         reading: ImportFlags,
     }
-    let (name, value) = flag.split_once(' ').expect("a flag and its value");
-    let flags = <Flags as clap::Parser>::try_parse_from(["import", name, value.trim_matches('\'')]);
+    let arguments = flag.split("--").map(|flag| match flag.trim().split_once(' ') {
+        Some((name, value)) => format!("--{name}={value}"),
+        None => "import".to_owned(),
+    });
+    let flags = <Flags as clap::Parser>::try_parse_from(arguments);
     import::parse(
         file.as_bytes(),
         &flags.expect(flag).reading,
@@ -312,16 +318,12 @@ fn with_flag(file: &str, flag: &str) -> Result<Dates, String> {
     )
 }
 
-/// Checks that the file is refused, that the suggested flag works, and that `flag` gives the wanted days of 2027.
+/// Checks that the file is refused without a guessed answer, and that `flag` gives the wanted days of 2027.
 #[track_caller]
 fn asks(file: &str, flag: &str, wanted: &str) {
     let question = refusal(file);
-    let (_, suggested) = question.rsplit_once("for example: ").expect(&question);
-    let next = with_flag(file, suggested).err().unwrap_or_default();
-    assert!(
-        next.is_empty() || next.contains("for example") && !next.ends_with(suggested),
-        "{next}"
-    );
+    assert!(question.contains(" --"), "it names no flag: {question}");
+    assert!(!question.contains("for example"), "{question}");
     assert_eq!(listed(&with_flag(file, flag).expect(flag)).replace("2027-", ""), wanted);
 }
 

@@ -1,0 +1,202 @@
+//! Finds the parts of a calendar file that may have been misread, or that have no effect. A warning changes neither the
+//! imported dates nor the exit code. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::ToSpan;
+use jiff::civil::Weekday;
+use xcron_types::json::Date;
+use xcron_types::text::escaped;
+
+use crate::calendar::dates::{Dates, Kind};
+use crate::calendar::entry::{Entry, Field, ImportFlags, Meaning};
+use crate::calendar::words::{self, Mark};
+
+/// Maximum number of lines listed below one warning.
+const LISTED_MAX: usize = 10;
+/// Longest cell in which a number may be a duration or an end date. Longer cells are prose or ids.
+const NUMBER_CELL_CHARS_MAX: usize = 16;
+/// Fewest holidays on weekdays that a market plausibly has in a year. For comparison, the euro's payment system has
+/// only three in some years.
+const YEARLY_HOLIDAYS_MIN: usize = 3;
+
+/// Returns the warnings about a file whose `entries` were imported as `dates`.
+pub(super) fn find(entries: &[Entry], dates: &Dates, meaning: Option<Meaning>, weekend: &[Weekday]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    warnings.extend(doubtful_rows(entries));
+    warnings.extend(unread_numbers(entries));
+
+    if let Some((first, last)) = dates.covers {
+        warnings.extend(years_without_data(dates, first, last));
+        warnings.extend(uncovered_new_year(first, last));
+    } else if meaning != Some(Meaning::DaysOff) {
+        warnings.extend(holidays_on_weekends(dates, weekend));
+        warnings.extend(workdays_on_weekdays(dates, weekend));
+    }
+
+    warnings
+}
+
+/// Formats `message` with the first few `items` below it. Returns `None` if there are no items.
+pub(super) fn with_list(message: &str, items: impl IntoIterator<Item = String>) -> Option<String> {
+    let mut items = items.into_iter();
+    let mut lines: Vec<String> = items.by_ref().take(LISTED_MAX).collect();
+    if lines.is_empty() {
+        return None;
+    }
+
+    let omitted = items.count();
+    if omitted > 0 {
+        lines.push(format!("and {omitted} more"));
+    }
+
+    Some(format!("{message}:\n    {}", lines.join("\n    ")))
+}
+
+/// Warns about each `--column` that names none of the file's `headings`.
+pub(super) fn unused_columns<'a>(reading: &ImportFlags, headings: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let mut unused: BTreeSet<&str> = reading.columns.iter().map(|(heading, _)| heading.as_str()).collect();
+    for heading in headings {
+        unused.remove(heading.trim().to_lowercase().as_str());
+    }
+
+    with_list(
+        "--column has no effect on these headings, because the file has no cells under them",
+        unused.iter().map(|heading| format!("{heading:?}")),
+    )
+}
+
+/// Warns about unclear rows that `--as` let through, and about holidays whose name contradicts their stated kind.
+fn doubtful_rows(entries: &[Entry]) -> Option<String> {
+    let doubtful = entries
+        .iter()
+        .filter(|entry| entry.assigned.is_none() && (entry.is_unclear || has_doubtful_name(entry)));
+
+    with_list(
+        "these rows may be misread; decide each with --kind NAME=holiday, NAME=workday or NAME=skip",
+        doubtful.map(Entry::summary),
+    )
+}
+
+fn has_doubtful_name(entry: &Entry) -> bool {
+    if entry.mark != Some(Mark::Off) {
+        return false;
+    }
+
+    entry.names.iter().any(|name| match name.split_once('(') {
+        // The brackets of a regional holiday list its regions, which `--region` has already dealt with.
+        Some((title, _)) if !entry.regions.is_empty() => words::is_doubtful(title, false),
+        _ => words::is_doubtful(name, false),
+    })
+}
+
+/// Warns about unrecognised columns with cells such as "3 Tage", which may lengthen or shorten a holiday.
+fn unread_numbers(entries: &[Entry]) -> Option<String> {
+    let mut examples = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| entry.assigned.is_none()) {
+        for (field, text) in &entry.unread {
+            if let Field::Column(heading) = field
+                && text.contains(char::is_numeric)
+                && text.chars().count() <= NUMBER_CELL_CHARS_MAX
+            {
+                examples
+                    .entry(heading)
+                    .or_insert_with(|| format!("{}: {text:?} under {heading:?}", entry.place));
+            }
+        }
+    }
+
+    with_list(
+        "these columns were not read, but may hold durations or dates; pass --column HEADING=ROLE for each",
+        examples.into_values(),
+    )
+}
+
+/// Warns about whole years with hardly any holidays. Holiday libraries return such years when their data has run out.
+fn years_without_data(dates: &Dates, first: Date, last: Date) -> Option<String> {
+    let mut years = Vec::new();
+    for start in first.0.first_of_year().series(1.year()) {
+        let end = start.last_of_year();
+        if end > last.0 {
+            break;
+        }
+
+        let days = dates.days.range(Date(start)..=Date(end));
+        let holidays = days.filter(|(_, (kind, _))| *kind == Kind::Holiday).count();
+        if start >= first.0 && holidays < YEARLY_HOLIDAYS_MIN {
+            years.push(start.year().to_string());
+        }
+    }
+
+    with_list(
+        "these years have hardly any holidays, so the file's source may have no data for them",
+        years,
+    )
+}
+
+/// Warns if a list of about whole years omits the days around New Year, which may be a long closure.
+fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
+    if first.0.month() != 1 || last.0.month() != 12 {
+        return None;
+    }
+
+    let mut gaps = Vec::new();
+    if first.0 != first.0.first_of_year() {
+        gaps.push(format!("before {first}"));
+    }
+    if last.0 != last.0.last_of_year() {
+        gaps.push(format!("after {last}"));
+    }
+
+    with_list(
+        "the file does not cover these days; if they are off, add them with 'xcron calendar set NAME --holiday DATE'",
+        gaps,
+    )
+}
+
+fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
+    let (mut on_weekends, on_weekdays): (Vec<Date>, Vec<Date>) = dates
+        .of(Kind::Holiday)
+        .partition(|date| weekend.contains(&date.0.weekday()));
+    on_weekends.retain(|date| !is_in_longer_holiday(dates, *date, weekend));
+
+    // The list may be cut, so start with the likeliest working days: the latest whose names no weekday has.
+    let weekday_names: BTreeSet<&String> = on_weekdays.iter().map(|date| &dates.days[date].1).collect();
+    on_weekends.reverse();
+    on_weekends.sort_by_key(|date| weekday_names.contains(&dates.days[date].1));
+
+    with_list(
+        "these holidays fall on the weekend, so they have no effect; check for a missing substitute day, \
+         or pass --kind NAME=workday if one is worked",
+        on_weekends.into_iter().map(|date| describe(dates, date)),
+    )
+}
+
+/// Whether a holiday of the same name falls on a weekday next to the weekend of `date`.
+fn is_in_longer_holiday(dates: &Dates, date: Date, weekend: &[Weekday]) -> bool {
+    let nearby = Date(date.0.saturating_sub(2.days()))..=Date(date.0.saturating_add(2.days()));
+
+    dates
+        .days
+        .range(nearby)
+        .any(|(other, day)| *day == dates.days[&date] && !weekend.contains(&other.0.weekday()))
+}
+
+fn workdays_on_weekdays(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
+    let on_weekdays = dates
+        .of(Kind::Workday)
+        .filter(|date| !weekend.contains(&date.0.weekday()));
+
+    with_list(
+        "these workdays are not on the weekend, so they have no effect unless they replace a holiday; check the dates and --weekend",
+        on_weekdays.map(|date| describe(dates, date)),
+    )
+}
+
+/// Formats one of the imported dates with its day of the week and its name.
+fn describe(dates: &Dates, date: Date) -> String {
+    let (_, name) = &dates.days[&date];
+    let line = format!("{date} ({}) {:.70}", date.0.strftime("%a"), escaped(name));
+
+    line.trim_end().to_owned()
+}
