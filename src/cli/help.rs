@@ -19,20 +19,21 @@ const COMMANDS: &Groups = &[
 const TASK_COMMANDS: &Groups = &[
     (
         "Everyday",
-        "create list show explain history update pause resume delete",
+        "create list show explain history logs update pause resume delete",
     ),
     ("Run", "run retry resolve cancel-run skip-next touch backfill"),
     ("Period", "periods ledgers purge-ledger"),
 ];
 
 /// The options of `task create -h`, each with a summary that fits one line.
-const CREATE_OPTIONS: [(&str, &str); 10] = [
+const CREATE_OPTIONS: [(&str, &str); 11] = [
     ("id", "Task id [default: generated]"),
     ("dry-run", "Only show the next runs and the request"),
     ("cron", "Run on a schedule, such as '0 8 * * MON-FRI'"),
     ("at", "Run once, such as at '2100-01-01 08:00' in --tz"),
     ("after", "Run once after a delay, such as 30m"),
     ("every", "Run at an interval, such as 5m"),
+    ("fixed-delay", "Run this long after the previous run ends"),
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),
     ("body", "JSON body of the callback"),

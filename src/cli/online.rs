@@ -5,6 +5,7 @@
 mod curl;
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use self::curl::Curl;
 pub(super) use self::curl::is_only_printed;
@@ -13,8 +14,11 @@ use crate::profile::{Profile, Profiles, read_token};
 use crate::{installed, tls};
 use anyhow::Context;
 use xcron_client::{Builder, Client, Request, endpoint_url};
+use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::secret::{ClusterSecret, read_key_file};
 use xcron_types::id::Namespace;
+use xcron_types::json::Timestamp;
+use xcron_types::problem::Code;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8000";
 /// With their pauses, they outlast an election.
@@ -75,6 +79,7 @@ pub(super) struct Api {
     /// From the flag alone.
     flagged_namespace: Option<Namespace>,
     is_only_printed: bool,
+    node_time: OnceLock<Timestamp>,
 }
 
 impl Online {
@@ -155,6 +160,7 @@ impl Online {
             namespace,
             flagged_namespace: self.namespace.clone(),
             is_only_printed: self.curl,
+            node_time: OnceLock::new(),
         })
     }
 
@@ -214,6 +220,23 @@ impl Api {
     /// The client for what a command needs besides its own request. It ignores `--curl` and `--idempotency-key`.
     pub(super) fn lookup(&self) -> &Client {
         &self.lookup
+    }
+
+    /// The node's time. It is read once, so that all durations of a command count from the same instant.
+    pub(super) async fn now(&self) -> anyhow::Result<Timestamp> {
+        if let Some(now) = self.node_time.get() {
+            return Ok(*now);
+        }
+
+        let now = match self.lookup.clock().await {
+            Ok(reading) => reading.now,
+            // `--curl` works without a node, and the oldest releases have no route for their clock.
+            Err(error) if self.is_only_printed || error.code() == Some(&Code::NotFound) => {
+                Timestamp::from_millis(SystemClock::default().wall_ms())
+            }
+            Err(error) => return Err(error.into()),
+        };
+        Ok(*self.node_time.get_or_init(|| now))
     }
 
     pub(super) fn url(&self) -> &str {

@@ -11,7 +11,7 @@ use crate::output::words::{api_word, for_people};
 use crate::task::failed;
 use crate::task::paging::{Items, require_all_groups};
 use crate::task::schedule::{in_zone_of, look_up_zone};
-use crate::values::past_time;
+use crate::values::{TimeFlag, on_node_clock, past_time};
 use xcron_types::common::Label;
 use xcron_types::fires::{FailedFilter, FailedVerdict};
 use xcron_types::instant::Written;
@@ -60,10 +60,10 @@ pub(super) struct Args {
     target: Option<String>,
     /// Only runs that ended since this time, or within this duration, such as 12h
     #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_time)]
-    since: Option<ScheduleTime>,
+    since: Option<TimeFlag<ScheduleTime>>,
     /// Only runs that ended before this time, or more than this duration ago
     #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_time)]
-    until: Option<ScheduleTime>,
+    until: Option<TimeFlag<ScheduleTime>>,
     /// Maximum number of runs to list for each status
     #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
@@ -128,7 +128,7 @@ impl Args {
 
     async fn list(&self, api: &Api) -> anyhow::Result<()> {
         let task = self.task.as_deref();
-        let instant = async |time| match time {
+        let instant = async |flag: Option<TimeFlag<ScheduleTime>>| match on_node_clock(api, flag).await? {
             Some(ScheduleTime(Written::Local(ms))) if self.show.utc => Ok(Some(Timestamp::from_millis(ms))),
             time => in_zone_of(api, task, time).await,
         };
@@ -227,7 +227,7 @@ mod tests {
     fn queries(flags: &str) -> Vec<String> {
         let cli = Cli::try_parse_from(["runs"].into_iter().chain(flags.split_whitespace()));
         let args = cli.expect("valid").args;
-        let [since, until] = [args.since, args.until].map(|time| time?.timestamp());
+        let [since, until] = [args.since, args.until].map(|time| time?.relative_to(Timestamp::default()).timestamp());
         let lists = args.lists(since, until).into_iter();
         (lists.map(|(filter, limit)| format!("{} {limit}", xcron_types::query::encode(&filter)))).collect()
     }

@@ -8,8 +8,8 @@ use crate::output::words::for_people;
 use crate::output::{Form, Show};
 use crate::print;
 use crate::task::paging::require_all_groups;
-use crate::values::since;
-use xcron_types::json::{Duration, Timestamp};
+use crate::values::{TimeFlag, on_node_clock, past_timestamp};
+use xcron_types::json::Duration;
 use xcron_types::runs::{StatsBucket, StatsQuery, VerdictCounts};
 use xcron_types::text::thousands;
 
@@ -27,11 +27,11 @@ Counts are kept for 7 days. The table omits steps without runs, except with -o w
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
     /// Count from this time on, or for this duration, such as 12h [default: 24 hours before the end]
-    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
-    since: Option<Timestamp>,
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_timestamp)]
+    since: Option<TimeFlag>,
     /// Count up to this time, or up to this duration ago [default: now]
-    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
-    until: Option<Timestamp>,
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_timestamp)]
+    until: Option<TimeFlag>,
     /// Time covered by each row, in whole minutes [default: 1m if the range is up to 3 hours, else 1h]
     #[arg(long, value_name = "DURATION")]
     step: Option<Duration>,
@@ -61,8 +61,13 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 impl Args {
     async fn count(&self, api: &Api) -> anyhow::Result<()> {
-        let (since, until, step) = (self.since, self.until, self.step);
-        let response = api.sdk().stats(&StatsQuery { since, until, step }).send().await?;
+        let query = StatsQuery {
+            since: on_node_clock(api, self.since).await?,
+            until: on_node_clock(api, self.until).await?,
+            step: self.step,
+        };
+
+        let response = api.sdk().stats(&query).send().await?;
         let (stats, mut buckets) = (&response.value, rows::<StatsBucket>(&response.body, "buckets")?);
         if self.show.form() == Form::Table {
             buckets.retain(|bucket| bucket.value.counts != VerdictCounts::default());

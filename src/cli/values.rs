@@ -2,35 +2,78 @@
 
 use clap::{ArgMatches, Command};
 
+use crate::online::Api;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_schedule::period::Unit;
 use xcron_types::instant::{read_date, rfc3339_ms};
 use xcron_types::json::{Duration, ScheduleTime, Timestamp};
 
-/// Reads a time, or a duration that counts back from now.
-pub(super) fn past_time(text: &str) -> Result<ScheduleTime, String> {
-    time_or_duration(text, u64::saturating_sub)
+/// The value of a flag that takes a time or a duration. A duration becomes a time in [`on_node_clock`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TimeFlag<T = Timestamp> {
+    At(T),
+    Ago(Duration),
+    Ahead(Duration),
 }
 
-/// Reads a time, or a duration that counts forward from now.
-pub(super) fn future_time(text: &str) -> Result<ScheduleTime, String> {
-    time_or_duration(text, u64::saturating_add)
-}
-
-fn time_or_duration(text: &str, shift: fn(u64, u64) -> u64) -> Result<ScheduleTime, String> {
-    match text.parse::<Duration>() {
-        Ok(duration) => {
-            Ok(Timestamp::from_millis(shift(SystemClock::default().wall_ms(), duration.as_millis())).into())
-        }
-        Err(_) => text
-            .parse()
-            .map_err(|why| format!("must be a duration such as 24h, or a time; as a time, it {why}")),
+impl<T: From<Timestamp>> TimeFlag<T> {
+    pub(super) fn relative_to(self, now: Timestamp) -> T {
+        let time_ms = match self {
+            Self::At(time) => return time,
+            Self::Ago(duration) => now.as_millis().saturating_sub(duration.as_millis()),
+            Self::Ahead(duration) => now.as_millis().saturating_add(duration.as_millis()),
+        };
+        Timestamp::from_millis(time_ms).into()
     }
 }
 
-/// Like [`past_time`], but returns an absolute timestamp, for flags that have no task to supply a time zone.
+/// Converts a flag to a time. A duration counts from the node's clock, which may be a test clock.
+pub(super) async fn on_node_clock<T: From<Timestamp>>(
+    api: &Api,
+    flag: Option<TimeFlag<T>>,
+) -> anyhow::Result<Option<T>> {
+    match flag {
+        None => Ok(None),
+        Some(TimeFlag::At(time)) => Ok(Some(time)),
+        Some(relative) => Ok(Some(relative.relative_to(api.now().await?))),
+    }
+}
+
+/// Reads a time, or a duration that counts back from now.
+pub(super) fn past_time(text: &str) -> Result<TimeFlag<ScheduleTime>, String> {
+    match text.parse() {
+        Ok(duration) => Ok(TimeFlag::Ago(duration)),
+        Err(_) => written_time(text).map(TimeFlag::At),
+    }
+}
+
+/// Reads a time, or a duration that counts forward from now.
+pub(super) fn future_time(text: &str) -> Result<TimeFlag<ScheduleTime>, String> {
+    match text.parse() {
+        Ok(duration) => Ok(TimeFlag::Ahead(duration)),
+        Err(_) => written_time(text).map(TimeFlag::At),
+    }
+}
+
+/// Like [`past_time`], but a time needs an offset, for flags that have no task to supply a time zone.
+pub(super) fn past_timestamp(text: &str) -> Result<TimeFlag, String> {
+    if let Ok(duration) = text.parse() {
+        return Ok(TimeFlag::Ago(duration));
+    }
+
+    let time_ms = written_time(text)?.0.absolute_ms()?;
+    Ok(TimeFlag::At(Timestamp::from_millis(time_ms)))
+}
+
+/// Like [`past_timestamp`], but a duration counts from this machine's clock, for commands that use no node.
 pub(super) fn since(text: &str) -> Result<Timestamp, String> {
-    Ok(Timestamp::from_millis(past_time(text)?.0.absolute_ms()?))
+    let now = Timestamp::from_millis(SystemClock::default().wall_ms());
+    Ok(past_timestamp(text)?.relative_to(now))
+}
+
+fn written_time(text: &str) -> Result<ScheduleTime, String> {
+    text.parse()
+        .map_err(|why| format!("must be a duration such as 24h, or a time; as a time, it {why}"))
 }
 
 /// Parses a period label in any accepted spelling, and returns the canonical one, such as `2027-W09`.

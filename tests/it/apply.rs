@@ -17,6 +17,7 @@ use crate::harness::random;
 use crate::test_clock::start;
 
 mod ageing;
+mod fixed_delay;
 mod later_fields;
 mod periods;
 

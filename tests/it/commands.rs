@@ -1,6 +1,9 @@
 //! The commands that talk to a cluster, as a user types them: what they print, how they end, and which node they ask.
 
+mod fixed_delay;
 mod fixture;
+mod logs;
+mod relative_times;
 mod stories;
 mod tasks;
 mod terminal;

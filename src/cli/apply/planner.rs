@@ -264,6 +264,8 @@ impl Planner<'_> {
         let mut body = item.body.clone();
         if let Body::Task(task) = &mut body {
             task.owner = self.options.owner.map(str::to_owned);
+            // Nodes omit this default, so it must not count as a difference.
+            task.schedule.fixed_delay.take_if(|is_set| !*is_set);
             // Drop a pause whose `until` has passed since the file was written, because the node would refuse it.
             let pause = task
                 .paused

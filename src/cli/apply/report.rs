@@ -124,10 +124,11 @@ fn of_runs(runs: &Runs) -> Vec<String> {
             )
         }));
     }
-    lines.extend(
-        runs.unknown
-            .then(|| "its runs are not listed, because this plan changes its calendar too".to_owned()),
-    );
+    if runs.has_fixed_delay {
+        lines.push("its runs are not listed, because a fixed delay counts from the end of each run".to_owned());
+    } else if runs.unknown {
+        lines.push("its runs are not listed, because this plan changes its calendar too".to_owned());
+    }
     lines.extend(
         (runs.cancelled > 0).then(|| format!("! running jobs and open retries that this cancels: {}", runs.cancelled)),
     );

@@ -22,8 +22,12 @@ pub(super) struct Runs {
     pub(super) changes: Vec<RunChange>,
     /// True if there were too many runs to compare, so `changes` may be incomplete.
     pub(super) truncated: bool,
-    /// True if the runs cannot be previewed, because they depend on a calendar that the same plan changes.
+    /// True if the runs cannot be previewed, because they depend on a calendar that the same plan changes, or because
+    /// of `has_fixed_delay`.
     pub(super) unknown: bool,
+    /// True if the old or the new schedule is a fixed delay, whose due times depend on how long its runs take.
+    #[serde(skip)]
+    pub(super) has_fixed_delay: bool,
     /// The number of running jobs and pending retries that the change would cancel.
     pub(super) cancelled: usize,
     /// The time zone in which the run times are displayed. `None` means UTC.
@@ -102,6 +106,15 @@ pub(super) async fn of_task(
     };
     let pending = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
     let [old_schedule, new_schedule] = [pending, new].map(|task| task.map(|task| &task.schedule));
+    let mut schedules = old_schedule.into_iter().chain(new_schedule);
+    if schedules.any(|schedule| schedule.fixed_delay == Some(true)) {
+        return Ok(Runs {
+            unknown: true,
+            has_fixed_delay: true,
+            ..Runs::default()
+        });
+    }
+
     let (Some(mut old_runs), Some(mut new_runs)) = (preview(old_schedule).await?, preview(new_schedule).await?) else {
         return Ok(Runs {
             unknown: true,

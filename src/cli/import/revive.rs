@@ -13,9 +13,8 @@ use crate::exit::{CliError, Exit, usage};
 use crate::import::lines::{Lines, invalid};
 use crate::import::requests::send;
 use crate::online::Api;
-use crate::values::since;
+use crate::values::{TimeFlag, on_node_clock, past_timestamp};
 use crate::{complain, print};
-use xcron_client::Client;
 use xcron_core::export::RevivableTask;
 use xcron_types::common::Label;
 use xcron_types::id::DEFAULT;
@@ -43,11 +42,11 @@ pub(super) struct Revive {
     #[arg(long = "label", value_name = "NAME=VALUE", requires = "revive")]
     labels: Vec<Label>,
     /// With --revive: only tasks deleted at or after this time, or within a duration such as 30m
-    #[arg(long, value_name = "TIME", value_parser = since, requires = "revive")]
-    deleted_since: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = past_timestamp, requires = "revive")]
+    deleted_since: Option<TimeFlag>,
     /// With --revive: only tasks deleted at or before this time
-    #[arg(long, value_name = "TIME", value_parser = since, requires = "revive")]
-    deleted_until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = past_timestamp, requires = "revive")]
+    deleted_until: Option<TimeFlag>,
     /// With --revive: only tasks deleted by a filter, not those deleted by their id
     #[arg(long, requires = "revive")]
     only_bulk: bool,
@@ -57,18 +56,18 @@ pub(super) struct Revive {
     /// With --revive: also tasks whose retention has passed, however and whenever they were deleted
     #[arg(long, requires = "revive")]
     include_forgotten: bool,
-    /// With --revive: show when each task was deleted and what would become of it, and write nothing
-    #[arg(long, requires = "revive")]
-    dry_run: bool,
 }
 
 impl Revive {
-    pub(super) async fn run(&self, api: &Api, mut lines: Lines<impl BufRead>) -> anyhow::Result<ExitCode> {
-        if self
-            .deleted_since
-            .zip(self.deleted_until)
-            .is_some_and(|(since, until)| since.as_millis() > until.as_millis())
-        {
+    pub(super) async fn run(
+        &self,
+        api: &Api,
+        mut lines: Lines<impl BufRead>,
+        is_dry_run: bool,
+    ) -> anyhow::Result<ExitCode> {
+        let since = on_node_clock(api, self.deleted_since).await?;
+        let until = on_node_clock(api, self.deleted_until).await?;
+        if since.zip(until).is_some_and(|(since, until)| since > until) {
             return Err(usage("--deleted-since is later than --deleted-until"));
         }
         // Select the namespace given by the user, or else the one that the token is limited to. An export of a backup
@@ -85,12 +84,12 @@ impl Revive {
         });
         let results = stream::iter(tasks).map(|task| async {
             let task = task?;
-            let result = self.undelete(api.lookup(), &task).await?;
+            let result = self.undelete(api, &task, is_dry_run).await?;
             anyhow::Ok((task, result))
         });
         let mut results = std::pin::pin!(results.buffered(TASKS_AT_ONCE));
         let mut report = Report {
-            is_dry_run: self.dry_run,
+            is_dry_run,
             ..Report::default()
         };
         while let Some(result) = results.next().await {
@@ -127,20 +126,25 @@ impl Revive {
 
     /// Asks the node to undo one task's delete. The inner error affects only this task. The outer error would affect
     /// the remaining tasks too, and ends the command.
-    async fn undelete(&self, client: &Client, task: &RevivableTask) -> anyhow::Result<Result<Undeleted, Problem>> {
+    async fn undelete(
+        &self,
+        api: &Api,
+        task: &RevivableTask,
+        is_dry_run: bool,
+    ) -> anyhow::Result<Result<Undeleted, Problem>> {
         let mut query = UndeleteQuery::default();
         (query.revision, query.next_due_at) = (task.revision, task.next_due_at);
-        (query.deleted_since, query.deleted_until) = (self.deleted_since, self.deleted_until);
+        query.deleted_since = on_node_clock(api, self.deleted_since).await?;
+        query.deleted_until = on_node_clock(api, self.deleted_until).await?;
         query.only_bulk = Some(self.only_bulk);
         query.include_deleted_again = Some(self.include_deleted_again);
         query.include_forgotten = Some(self.include_forgotten);
-        let request = client
+        let request = api
+            .lookup()
             .tasks()
             .undelete(&task.id, &TaskSpec::default(), &query)
             .json(task.definition.clone());
-        let request = request
-            .param("namespace", &task.namespace)
-            .param("dry_run", self.dry_run);
+        let request = request.param("namespace", &task.namespace).param("dry_run", is_dry_run);
         let mut result = send(request.clone()).await?;
         if result.as_ref().is_err_and(|refused| refused.code == Code::Outdated) {
             result = send(request).await?;

@@ -133,6 +133,9 @@ pub(super) enum Reset {
     Period,
     Needs,
     OverdueAfter,
+    Jitter,
+    Exclude,
+    Until,
 }
 
 impl Reset {
@@ -171,10 +174,13 @@ impl DefinitionFlags {
         history.max_age = Patch::or_keep(self.history);
 
         let schedule = self.schedule.schedule();
-        Reset::Calendar.or(
-            resets,
-            schedule.as_ref().and_then(|schedule| schedule.calendar.as_ref()),
-        )?;
+        if let Some(schedule) = &schedule {
+            // These calls only refuse an option that is both given and reset. `update/schedule.rs` does the resets.
+            Reset::Calendar.or(resets, schedule.calendar.as_ref())?;
+            Reset::Jitter.or(resets, schedule.jitter)?;
+            Reset::Exclude.or(resets, schedule.exclude.as_ref())?;
+            Reset::Until.or(resets, schedule.end_at)?;
+        }
 
         let mut patch = TaskPatch::default();
         patch.schedule = Patch::or_keep(schedule);

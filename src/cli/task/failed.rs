@@ -10,15 +10,16 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::task::attempts::{block, excerpt};
+use crate::task::history::open_failure;
 use crate::task::paging::{Items, require_all_groups};
 use crate::task::retry::{Retry, many, only_unfinished};
 use crate::task::schedule::look_up_zone;
-use crate::values::{period_label, since};
+use crate::values::{TimeFlag, on_node_clock, past_timestamp, period_label};
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::common::Label;
 use xcron_types::failures::{ResolveRequest, RetryRunsRequest, TrackedOutcome};
-use xcron_types::fires::{FailedFilter, FailedPage, FailedVerdict, Fire, FireRef, RedriveRequest};
+use xcron_types::fires::{Attempt, FailedFilter, FailedPage, FailedVerdict, Fire, FireRef, RedriveRequest};
 use xcron_types::json::Bounded;
 use xcron_types::json::Timestamp;
 use xcron_types::limits::LIST_TASKS_MAX;
@@ -75,8 +76,8 @@ pub(super) struct RetryArgs {
     #[command(flatten)]
     filter: FilterFlags,
     /// Only open failures from before this time, and waiting runs that were due before it
-    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
-    until: Option<Timestamp>,
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_timestamp)]
+    until: Option<TimeFlag>,
     /// List the runs without retrying them
     #[arg(long)]
     dry_run: bool,
@@ -129,8 +130,8 @@ impl RetryArgs {
         request.all = self.all;
         request.label.clone_from(&self.filter.label);
         request.target.clone_from(&self.filter.target);
-        request.since = self.filter.since;
-        request.until = self.until;
+        request.since = on_node_clock(api, self.filter.since).await?;
+        request.until = on_node_clock(api, self.until).await?;
         request.in_doubt = self.in_doubt;
         request.dry_run = self.dry_run;
 
@@ -153,7 +154,7 @@ impl RetryArgs {
         // Look first, because a redriven failure may become a waiting run.
         let may_have_waiting_runs = self.filter.may_match_waiting_runs(api).await;
 
-        self.filter.since.get_or_insert_default();
+        self.filter.since.get_or_insert(TimeFlag::At(Timestamp::default()));
         let failures = Redrive {
             run: Vec::new(),
             filter: self.filter,
@@ -172,8 +173,8 @@ impl RetryArgs {
 #[derive(Debug, clap::Args)]
 struct FilterFlags {
     /// Only runs that failed since this time, or within this duration, such as 24h
-    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
-    since: Option<Timestamp>,
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = past_timestamp)]
+    since: Option<TimeFlag>,
     /// Only runs of tasks with this label, such as team=billing
     #[arg(long, value_name = "NAME=VALUE")]
     label: Option<Label>,
@@ -266,7 +267,7 @@ impl Failed {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let filter = FailedFilter {
             verdict: Some(FailedVerdict::Failed),
-            since: self.filter.since,
+            since: on_node_clock(api, self.filter.since).await?,
             label: Vec::from_iter(self.filter.label),
             target: self.filter.target,
         };
@@ -320,10 +321,7 @@ pub(crate) async fn list(
         if !histories.contains_key(id) {
             histories.insert(id.clone(), latest_runs(api, id).await);
         }
-        let found = histories[id]
-            .iter()
-            .find(|other| other.outcome == run.value.outcome.outcome);
-        let last = Vec::from_iter(found.and_then(|found| found.log.last()).cloned());
+        let last = Vec::from_iter(last_attempt(api, &run.value, &histories[id]).await);
         if responses {
             let (times, outcome) = (show.times(run.zone.as_deref()), &run.value.outcome);
             let heading = format!(
@@ -373,11 +371,26 @@ async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
     }
 }
 
+/// The last attempt of a failed run. It is requested separately if the run is older than its task's `latest` runs.
+async fn last_attempt(api: &Api, run: &FailedFire, latest: &[Fire]) -> Option<Attempt> {
+    if let Some(found) = latest.iter().find(|other| other.outcome == run.outcome.outcome) {
+        return found.log.last().cloned();
+    }
+
+    match open_failure(api.lookup(), &run.task, run.outcome.fire_id.as_ref()?).await {
+        Ok(found) => found?.log.pop(),
+        Err(error) => {
+            complain(&escaped(&format!("cannot read a response of {}: {error}", run.task)));
+            None
+        }
+    }
+}
+
 impl Redrive {
-    async fn warn_of_runs_in_doubt(&self, api: &Api) {
+    async fn warn_of_runs_in_doubt(&self, api: &Api, since: Option<Timestamp>) {
         let filter = FailedFilter {
             verdict: None,
-            since: self.filter.since,
+            since,
             label: Vec::from_iter(self.filter.label.clone()),
             target: self.filter.target.clone(),
         };
@@ -396,14 +409,16 @@ impl Redrive {
                 "give the run's webhook-id after the task id, as 'xcron runs --failed' lists it, or use --since",
             ));
         }
+
+        let since = on_node_clock(api, self.filter.since).await?;
         if note.is_none() && self.run.is_empty() && !self.in_doubt {
-            self.warn_of_runs_in_doubt(api).await;
+            self.warn_of_runs_in_doubt(api, since).await;
         }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {
             limit: (single.is_none() && !self.dry_run).then_some(Bounded(WRITES_PER_PAGE)),
             fires: single.map(|[task, fire_id]| vec![FireRef { task, fire_id }]),
-            since: self.filter.since,
+            since,
             label: self.filter.label,
             target: self.filter.target,
             dry_run: Some(self.dry_run),

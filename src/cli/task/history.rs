@@ -1,5 +1,7 @@
 //! `xcron task history`: lists the past runs of a task.
 
+use http::StatusCode;
+
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional, rows};
@@ -10,6 +12,7 @@ use crate::task::ids::checked;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
+use xcron_client::Client;
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{Attempt, FireInProgress, FirePage};
 
@@ -106,6 +109,17 @@ impl History {
         }
         let has_responses = show.is_interactive() && runs.rows.iter().any(|run| !excerpt(&run.value.log).is_empty());
         runs.print(show, if has_responses { &WITH_RESPONSES } else { &RUNS })
+    }
+}
+
+/// Reads an open failure with its last attempt, which the task keeps after the run has left its history.
+pub(super) async fn open_failure(client: &Client, id: &str, fire_id: &str) -> xcron_client::Result<Option<Fire>> {
+    let request = client.list_fires(id).param("open_failure", fire_id);
+    match request.decode_as::<FirePage<TrackedOutcome>>().await {
+        Ok(mut page) => Ok(page.fires.pop()),
+        // The id is malformed, or the node is older than 0.5.0 and keeps nothing beyond the history.
+        Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) struct ArmingFlags {
     #[arg(long, requires = "id")]
     revive: bool,
     /// Debounce: count --after from now, and replace the task if it exists or has finished
-    #[arg(long, requires = "id", conflicts_with_all = ["cron", "at", "every", "manual"])]
+    #[arg(long, requires = "id", conflicts_with_all = ["cron", "at", "every", "fixed_delay", "manual"])]
     restart: bool,
     /// With --restart: run at most this long after the first restart since the last run, such as 1h
     #[arg(long, value_name = "DURATION", requires = "restart")]

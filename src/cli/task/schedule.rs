@@ -23,6 +23,9 @@ pub(super) struct ScheduleFlags {
     /// Interval between runs, such as 5m
     #[arg(long, value_name = "DURATION", group = "kind")]
     every: Option<Duration>,
+    /// Run repeatedly, each time this long after the previous run has ended, such as 5s
+    #[arg(long, value_name = "DURATION", group = "kind")]
+    fixed_delay: Option<Duration>,
     /// Run only on request ('xcron task run')
     #[arg(long, group = "kind")]
     manual: bool,
@@ -88,7 +91,8 @@ impl ScheduleFlags {
         schedule.timezone = self.timezone.filter(|_| !is_list);
         schedule.at = self.at;
         schedule.after = self.after;
-        schedule.every = self.every;
+        schedule.every = self.every.or(self.fixed_delay);
+        schedule.fixed_delay = self.fixed_delay.map(|_| true);
         schedule.manual = self.manual;
         schedule.dialect = self.dialect;
         schedule.calendar = (calendar != CalendarRule::default()).then_some(calendar);
@@ -163,6 +167,12 @@ pub(crate) async fn in_zone_of(
 /// Describes a schedule on one line.
 pub(super) fn summary(schedule: &Schedule, times: &Times) -> String {
     let entry = |entry: &ScheduleEntry| summary(&entry.clone().into(), times);
+    let interval = if schedule.fixed_delay == Some(true) {
+        "fixed delay"
+    } else {
+        "every"
+    };
+
     let parts = [
         schedule.cron.clone(),
         schedule.manual.then(|| "manual".to_owned()),
@@ -172,7 +182,7 @@ pub(super) fn summary(schedule: &Schedule, times: &Times) -> String {
             .map(|dialect| format!("({dialect})")),
         schedule.timezone.clone(),
         schedule.at.map(|at| times.format(at)),
-        schedule.every.map(|every| format!("every {every}")),
+        schedule.every.map(|every| format!("{interval} {every}")),
         schedule.after.map(|after| format!("after {after}")),
         (schedule.any.as_ref()).map(|any| any.iter().map(entry).collect::<Vec<_>>().join("; ")),
         (schedule.calendar.as_ref()).and_then(|rule| Some(format!("calendar {}", rule.name.as_ref()?))),

@@ -73,7 +73,8 @@ pub(super) async fn follow(client: &Client, show: Show, id: &str, started: Follo
     let (mut pause, mut shown) = (POLL_INTERVAL.0, String::new());
     loop {
         let lost = || format!("the result of run {} is unknown", started.0.fire_id);
-        match poll_with_retries(client, id, started).await.with_context(lost)? {
+        let progress = through_outage(async || poll_run(client, id, started).await).await;
+        match progress.with_context(lost)? {
             RunProgress::Ended(run) => return conclude(show, id, &run),
             RunProgress::Open(state) if state != shown => {
                 complain(&escaped(&state));
@@ -86,11 +87,12 @@ pub(super) async fn follow(client: &Client, show: Show, id: &str, started: Follo
     }
 }
 
-async fn poll_with_retries(client: &Client, id: &str, started: Followed<'_>) -> anyhow::Result<RunProgress> {
+/// Repeats `read` while the cluster is unavailable, for up to [`OUTAGE_MAX`].
+pub(super) async fn through_outage<T>(read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut failure = None;
     let polling = async {
         loop {
-            match poll_run(client, id, started).await {
+            match read().await {
                 Err(error) if matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Throttled) => {
                     if failure.is_none() {
                         complain(&format!("still waiting: {error:#}"));
@@ -194,8 +196,7 @@ fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     if !show.is_for_people() {
         show.one(&serde_json::to_vec(run)?, "fire_id")?;
     } else if let Some(text) = last.and_then(output).filter(|text| !text.is_empty()) {
-        // Convert CRLF and tabs, because `print` escapes every control character except the line feed.
-        let text = text.replace("\r\n", "\n").replace('\t', "    ");
+        let text = printable(text);
         print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
     }
     let Outcome {
@@ -217,16 +218,21 @@ fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Converts CRLF and tabs, because standard output escapes every control character except the line feed.
+pub(super) fn printable(output: &str) -> String {
+    output.replace("\r\n", "\n").replace('\t', "    ")
+}
+
 /// Returns the output that a long job has reported for this attempt or, if the attempt has no report, the body of its
 /// HTTP response.
-fn output(attempt: &Attempt) -> Option<&str> {
+pub(super) fn output(attempt: &Attempt) -> Option<&str> {
     match (&attempt.report, &attempt.response) {
         (Some(report), _) => report.output.as_deref(),
         (None, response) => response.as_ref()?.body.as_deref(),
     }
 }
 
-fn explanation(attempt: &Attempt) -> Option<&str> {
+pub(super) fn explanation(attempt: &Attempt) -> Option<&str> {
     if let Some(report) = &attempt.report {
         // Ignore the message of a heartbeat, which describes progress and not why the job ended.
         return (report.message.as_deref()).filter(|_| report.status != ReportedStatus::Running);

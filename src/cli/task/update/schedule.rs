@@ -8,7 +8,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::v1::{Schedule, ScheduleEntry};
 
 /// The options of `--reset` that change the schedule.
-pub(super) const RESETS: [Reset; 2] = [Reset::Calendar, Reset::Any];
+pub(super) const RESETS: [Reset; 5] = [Reset::Calendar, Reset::Any, Reset::Jitter, Reset::Exclude, Reset::Until];
 
 /// The inputs for completing a schedule update, besides the new and the stored schedule.
 #[derive(Clone, Copy, Default)]
@@ -40,12 +40,15 @@ pub(super) fn completed(
         }
         stored.any = None;
     }
-    stored.calendar.take_if(|_| resets.contains(&Reset::Calendar));
+    reset_options(&mut stored, resets);
     let was_recurring = is_recurring(&stored);
     if !has_kind {
         keep_kind(&mut new, &stored, next_due_at);
     } else if has_cron(&new) {
         keep_other_entries(&mut new, stored.any.as_deref().unwrap_or_default())?;
+    } else if new.every.is_some() && stored.fixed_delay == Some(true) {
+        // `--every` means a fixed rate, but the API keeps a fixed delay unless the patch turns it off.
+        new.fixed_delay.get_or_insert(false);
     }
     if let Some(entries) = &mut new.any {
         let zone = new.timezone.take();
@@ -80,25 +83,38 @@ pub(super) fn completed(
     Ok(new)
 }
 
+fn reset_options(schedule: &mut Schedule, resets: &[Reset]) {
+    for reset in resets {
+        match reset {
+            Reset::Calendar => schedule.calendar = None,
+            Reset::Jitter => schedule.jitter = None,
+            Reset::Exclude => schedule.exclude = None,
+            Reset::Until => schedule.end_at = None,
+            _ => {}
+        }
+    }
+}
+
 /// Names the parts of the stored schedule, such as its calendar, that are lost by switching to another kind of
 /// schedule.
 pub(super) fn dropped(stored: &Schedule, new: &Schedule, resets: &[Reset]) -> Vec<&'static str> {
+    let mut stored = stored.clone();
+    reset_options(&mut stored, resets);
+
     let parts = |schedule: &Schedule| {
         [
             (
                 "time zone",
                 zone(schedule).is_some_and(|name| name != "UTC")
-                    || zone(schedule).is_some() && zone(stored) != zone(schedule),
+                    || zone(schedule).is_some() && zone(&stored) != zone(schedule),
             ),
-            (
-                "calendar",
-                schedule.calendar.is_some() && !resets.contains(&Reset::Calendar),
-            ),
+            ("calendar", schedule.calendar.is_some()),
+            ("fixed delay", schedule.fixed_delay == Some(true)),
             ("exclusions", schedule.exclude.is_some()),
             ("end", schedule.end_at.is_some() || schedule.max_runs.is_some()),
         ]
     };
-    let pairs = parts(stored).into_iter().zip(parts(new));
+    let pairs = parts(&stored).into_iter().zip(parts(new));
     pairs
         .filter(|((_, had), (_, has))| *had && !has)
         .map(|((name, _), _)| name)
@@ -117,6 +133,7 @@ fn has_local_time(schedule: &Schedule) -> bool {
 fn keep_kind(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) {
     (new.cron, new.any, new.every) = (stored.cron.clone(), stored.any.clone(), stored.every);
     (new.at, new.after, new.manual) = (stored.at, stored.after, stored.manual);
+    new.fixed_delay = stored.fixed_delay;
     new.anchor = new.anchor.or(stored.anchor);
     // Convert `after` to the current due time, because sending `after` again would restart its countdown.
     if let Some(due_at) = next_due_at.filter(|_| new.after.is_some()) {

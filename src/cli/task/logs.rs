@@ -1,0 +1,127 @@
+//! `xcron task logs`: prints the output of one run, and follows it while the job runs.
+//!
+//! The job's lines go to standard output, and everything about the run goes to standard error.
+
+use std::io::{self, Write};
+
+use self::run::Run;
+use crate::exit::{CliError, Exit, usage};
+use crate::online::Api;
+use crate::output::Show;
+use crate::task::ids::checked;
+use crate::task::wait::printable;
+use crate::{complain, terminal};
+use xcron_client::Client;
+use xcron_types::json::Timestamp;
+use xcron_types::tokens::Scope;
+
+mod follow;
+mod lines;
+mod run;
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron task logs clearing
+  xcron task logs clearing --follow
+  xcron task logs clearing WEBHOOK-ID     a run from 'xcron runs --failed' or 'xcron task history'
+
+xcron keeps the last 16 KiB of a job's output. For a task without a long job, this prints the kept response.
+The exit code does not depend on the run's result.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Logs {
+    /// Task id
+    id: String,
+    /// The run to print [default: the newest running job, or else the latest run]
+    #[arg(value_name = "WEBHOOK-ID")]
+    fire_id: Option<String>,
+    /// Print new lines until the run ends, including those of its retries
+    #[arg(short, long)]
+    follow: bool,
+}
+
+impl Logs {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let id = checked(&self.id)?;
+        api.refuse_curl()?;
+        if !show.is_for_people() {
+            return Err(usage(
+                "this command prints text; 'xcron task history ID -o json' has the kept output as JSON",
+            ));
+        }
+
+        // The history omits the output for a weaker token, which would look like a silent job.
+        if !api.lookup().whoami().await?.has(Scope::Write) {
+            return Err(CliError::new(
+                Exit::Unauthorised,
+                "a job's output requires a token with the scope `write`",
+            )
+            .into());
+        }
+
+        let client = api.with_failover().await?;
+        let result = if self.follow {
+            follow::follow(&client, id, self.fire_id.as_deref()).await
+        } else {
+            self.print_once(&client).await
+        };
+
+        // The reader may stop early, as `head` does.
+        match result {
+            Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::BrokenPipe) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn print_once(&self, client: &Client) -> anyhow::Result<()> {
+        let mut run = Run::get(client, &self.id, self.fire_id.as_deref()).await?;
+        let live = run.live_output(client, &self.id).await?;
+        if live.is_none() && run.may_print_more() {
+            // The job may have ended between the two requests.
+            run = Run::get(client, &self.id, Some(&run.fire_id)).await?;
+        }
+
+        let live = live.unwrap_or_default();
+        match live.output.as_deref().or(run.log.last().and_then(run::kept_output)) {
+            Some(text) if text.ends_with('\n') => write_output(text)?,
+            Some(text) if !text.is_empty() => write_output(&format!("{text}\n"))?,
+            _ if run.may_print_more() => complain("no output has arrived yet; --follow waits for it"),
+            _ => complain("this run has no kept output"),
+        }
+
+        complain(&run.summary());
+        if let Some(received_at) = live.received_at {
+            note_age(client, received_at).await;
+        }
+        if self.fire_id.is_none() && !run.is_open_failure() {
+            note_open_failures(client, &self.id).await;
+        }
+        Ok(())
+    }
+}
+
+/// Prints a job's text. Unlike [`crate::print`], this fails on a closed pipe, so that following ends.
+fn write_output(text: &str) -> io::Result<()> {
+    let mut out = terminal::out();
+    out.write_all(printable(text).as_bytes())?;
+    out.flush()
+}
+
+async fn note_age(client: &Client, received_at: Timestamp) {
+    if let Ok(clock) = client.clock().await {
+        let age_secs = clock.now.as_millis().saturating_sub(received_at.as_millis()) / 1_000;
+        complain(&format!("this output was received {age_secs}s ago"));
+    }
+}
+
+/// Points out earlier failures, because the latest run may not be the one that the user was alerted about.
+async fn note_open_failures(client: &Client, id: &str) {
+    if let Ok(task) = client.tasks().get(id).await
+        && task.unfinished.open_failures > 0
+    {
+        complain(&format!(
+            "note: the task has open failures; to print one, add its webhook-id from 'xcron runs --failed --task {id}'"
+        ));
+    }
+}

@@ -1,0 +1,165 @@
+//! `xcron task logs --follow`: polls one run through its attempts, until its job has ended.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::complain;
+use crate::task::logs::lines::NewLines;
+use crate::task::logs::run::{Run, kept_output, not_found};
+use crate::task::logs::write_output;
+use crate::task::wait::through_outage;
+use xcron_client::Client;
+use xcron_types::job_output::LiveOutput;
+use xcron_types::task::Trigger;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How many polls wait for a stopping job's last output. A job whose worker has died never sends it.
+const STOPPING_POLLS_MAX: u32 = 60;
+/// A line without its line feed is shown after this many polls without a new line, because it may explain a hang.
+const QUIET_POLLS: u32 = 5;
+
+pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<()> {
+    let mut run = started_run(client, id, fire_id).await?;
+    let mut printer = AttemptPrinter::new(run.log.last().map_or(1, |last| last.attempt));
+    let mut state = Notice::default();
+    let mut stopping_polls = 0;
+
+    loop {
+        let awaits_output = run.may_print_more() && stopping_polls < STOPPING_POLLS_MAX;
+        printer.print_ended_attempts(&run, awaits_output)?;
+        printer.print_live(run.live_output(client, id).await)?;
+        state.show(run.summary());
+
+        if run.outcome.is_some() {
+            if !awaits_output {
+                break;
+            }
+            if stopping_polls == 0 {
+                complain("waiting up to a minute for the job to stop");
+            }
+            stopping_polls += 1;
+        }
+
+        sleep(POLL_INTERVAL).await;
+        let newer = through_outage(async || Run::get(client, id, Some(&run.fire_id)).await).await?;
+        if newer.trigger != run.trigger || (run.outcome.is_some() && newer.outcome.is_none()) {
+            // A manual retry keeps the run's id, but numbers its attempts anew.
+            complain("the run was retried");
+            printer = AttemptPrinter::new(1);
+            stopping_polls = 0;
+        }
+        run = newer;
+    }
+
+    if run.may_print_more() {
+        complain("the job has not confirmed that it stopped, so its output may be incomplete");
+    }
+    Ok(())
+}
+
+/// Finds the run to follow. Waits for a queued one, so that this command can come right after `task run` or `retry`.
+async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Run> {
+    let mut waiting = Notice::default();
+    loop {
+        // Read the queue first, so that a run that starts between the two requests is not missed.
+        let task = through_outage(async || Ok(client.tasks().get(id).await?)).await?;
+        let run = through_outage(async || Run::find(client, id, fire_id).await).await?;
+
+        let mut queued = task
+            .queued
+            .iter()
+            .filter(|queued| queued.trigger != Trigger::Result.into());
+        let is_queued = match &run {
+            Some(run) if run.outcome.is_none() => false,
+            Some(run) if fire_id.is_some() => queued.any(|queued| queued.due_at == run.due_at),
+            _ => queued.next().is_some() || task.claimed.is_some(),
+        };
+        if !is_queued {
+            return run.ok_or_else(|| not_found(id, fire_id));
+        }
+
+        waiting.show("waiting for the queued run to start".to_owned());
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A line on standard error that is printed only when it changes.
+#[derive(Default)]
+struct Notice(String);
+
+impl Notice {
+    fn show(&mut self, text: String) {
+        if text != self.0 {
+            complain(&text);
+            self.0 = text;
+        }
+    }
+}
+
+/// Prints the output of one attempt, and then moves on to the next.
+#[derive(Default)]
+struct AttemptPrinter {
+    number: u16,
+    has_ended: bool,
+    lines: NewLines,
+    quiet_polls: u32,
+    notice: Notice,
+}
+
+impl AttemptPrinter {
+    fn new(number: u16) -> Self {
+        Self {
+            number,
+            ..Self::default()
+        }
+    }
+
+    /// Prints the rest of each attempt that has ended since the last poll. With `awaits_output`, the last attempt is
+    /// left open.
+    fn print_ended_attempts(&mut self, run: &Run, awaits_output: bool) -> io::Result<()> {
+        for (index, attempt) in run.log.iter().enumerate() {
+            if attempt.attempt > self.number {
+                complain(&format!("attempt {}:", attempt.attempt));
+                *self = Self::new(attempt.attempt);
+            }
+
+            let is_running = awaits_output && index + 1 == run.log.len();
+            if attempt.attempt != self.number || is_running || self.has_ended {
+                continue;
+            }
+
+            write_output(&self.lines.finish(kept_output(attempt)))?;
+            self.has_ended = true;
+        }
+        Ok(())
+    }
+
+    fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>) -> io::Result<()> {
+        let live = match live {
+            Ok(live) => live.unwrap_or_default(),
+            // The final output comes from the history, so following is still worthwhile.
+            Err(error) => {
+                self.notice.show(format!("still waiting: {error:#}"));
+                return Ok(());
+            }
+        };
+        let Some(output) = &live.output else {
+            return Ok(());
+        };
+
+        let new_lines = self.lines.update(output, live.lines);
+        if !new_lines.is_empty() {
+            self.quiet_polls = 0;
+            return write_output(&new_lines);
+        }
+
+        self.quiet_polls += 1;
+        if self.quiet_polls.is_multiple_of(QUIET_POLLS) && !self.lines.unfinished().is_empty() {
+            self.notice
+                .show(format!("unfinished line: {}", self.lines.unfinished()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,189 @@
+//! Turns successive tails of a job's output into a stream that has each line once.
+//!
+//! A live tail comes with the job's line count, which says exactly which lines are new. The final output has no count,
+//! so it is aligned with the previous tail by its text.
+
+use xcron_types::job_output::CUT_MARK;
+use xcron_types::text::counted;
+
+/// Marks a place where the job repeats its lines, so that two tails can be aligned in several ways.
+const REPEATS_MARK: &str = "[repeated lines may be omitted]\n";
+
+#[derive(Default)]
+pub(super) struct NewLines {
+    /// The newest tail, whose complete lines have all been returned.
+    previous: Tail,
+    /// How many lines the job had written up to the end of `previous`. `None` if that is unknown.
+    line_count: Option<u64>,
+}
+
+#[derive(Default, PartialEq, Eq)]
+struct Tail {
+    is_cut: bool,
+    /// The complete lines, each with its line feed.
+    lines: Vec<String>,
+    /// The text after the last line feed. It is held back, because a progress bar can still rewrite it.
+    unfinished: String,
+}
+
+impl Tail {
+    fn parse(output: &str) -> Self {
+        let text = output.strip_prefix(CUT_MARK).unwrap_or(output);
+        let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
+        let unfinished = lines.pop_if(|line| !line.ends_with('\n')).unwrap_or_default();
+
+        Self {
+            is_cut: output.starts_with(CUT_MARK),
+            lines,
+            unfinished,
+        }
+    }
+
+    /// The last `count` lines of the job, with a mark for those that the tail no longer has.
+    fn last_lines(&self, count: u64) -> String {
+        let kept = self.lines.len();
+        let wanted = usize::try_from(count).unwrap_or(usize::MAX);
+        let text = self.lines[kept.saturating_sub(wanted)..].concat();
+
+        if wanted > kept {
+            format!("[{} omitted]\n{text}", counted(count - kept as u64, "line"))
+        } else if self.is_cut && kept == 1 && wanted == 1 {
+            // A single line that fills the tail may have lost its start.
+            format!("{CUT_MARK}{text}")
+        } else {
+            text
+        }
+    }
+
+    /// The lines that follow those of `previous`, judging by their text.
+    fn lines_after(&self, previous: &Self) -> String {
+        let shared_max = previous.lines.len().min(self.lines.len());
+        let ends_previous = |end: &usize| {
+            let start = end.saturating_sub(shared_max);
+            start < *end && previous.lines.ends_with(&self.lines[start..*end])
+        };
+
+        // Try the longest overlap first. The later candidates are for a tail that starts before the previous one.
+        let candidates = (1..=shared_max).rev().chain(shared_max + 1..=self.lines.len());
+        let mut ends = candidates.filter(ends_previous);
+        let Some(end) = ends.next() else {
+            let mark = if self.is_cut && !self.lines.is_empty() {
+                CUT_MARK
+            } else {
+                ""
+            };
+            return format!("{mark}{}", self.lines.concat());
+        };
+
+        let is_ambiguous = self.is_cut && ends.next().is_some_and(|other| other * 2 >= end);
+        let mark = if is_ambiguous { REPEATS_MARK } else { "" };
+        format!("{mark}{}", self.lines[end..].concat())
+    }
+}
+
+impl NewLines {
+    /// Returns the complete lines of a live tail that were not returned before.
+    pub(super) fn update(&mut self, output: &str, line_count: Option<u64>) -> String {
+        let tail = Tail::parse(output);
+        let new_lines = match (self.line_count, line_count) {
+            // A delayed request has replaced a newer tail on the node.
+            (Some(before), Some(now)) if now < before => return String::new(),
+            (Some(before), Some(now)) => tail.last_lines(now - before),
+            _ if tail == self.previous => String::new(),
+            _ => tail.lines_after(&self.previous),
+        };
+
+        self.previous = tail;
+        self.line_count = line_count;
+        new_lines
+    }
+
+    /// Returns the rest of the job's output, including an unfinished last line. `output` is the final text, if any.
+    pub(super) fn finish(&mut self, output: Option<&str>) -> String {
+        let mut rest = String::new();
+        if let Some(output) = output {
+            let tail = Tail::parse(output);
+            rest = tail.lines_after(&self.previous);
+            self.previous = tail;
+        }
+
+        if self.previous.is_cut && self.previous.lines.is_empty() {
+            rest.push_str(CUT_MARK);
+        }
+        if !self.unfinished().is_empty() {
+            rest.push_str(self.unfinished());
+            rest.push('\n');
+        }
+        rest
+    }
+
+    pub(super) fn unfinished(&self) -> &str {
+        &self.previous.unfinished
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cut(text: &str) -> String {
+        format!("{CUT_MARK}{text}")
+    }
+
+    fn after(output: &str, line_count: u64) -> NewLines {
+        let mut lines = NewLines::default();
+        lines.update(output, Some(line_count));
+        lines
+    }
+
+    #[test]
+    fn identical_lines_are_told_apart_by_their_count() {
+        let mut lines = after(&cut("a\na\na\n"), 7);
+        assert_eq!(lines.update(&cut("a\na\na\n"), Some(7)), "");
+        assert_eq!(lines.update(&cut("a\na\na\n"), Some(9)), "a\na\n");
+    }
+
+    #[test]
+    fn a_gap_says_how_many_lines_it_has() {
+        assert_eq!(
+            after("1\n", 1).update(&cut("5\n6\n"), Some(6)),
+            "[3 lines omitted]\n5\n6\n"
+        );
+    }
+
+    #[test]
+    fn an_older_tail_is_ignored() {
+        let mut lines = after("1\n2\n", 2);
+        assert_eq!(lines.update("1\n", Some(1)), "");
+        assert_eq!(lines.update("1\n2\n3\n", Some(3)), "3\n");
+    }
+
+    #[test]
+    fn a_progress_bar_is_printed_in_its_last_state() {
+        let mut lines = after("start\n10%", 1);
+        assert_eq!(lines.update("start\n100%\n5%", Some(2)), "100%\n");
+        assert_eq!(lines.finish(None), "5%\n");
+    }
+
+    #[test]
+    fn tails_without_a_count_are_aligned_by_their_text() {
+        let mut lines = NewLines::default();
+        assert_eq!(lines.update("1\n2\n", None), "1\n2\n");
+        assert_eq!(lines.update(&cut("2\n3\n"), None), "3\n");
+    }
+
+    #[test]
+    fn the_final_output_adds_only_what_is_new() {
+        for output in [cut("3\n4\nerror"), cut("4\nerror\n"), "1\n2\n3\n4\nerror".to_owned()] {
+            assert_eq!(after(&cut("3\n4\n"), 4).finish(Some(&output)), "error\n", "{output}");
+        }
+        assert_eq!(after("a\na\n", 2).finish(Some("a\na\na\n")), "a\n");
+    }
+
+    #[test]
+    fn a_gap_before_the_final_output_is_marked() {
+        assert_eq!(after("1\n", 1).finish(Some(&cut("8\n9\n"))), cut("8\n9\n"));
+        assert_eq!(after("1\n", 1).finish(Some(&cut("long line"))), cut("long line\n"));
+        assert_eq!(after(&cut("a\na\n"), 9).finish(Some(&cut("a\na\n"))), REPEATS_MARK);
+    }
+}

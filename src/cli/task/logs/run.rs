@@ -1,0 +1,156 @@
+//! Finds a run in a task's history, and reads its output.
+
+use crate::exit::{CliError, Exit};
+use crate::output::words::for_people;
+use crate::task::history::open_failure;
+use crate::task::wait::{explanation, output};
+use xcron_client::Client;
+use xcron_types::failures::TrackedOutcome;
+use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage};
+use xcron_types::job_output::LiveOutput;
+use xcron_types::json::Timestamp;
+use xcron_types::problem::Code;
+use xcron_types::runs::RunStatus;
+use xcron_types::task::Trigger;
+use xcron_types::text::escaped;
+
+/// Size of the history's pages after the first, which is kept small because it usually has the wanted run.
+const PAGE_SIZE: usize = 250;
+
+pub(super) struct Run {
+    pub(super) fire_id: String,
+    pub(super) due_at: Timestamp,
+    pub(super) trigger: Trigger,
+    pub(super) status: RunStatus,
+    /// `None` while the run is in progress.
+    pub(super) outcome: Option<TrackedOutcome>,
+    /// The latest attempts, oldest first.
+    pub(super) log: Vec<Attempt>,
+}
+
+impl Run {
+    /// Finds the run with this webhook-id. Without an id, finds the newest running job, or else the latest run.
+    pub(super) async fn find(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
+        let history = || client.list_fires(id).decode_as::<FirePage<TrackedOutcome>>();
+        let is_wanted = |run: &Self| match fire_id {
+            Some(fire_id) => run.fire_id == fire_id,
+            // A call to `on_result` is listed like a run, but has none of the job's output.
+            None => run.trigger != Trigger::Result,
+        };
+
+        let mut page = history().page_size(1).await?;
+        page.in_progress.sort_by_key(|run| run.status != RunStatus::Running);
+        loop {
+            let in_progress = page.in_progress.into_iter().map(Self::in_progress);
+            let finished = page.fires.into_iter().filter_map(Self::finished);
+            if let Some(run) = in_progress.chain(finished).find(is_wanted) {
+                return Ok(Some(run));
+            }
+
+            let Some(token) = page.next_page_token else {
+                break;
+            };
+            page = history().page_size(PAGE_SIZE).page_token(&token).await?;
+        }
+
+        match fire_id {
+            Some(fire_id) => Ok(open_failure(client, id, fire_id).await?.and_then(Self::finished)),
+            None => Ok(None),
+        }
+    }
+
+    /// Like [`Self::find`], but a missing run is an error.
+    pub(super) async fn get(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Self> {
+        let run = Self::find(client, id, fire_id).await?;
+        run.ok_or_else(|| not_found(id, fire_id))
+    }
+
+    fn in_progress(run: FireInProgress) -> Self {
+        Self {
+            fire_id: run.fire_id,
+            due_at: run.due_at,
+            trigger: run.trigger,
+            status: run.status,
+            outcome: None,
+            log: run.log,
+        }
+    }
+
+    /// Returns `None` for a skipped run, which has neither an id nor output.
+    fn finished(run: Fire<TrackedOutcome>) -> Option<Self> {
+        Some(Self {
+            fire_id: run.outcome.fire_id.clone()?,
+            due_at: run.outcome.due_at,
+            trigger: run.outcome.trigger,
+            status: RunStatus::Finished,
+            outcome: Some(run.outcome),
+            log: run.log,
+        })
+    }
+
+    /// Whether the job is running, or was told to stop and has not confirmed it.
+    pub(super) fn may_print_more(&self) -> bool {
+        match &self.outcome {
+            Some(outcome) => outcome.stopping,
+            None => self.status == RunStatus::Running,
+        }
+    }
+
+    pub(super) fn is_open_failure(&self) -> bool {
+        self.outcome.as_ref().is_some_and(|outcome| outcome.open)
+    }
+
+    /// Reads the live output of the last attempt. Returns `None` if the node does not list its job as running.
+    pub(super) async fn live_output(&self, client: &Client, id: &str) -> anyhow::Result<Option<LiveOutput>> {
+        if self.status != RunStatus::Running {
+            return Ok(None);
+        }
+
+        let jobs = match client.get_live_output(id).await {
+            Ok(list) => list.jobs,
+            Err(error) if error.code() == Some(&Code::NotFound) => {
+                let error = CliError::new(
+                    Exit::Unavailable,
+                    "this node is older than 0.5.0, and has no live output",
+                );
+                return Err(error.next("--follow prints the output when the job ends").into());
+            }
+            Err(error) => return Err(error.into()),
+        };
+
+        let attempt = self.log.last().map(|last| last.attempt);
+        Ok(jobs
+            .into_iter()
+            .find(|job| job.fire_id == self.fire_id && Some(job.attempt) == attempt))
+    }
+
+    /// Names the run and its state, on one line.
+    pub(super) fn summary(&self) -> String {
+        let state = match &self.outcome {
+            Some(outcome) => format!("{} ({})", for_people(outcome.verdict.name()), outcome.reason),
+            None => self.status.to_string(),
+        };
+
+        let summary = format!("run {}, due {}: {state}", self.fire_id, self.due_at);
+        match self.log.last().and_then(explanation) {
+            Some(message) => format!("{summary}: {}", escaped(message)),
+            None => summary,
+        }
+    }
+}
+
+/// The output that the history has for an attempt. A late report is preferred, because its output is the newest.
+pub(super) fn kept_output(attempt: &Attempt) -> Option<&str> {
+    let late = attempt.late_report.as_ref().and_then(|report| report.output.as_deref());
+    late.or_else(|| output(attempt))
+}
+
+pub(super) fn not_found(id: &str, fire_id: Option<&str>) -> anyhow::Error {
+    let error = match fire_id {
+        Some(fire_id) => CliError::new(Exit::NotFound, format!("run {fire_id:?} is not in the history of {id}"))
+            .next(format!("'xcron task history {id} -o wide' lists the webhook-ids")),
+        None => CliError::new(Exit::NotFound, format!("{id} has no run in its history"))
+            .next(format!("'xcron task explain {id}' says when it runs")),
+    };
+    error.into()
+}

@@ -1,0 +1,201 @@
+//! `xcron task logs`, with the test in the role of the job. The dashboard's browser tests follow it through a failover.
+
+use std::fs::{self, File};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+use xcron_client::TestNode;
+
+use crate::flows::call;
+use crate::harness::command::{TeamTokens, ends, xcron};
+use crate::harness::eventually;
+use crate::harness::sink::Sink;
+use crate::test_clock::{client_of, start};
+
+/// A node whose task `t` has a running job.
+struct Job {
+    node: TestNode,
+    sink: Sink,
+}
+
+impl Job {
+    async fn start(flags: &str) -> Self {
+        let job = Self {
+            node: start(),
+            sink: Sink::start().await,
+        };
+        let url = job.sink.url("/accept");
+        job.run(&format!(
+            "task create --id t --every 1d --job-timeout 2h --to {url} {flags}"
+        ));
+        job.run("task run t");
+        job.wait_until_running().await;
+        job
+    }
+
+    async fn wait_until_running(&self) {
+        eventually("the job runs", async || {
+            self.node.client().tasks().get("t").await.ok()?.running.pop()
+        })
+        .await;
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        ends(&format!("{line} --api {}", self.node.url()), 0, "")
+    }
+
+    /// A header of the latest callback.
+    fn header(&self, name: &str) -> String {
+        let arrival = self.sink.arrivals().pop().expect("a callback");
+        arrival.headers[name].to_str().expect("text").to_owned()
+    }
+
+    async fn post(&self, suffix: &str, body: Value) {
+        let url = self.header("xcron-report-url") + suffix;
+        let path = &url[url.find("/v1/").expect("a path")..];
+        call(&mut client_of(&self.node), Method::POST, path, body).await;
+    }
+
+    async fn print(&self, output: &str) {
+        self.post(
+            "/output",
+            json!({"output": output, "lines": output.matches('\n').count()}),
+        )
+        .await;
+    }
+
+    async fn end(&self, status: &str, output: &str) {
+        self.post("", json!({"status": status, "output": output})).await;
+    }
+}
+
+/// A running `xcron task logs t --follow`.
+struct Follower {
+    process: Child,
+    output: NamedTempFile,
+    errors: NamedTempFile,
+}
+
+impl Follower {
+    /// Starts to follow the job, and waits until `text` is printed.
+    async fn after(job: &Job, text: &str) -> Self {
+        let output = NamedTempFile::new().expect("a file");
+        let errors = NamedTempFile::new().expect("a file");
+        let process = Command::new(env!("CARGO_BIN_EXE_xcron"))
+            .args(["task", "logs", "t", "--follow", "--api", job.node.url()])
+            .env_clear()
+            .stdout(File::create(&output).expect("writable"))
+            .stderr(File::create(&errors).expect("writable"))
+            .spawn()
+            .expect("it is built");
+
+        let follower = Self {
+            process,
+            output,
+            errors,
+        };
+        follower.wait_for(text).await;
+        follower
+    }
+
+    fn printed(&self) -> String {
+        fs::read_to_string(&self.output).expect("readable")
+    }
+
+    /// Waits for `text` on either stream.
+    async fn wait_for(&self, text: &str) {
+        eventually(text, async || {
+            let errors = fs::read_to_string(&self.errors).expect("readable");
+            (self.printed().contains(text) || errors.contains(text)).then_some(())
+        })
+        .await;
+    }
+
+    async fn finish(mut self) -> String {
+        let status = eventually("the command ends", async || self.process.try_wait().expect("a child")).await;
+        assert!(status.success());
+        self.printed()
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        drop(self.process.kill());
+        drop(self.process.wait());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn live_output_cannot_control_the_terminal() {
+    let job = Job::start("").await;
+    job.print("\tat 账\u{202e}\nconnecting").await;
+
+    assert_eq!(job.run("task logs t"), "    at 账\\u202e\nconnecting\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_token_is_refused_instead_of_seeing_a_silent_job() {
+    let job = Job::start("").await;
+    job.end("failed", "trace\n").await;
+
+    let token = TeamTokens::new(job.node.url()).read;
+    let (code, _, errors) = xcron("task logs t", &[("XCRON_API", job.node.url()), ("XCRON_TOKEN", &token)]);
+    assert!(code == 6 && errors.contains("`write`"), "{code} {errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_continues_with_the_next_attempt() {
+    let job = Job::start("--job-rerun --retry patient").await;
+    job.print("start\n").await;
+    let follower = Follower::after(&job, "start").await;
+
+    job.end("failed", "start\nlocked\n").await;
+    job.run(&format!("task retry t {}", job.header("webhook-id")));
+    job.wait_until_running().await;
+    job.end("succeeded", "start\ndone").await;
+
+    assert_eq!(follower.finish().await, "start\nlocked\nstart\ndone\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_a_cancelled_job_ends_with_its_late_report() {
+    let job = Job::start("").await;
+    job.print("start\n").await;
+    let follower = Follower::after(&job, "start").await;
+
+    job.run("task cancel-run t");
+    follower.wait_for("for the job to stop").await;
+    job.end("failed", "start\nstopping\nstopped\n").await;
+
+    assert_eq!(follower.finish().await, "start\nstopping\nstopped\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_failure_shows_its_output_after_it_has_left_the_history() {
+    let job = Job::start("").await;
+    job.end("failed", "the trace\n").await;
+    let fire_id = job.header("webhook-id");
+
+    job.run(&format!(
+        "task update t --every 1m --capture always --to {}",
+        job.sink.url("/remark")
+    ));
+    let short_history = json!({"history": {"max_fires": 20}});
+    call(&mut client_of(&job.node), Method::PATCH, "/v1/tasks/t", short_history).await;
+    job.node.advance(Duration::from_mins(200)).await.expect("it advances");
+    assert!(!job.run("task history t --limit 1000 -o id").contains(&fire_id));
+    assert_eq!(job.run("task logs t"), "nothing to do\n");
+
+    assert_eq!(job.run(&format!("task logs t {fire_id}")), "the trace\n");
+    assert!(job.run("runs --failed --responses").contains("the trace"));
+
+    let mut browser = client_of(&job.node).with_cookies("");
+    let page = browser
+        .request(Method::GET, &format!("/tasks/t/runs/{fire_id}"), "")
+        .await;
+    assert!(page.expect("a page").text().contains("the trace"));
+}
