@@ -23,4 +23,4 @@ PATH=$tools/node_modules/.bin:$PATH
 eslint --max-warnings 0 .
 tsc
 browser=$(command -v chromium || command -v chromium-browser) || { echo 'NOT RUN: chromium is not installed' && exit; }
-XCRON_BIN=$program BROWSER=$browser SCREENSHOTS=$screenshots node --test --test-reporter spec dashboard.test.js cluster.test.js retry.test.js
+XCRON_BIN=$program BROWSER=$browser SCREENSHOTS=$screenshots node --test --test-reporter spec ./*.test.js

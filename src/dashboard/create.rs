@@ -8,7 +8,7 @@ use crate::definition::Difference;
 use crate::error::PageError;
 use crate::fields::encoded;
 use crate::form::{Form, Kind};
-use crate::format::{elapsed, lines};
+use crate::format::{elapsed, excerpt, lines};
 use crate::frame::redirect;
 use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
@@ -67,7 +67,7 @@ async fn typed_form(v: &Visit) -> Form {
     if !v.is_post && form.get(&kind).is_empty() {
         form.suggest("timezone", v.times.browser_name());
     }
-    if !v.is_post && v.host.supports_persistent_retry() {
+    if !v.is_post && kind != "fixed_delay" && v.host.supports_persistent_retry() {
         form.suggest("retry", "persistent");
     }
     form
@@ -83,7 +83,9 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     let tested = match v.fields.get("do") {
         "preview" => None,
         "test" => Some(test(&v, &form, v.fields.given("id")).await?),
-        "create" => {
+        // The form comes back with a warning, whose button sends `create-anyway`.
+        "create" if task_form::unfilled_placeholder(&form).is_some() => None,
+        "create" | "create-anyway" => {
             let create = v
                 .api
                 .tasks()
@@ -167,6 +169,14 @@ impl<'a> FormPage<'a> {
         self.v
             .times
             .in_zone(zone_named(self.form.get("timezone")).unwrap_or(jiff::tz::TimeZone::UTC))
+    }
+
+    /// A placeholder to warn about, once the visitor has submitted the form.
+    fn unfilled_placeholder(&self) -> Option<String> {
+        if !self.v.is_post {
+            return None;
+        }
+        task_form::unfilled_placeholder(&self.form).map(excerpt)
     }
 
     fn is_past(&self, preview: &Preview) -> bool {

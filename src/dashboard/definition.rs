@@ -8,13 +8,13 @@ use serde_json::{Map, Value};
 
 use crate::fields::{flag, quoted};
 use crate::visit::Visit;
-use xcron_types::json::merge::canonical;
+use xcron_types::json::merge::{canonical, merge};
 use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::text::{JSON_BLANKS, escaped_except};
 use xcron_types::v1::{Retry, RetryPreset, SuccessIf};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 31] = [
+const FLAGS: [(&str, &str); 32] = [
     ("name", "name"),
     ("flow", "flow"),
     ("overdue_after", "overdue-after"),
@@ -30,6 +30,7 @@ const FLAGS: [(&str, &str); 31] = [
     ("schedule.at", "at"),
     ("schedule.after", "after"),
     ("schedule.every", "every"),
+    ("schedule.fixed_delay", "fixed-delay"),
     ("schedule.dialect", "dialect"),
     ("schedule.calendar.name", "calendar"),
     ("schedule.calendar.on_holiday", "on-holiday"),
@@ -100,7 +101,23 @@ impl DefinitionText {
             retry.extend(value_at(&other.0, "retry").and_then(members).unwrap_or_default());
             patch = with_value(&patch, "retry", &object(retry.into_iter().collect()));
         }
+
+        if self.has_fixed_delay()
+            && value_at(&patch, "schedule.every").is_some()
+            && matches!(value_at(&patch, "schedule.fixed_delay"), None | Some("null"))
+        {
+            // The API keeps a fixed delay unless the patch turns it off.
+            let schedule = merge(
+                value_at(&patch, "schedule").unwrap_or_default(),
+                r#"{"fixed_delay":false}"#,
+            );
+            patch = with_value(&patch, "schedule", &schedule);
+        }
         (patch, differences)
+    }
+
+    fn has_fixed_delay(&self) -> bool {
+        value_at(&self.0, "schedule.fixed_delay") == Some("true")
     }
 
     fn is_persistent(&self) -> bool {
@@ -237,6 +254,10 @@ fn flags(path: &str, json: &str) -> Option<String> {
     } else if path == "callback.secret_headers" {
         let names: Vec<String> = serde_json::from_str(json).ok()?;
         Some(names.iter().map(|name| flag("secret-header", name)).collect())
+    } else if path == "schedule" && value_at(json, "fixed_delay") == Some("true") {
+        // `--fixed-delay` takes the duration, in place of `--every`.
+        let with_duration = with_value(json, "fixed_delay", value_at(json, "every")?);
+        flags(path, &merge(&with_duration, r#"{"every":null}"#))
     } else if path == "needs.tasks" {
         Some(flag(
             "needs",

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use crate::arg::Arg;
 use xcron_types::instant::duration;
-use xcron_types::json::Timestamp;
+use xcron_types::json::{Duration, Timestamp};
 use xcron_types::text::{escaped, escaped_except};
 use xcron_types::v1::TaskInfo;
 
@@ -40,6 +40,19 @@ pub(crate) fn short(id: &str) -> &str {
 /// A task's display name: its `name`, or else its id.
 pub(crate) fn title_of(task: &TaskInfo) -> &str {
     task.definition.name.as_deref().unwrap_or(&task.id)
+}
+
+/// The task's fixed delay, if a scheduled run is open. Pages then show it instead of the next due time, which is only an
+/// estimate and may look overdue.
+pub(crate) fn delay_after_open_run(task: &TaskInfo) -> Option<Duration> {
+    let schedule = &task.definition.schedule;
+    if schedule.fixed_delay != Some(true) || task.next_due_at.is_none() {
+        return None;
+    }
+
+    // Only scheduled runs have a number, and only they move the next due time.
+    let is_open = task.running.iter().any(|job| job.run > 0) || task.retrying.iter().any(|retry| retry.run > 0);
+    if is_open { schedule.every } else { None }
 }
 
 /// Formats a duration with a precision that suits its length: `12 ms`, `7.3 s` or `1m30s`.

@@ -36,6 +36,7 @@ mod form;
 mod format;
 mod frame;
 mod host;
+mod job_output;
 mod language;
 mod list;
 mod login;

@@ -285,6 +285,10 @@ async fn preview(v: &Visit, task: &TaskInfo, from: Timestamp, count: u64) -> Res
     if has_ended || !schedule.is_recurring() || schedule.manual {
         return Ok(Vec::new());
     }
+    // If runs take no time, a fixed delay is an interval that counts from the next run.
+    if schedule.fixed_delay.take() == Some(true) {
+        schedule.anchor = task.next_due_at.map(Into::into);
+    }
     // Anchor intervals at the task's creation, because a preview would count them from now.
     let created = task.created_at.into();
     if schedule.every.is_some() {

@@ -9,6 +9,7 @@ use futures_util::future::join;
 use crate::error::PageError;
 use crate::failed;
 use crate::format::{elapsed, lines, offset, percent, share, short, title_of};
+use crate::job_output::JobOutput;
 use crate::list;
 use crate::status::Badge;
 use crate::times::Times;
@@ -16,6 +17,7 @@ use crate::visit::{PageResult, Visit};
 use xcron_types::explain::RenderedRequest;
 use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
 use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
+use xcron_types::job_output::CUT_MARK;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
@@ -38,6 +40,7 @@ struct RunPage<'a> {
     due_at: Timestamp,
     trigger: Trigger,
     found: Found,
+    output: JobOutput,
     /// The run's callback request with its placeholders filled in. `None` without a template, or if the values are no
     /// longer known.
     request: Option<RenderedRequest>,
@@ -110,12 +113,27 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
         .into_iter()
         .find(|open| open.fire_id.as_ref() == Some(&v.run));
     if let Some(open) = open.filter(|open| found.outcome.is_none() || failed::is_count(open)) {
+        if found.attempts.is_empty() && !failed::is_count(&open) {
+            found.attempts = attempts_of_open_failure(v).await;
+        }
         found.outcome = Some(open);
     }
     found
         .attempts
         .drain(..found.attempts.len().saturating_sub(ATTEMPTS_SHOWN));
     Ok(found)
+}
+
+/// Reads the attempt that an open failure keeps after it has left the history. An error is shown on the page, which
+/// stays usable for retrying or resolving the failure.
+async fn attempts_of_open_failure(v: &Visit) -> Vec<Attempt> {
+    match v.scoped(v.api.list_fires(&v.id)).param("open_failure", &v.run).await {
+        Ok(page) => page.fires.into_iter().flat_map(|fire| fire.log).collect(),
+        Err(error) => {
+            v.fail(error.into());
+            Vec::new()
+        }
+    }
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
@@ -135,6 +153,15 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     } else {
         None
     };
+    let is_running = found
+        .open
+        .as_ref()
+        .is_some_and(|open| open.status == RunStatus::Running);
+    let output = match found.attempts.last() {
+        Some(last) => JobOutput::read(&v, last, is_running).await,
+        None => JobOutput::default(),
+    };
+
     let (title, times) = (
         v.t("Run of {}").with(title_of(&task)),
         v.times.of(&task.definition.schedule),
@@ -149,6 +176,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             due_at,
             trigger,
             found,
+            output,
             request,
         },
     ))

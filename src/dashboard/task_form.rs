@@ -5,6 +5,7 @@ use crate::visit::Visit;
 use xcron_types::v1::Schedule;
 
 const RECURRING: &str = "cron every any";
+const RECURRING_OR_FIXED_DELAY: &str = "cron every any fixed_delay";
 const BY_CRON: &str = "cron any";
 
 /// Builds the empty task form. `calendars` are the calendar names to offer.
@@ -34,12 +35,29 @@ pub(crate) fn form(v: &Visit, calendars: &[&str], is_new: bool) -> Form {
     ])
 }
 
+/// The first `{{…}}` in the form that the receiver would get as it is. A misspelled placeholder counts too, because the
+/// API checks placeholders only where it replaces them.
+pub(crate) fn unfilled_placeholder(form: &Form) -> Option<&str> {
+    let literal_fields: &[&str] = if form.get("template").is_empty() {
+        &["url", "headers", "body", "body_text", "result_url"]
+    } else {
+        &["result_url"]
+    };
+
+    literal_fields.iter().find_map(|name| {
+        let text = form.get(name);
+        let from_start = &text[text.find("{{")?..];
+        Some(&from_start[..from_start.find("}}")? + 2])
+    })
+}
+
 /// The value of the form's schedule type selector, `kind`, for this schedule.
 pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
     let kinds = [
         ("cron", schedule.cron.is_some()),
         ("at", schedule.at.is_some()),
         ("after", schedule.after.is_some()),
+        ("fixed_delay", schedule.fixed_delay == Some(true)),
         ("every", schedule.every.is_some()),
         ("any", schedule.any.is_some()),
     ];
@@ -53,6 +71,7 @@ fn schedule(v: &Visit, calendars: &[&str]) -> Vec<Field> {
     let kind = Field::new("kind", "", Kind::Switch, v.t("Type"))
         .option("cron", v.t("On a cron expression"))
         .option("every", v.t("At an interval"))
+        .option("fixed_delay", v.t("With a fixed delay"))
         .option("at", v.t("Once, at a time"))
         .option("after", v.t("Once, after a delay"))
         .option("any", v.t("On several schedules"))
@@ -78,6 +97,17 @@ fn schedule(v: &Visit, calendars: &[&str]) -> Vec<Field> {
         Field::new("every", "schedule.every", Kind::Text, v.t("Interval"))
             .example("1h")
             .only("every"),
+        Field::new("fixed_delay", "schedule.every", Kind::Text, v.t("Fixed delay"))
+            .example("5s")
+            .help(v.t("Counts from the end of the previous run."))
+            .only("fixed_delay"),
+        Field::new(
+            "is_fixed_delay",
+            "schedule.fixed_delay",
+            Kind::Implied,
+            v.t("Fixed delay"),
+        )
+        .only("fixed_delay"),
         Field::new("at", "schedule.at", Kind::Time, v.t("Time"))
             .example("2100-01-01 08:00:00")
             .only("at"),
@@ -169,7 +199,7 @@ fn schedule_options(v: &Visit) -> Vec<Field> {
         nth.help(v.t("1 is the first, and -1 the last. Needs a calendar."))
             .only(BY_CRON),
         Field::new("anchor", "schedule.anchor", Kind::Time, v.t("Align the interval to")).only("every"),
-        Field::new("start_at", "schedule.start_at", Kind::Time, v.t("No runs before")).only(RECURRING),
+        Field::new("start_at", "schedule.start_at", Kind::Time, v.t("No runs before")).only(RECURRING_OR_FIXED_DELAY),
         Field::new("end_at", "schedule.end_at", Kind::Time, v.t("No runs from")).only(RECURRING),
         Field::new(
             "max_runs",
@@ -177,7 +207,7 @@ fn schedule_options(v: &Visit) -> Vec<Field> {
             Kind::Number,
             v.t("Maximum number of runs"),
         )
-        .only(RECURRING),
+        .only(RECURRING_OR_FIXED_DELAY),
         overlap,
         misfire,
         Field::new(

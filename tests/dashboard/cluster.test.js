@@ -15,11 +15,12 @@ import { chromium } from "playwright-core";
 const { XCRON_BIN, BROWSER } = process.env;
 const PATIENCE_MS = 120_000;
 const [nodes, requestedUrls, complaints, calledTasks] = [[], [], [], []];
-let directory, browser, page;
+let directory, browser, page, reportPath;
 
 const receiver = createServer((request, response) => {
   calledTasks.push(request.headers["xcron-task-id"]);
-  response.writeHead(request.url === "/fail" ? 500 : 200).end();
+  if (request.url === "/job") reportPath = new URL(request.headers["xcron-report-url"]).pathname;
+  response.writeHead({ "/fail": 500, "/job": 202 }[request.url] ?? 200).end();
 });
 const receiverUrl = (path) => `http://127.0.0.1:${receiver.address().port}${path}`;
 
@@ -62,6 +63,14 @@ const has = async (selector) => (await page.locator(selector).count()) > 0;
 /** Waits for visible text. `hasText` would also match hidden text, such as the notice that the node is not responding. */
 const sees = (selector, text) => until(`${selector} shows "${text}"`, async () => (await page.locator(selector).first().innerText()).includes(text));
 
+async function balanced() {
+  await until("every node votes in all groups and leads some", async () => {
+    const cluster = await (await fetch(`${nodes[0].url}/v1/cluster`)).json();
+    const isReplicated = [...cluster.groups, cluster.directory].every((group) => group?.leader && group.voters.length === 3);
+    return isReplicated && new Set(cluster.groups.map(({ leader }) => leader)).size === 3;
+  });
+}
+
 before(async () => {
   await once(receiver.listen(0, "127.0.0.1"), "listening");
   directory = await mkdtemp(`${tmpdir()}/xcron-dashboard-`);
@@ -82,11 +91,7 @@ before(async () => {
 
   await until("the cluster is initialised", () => succeeds(`${nodes[0].url}/v1/cluster/init`, { method: "POST" }));
   await Promise.all(nodes.map(ready));
-  await until("every node votes in all groups and leads some", async () => {
-    const cluster = await (await fetch(`${nodes[0].url}/v1/cluster`)).json();
-    const isReplicated = [...cluster.groups, cluster.directory].every((group) => group?.leader && group.voters.length === 3);
-    return isReplicated && new Set(cluster.groups.map(({ leader }) => leader)).size === 3;
-  });
+  await balanced();
 });
 
 after(async () => {
@@ -145,6 +150,62 @@ test("a failed run is selected in the list and retried", async () => {
   await click("[value=marked]");
   await sees("main", "Retries started: 1");
   await until("the retry arrives", () => calledTasks.filter((id) => id === "fails").length >= 2);
+});
+
+/** Waits until a long job runs, and returns the node that leads its group. */
+async function leaderOfJob() {
+  let leader;
+  await until("a node counts the running job", async () => {
+    for (const node of nodes) {
+      const metrics = await (await fetch(`${node.url}/metrics`)).text();
+      if (/^xcron_jobs_running 1/m.test(metrics)) leader = node;
+    }
+    return leader;
+  });
+  return leader;
+}
+
+test("the run's page and the command line follow live output through a failover", async (context) => {
+  const post = (url, body) => succeeds(url, { method: "POST", body: JSON.stringify(body) });
+  const callback = { url: receiverUrl("/job"), completion: { timeout: "1h" } };
+  await post(`${nodes[0].url}/v1/tasks`, { id: "talker", schedule: { after: "0s" }, callback });
+
+  const leader = await leaderOfJob();
+  const survivor = nodes.find((node) => node !== leader);
+  await page.goto(`${survivor.url}/tasks/talker`);
+  await page.getByText("View output").click();
+
+  // The command uses the node that dies, so it must also find another one.
+  let printed = "";
+  const follower = spawn(XCRON_BIN, ["task", "logs", "talker", "--follow", "--api", leader.url], { env: {} });
+  context.after(() => follower.kill());
+  follower.stdout.on("data", (chunk) => (printed += chunk));
+  const exited = once(follower, "close");
+
+  const printUntilShown = (output, lines) =>
+    until(`both readers show ${lines} lines`, async () => {
+      await post(`${survivor.url}${reportPath}/output`, { output, lines });
+      return printed === output && (await page.locator("#output").textContent()).includes(output);
+    });
+  await printUntilShown("before\n", 1);
+
+  await kill(leader);
+  await until("a refresh has found that the new leader has no output", async () => {
+    const refresh = await page.waitForResponse(page.url());
+    return (await refresh.text()).includes("No output has arrived yet");
+  });
+  await page.waitForRequest(page.url());
+  assert.equal(await page.locator("#output.stale pre").textContent(), "before\n");
+
+  await printUntilShown("before\nafter\n", 2);
+  await until("the job ends", () => post(survivor.url + reportPath, { status: "succeeded", output: "before\nafter\nend\n" }));
+  await sees("#output pre", "end");
+  assert.deepEqual(await exited, [0, null]);
+  assert.equal(printed, "before\nafter\nend\n");
+
+  start(leader);
+  await ready(leader);
+  await balanced();
 });
 
 test("an open page reports each dying node, and asks for a token once its node requires one", async () => {

@@ -1,5 +1,7 @@
 // The figures and charts of the overview, from the `activity` events.
 
+import { setText } from "./reading.js";
+
 const SECONDS = 60;
 const [TOP, BOTTOM] = [16, 100];
 const seconds = new Map();
@@ -49,7 +51,7 @@ function showFigures(activity) {
   const texts = { rate: grouped(activity.minute.fires / 60, 1) };
   if (activity.groups_without_leader) texts.pending = `≥ ${grouped(activity.pending)}`;
   for (const place of document.querySelectorAll("[data-figure]")) {
-    place.textContent = texts[place.dataset.figure] ?? grouped(numbers[place.dataset.figure]);
+    setText(place, texts[place.dataset.figure] ?? grouped(numbers[place.dataset.figure]));
   }
 }
 

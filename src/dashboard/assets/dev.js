@@ -1,5 +1,7 @@
 // The buttons of `xcron dev`. That program answers `/dev` itself; no node does.
 
+import { setText } from "./reading.js";
+
 const POLL_MS = 1000;
 const panel = document.getElementById("dev");
 const row = panel.querySelector(".row");
@@ -9,7 +11,7 @@ async function send(line) {
   const answer = await fetch("/dev", { method: "POST", body: line }).catch(() => null);
   if (!answer?.ok) return;
   const { nodes, tally } = await answer.json();
-  for (const place of panel.querySelectorAll("[data-tally]")) place.textContent = tally[place.dataset.tally];
+  for (const place of panel.querySelectorAll("[data-tally]")) setText(place, tally[place.dataset.tally]);
   nodes.forEach(({ runs, api }, index) => {
     const [number, command] = [index + 1, runs ? "kill" : "restart"];
     const button = row.children[number] ?? row.appendChild(document.createElement("button"));

@@ -1,27 +1,36 @@
 // Replaces parts of the page by newer ones from the node, and keeps relative times up to date.
 
+import { updateOutput } from "./output.js";
+import { isSelected, keepingScroll, setText } from "./reading.js";
+
 const TIMEOUT_MS = 15000;
 const UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"], [1, "second"]];
 const language = document.documentElement.lang;
 const relative = new Intl.RelativeTimeFormat(language);
 const NOW = new Intl.RelativeTimeFormat(language, { numeric: "auto" }).format(0, "second");
 // The node's clock decides what is due, whatever the viewer's says.
-let offsetMs = Number(document.body.dataset.now) - Date.now();
+let nodeMs = Number(document.body.dataset.now);
+let offsetMs = nodeMs - Date.now();
+/** A test clock reports the same time twice, and must not be counted forward between its reports. */
+let isFrozen = false;
 
 export function setClock(at) {
-  offsetMs = Date.parse(at) - Date.now();
+  isFrozen = Date.parse(at) === nodeMs;
+  nodeMs = Date.parse(at);
+  offsetMs = nodeMs - Date.now();
 }
 
 export function showTimes() {
+  const nowMs = isFrozen ? nodeMs : Date.now() + offsetMs;
   for (const time of document.querySelectorAll("time")) {
     const at = Date.parse(time.dateTime);
-    const seconds = (at - Date.now() - offsetMs) / 1000;
+    const seconds = (at - nowMs) / 1000;
     const [size, unit] = UNITS.find(([size]) => Math.abs(seconds) >= 2 * size) ?? UNITS.at(-1);
     // A due time that has passed since the page came was most likely fired: it must not look overdue.
-    time.wasAhead ??= seconds > -1;
+    time.wasAhead ??= seconds > -1 && !time.closest("[data-past]");
     const distance = Math.round(seconds / size);
     const text = !distance || (time.wasAhead && seconds < 0) ? NOW : relative.format(distance, unit);
-    if (time.textContent !== text) time.textContent = text;
+    setText(time, text);
   }
 }
 
@@ -44,19 +53,24 @@ export async function load(url, isRefresh = true) {
 
 /** Nothing changes under the hands of somebody who types, selects, or has opened something. */
 function isInUse(part) {
-  const selection = getSelection();
   if (document.querySelector("dialog[open]")) return true;
-  return part.querySelector("details[open], :focus-visible, :active") || (!selection.isCollapsed && selection.containsNode(part, true));
+  return part.querySelector("details[open], :focus-visible, :active") || isSelected(part);
 }
 
 /** Replaces a part by that of the loaded page, or greys it if that has none. */
 export function replace(part, loaded) {
   const newer = loaded?.page.getElementById(part.id);
-  part.classList.toggle("stale", !newer);
-  if (!newer || isInUse(part)) return;
-  const scrolled = part.querySelector(".table")?.scrollLeft;
-  part.replaceChildren(...newer.childNodes);
+  const isKnown = newer && !("unknown" in newer.dataset);
+  part.classList.toggle("stale", !isKnown);
+  if (!isKnown) return;
+
+  if (part.id === "output") {
+    part.classList.toggle("stale", !updateOutput(part, newer));
+  } else if (!isInUse(part)) {
+    keepingScroll(part, () => {
+      part.replaceChildren(...newer.childNodes);
+      labelCells();
+    });
+  }
   showTimes();
-  labelCells();
-  if (scrolled) part.querySelector(".table")?.scrollTo(scrolled, 0);
 }

@@ -32,6 +32,8 @@ async fn the_form_has_a_field_for_every_value_of_a_definition() {
     let mut paths = task_form::form(&v, &[], false).paths();
     paths.retain(|path| !path.is_empty());
     paths.sort_unstable();
+    // An interval and a fixed delay each have a field for `schedule.every`.
+    paths.dedup();
     wanted.sort_unstable();
     wanted.dedup();
     assert_eq!(paths, wanted);

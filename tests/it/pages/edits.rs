@@ -168,3 +168,53 @@ async fn the_month_says_whether_a_task_runs_on_a_day() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fixed_delay_lasts_until_another_type_is_chosen() {
+    let cluster = Cluster::start(1).await;
+    let mut browser = cluster.client(0).with_cookies("");
+    let task = json!({"schedule": {"every": "5h"}, "callback": {"url": "http://127.0.0.1:9/"}});
+    call(&mut browser, Method::PUT, "/v1/tasks/t", task).await;
+
+    for (typed, command) in [
+        (("kind", "fixed_delay"), "--id=t --fixed-delay=5h --to"),
+        (("fixed_delay", "6h"), "--id=t --fixed-delay=6h --to"),
+        (("body", r#"{"a":null}"#), "--id=t --fixed-delay=6h --to"),
+        (("kind", "every"), "--id=t --every=6h --to"),
+    ] {
+        edit(&mut browser, "t", typed).await;
+
+        let shown = page(&mut browser, "/tasks/t").await.text();
+        assert!(shown.contains(command), "{typed:?}: {shown}");
+        assert!(!shown.contains("Some runs may be missing"), "{typed:?}: {shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_form_warns_before_it_saves_a_placeholder_that_will_not_be_filled() {
+    let cluster = Cluster::start(1).await;
+    let mut browser = cluster.client(0).with_cookies("");
+    let task = [
+        ("id", "t"),
+        ("kind", "manual"),
+        ("url", "http://127.0.0.1:9/"),
+        ("do", "create"),
+    ];
+
+    for field in [
+        ("body", r#"{"day":"{{due}}"}"#),
+        ("headers", "x-day: {{due}}"),
+        ("body_text", "{{due}}"),
+    ] {
+        let (reply, _) = submit(&mut browser, "/new", &[&task[..], &[field]].concat()).await;
+        assert!(reply.text().contains("{{due}} would be sent as it is"), "{field:?}");
+    }
+    assert_eq!(page(&mut browser, "/v1/tasks/t").await.status, StatusCode::NOT_FOUND);
+
+    let filled = [("body_text", "{{due}}"), ("template", "true")];
+    let (reply, _) = submit(&mut browser, "/new", &[&task[..], &filled].concat()).await;
+    assert_eq!(reply.status, StatusCode::SEE_OTHER);
+
+    let review = edit(&mut browser, "t", ("template", "")).await;
+    assert!(review.contains("{{due}} would be sent as it is"), "{review}");
+}

@@ -1,0 +1,50 @@
+//! The output on a run's page: the live text while the job runs, and then the text that the history keeps.
+
+use crate::visit::Visit;
+use xcron_types::fires::Attempt;
+use xcron_types::json::Timestamp;
+use xcron_types::language::Phrase;
+use xcron_types::tokens::Scope;
+
+#[derive(Default)]
+pub(crate) struct JobOutput {
+    pub(crate) text: Option<String>,
+    /// When the node received `text` from the running job. `None` if the text comes from the history.
+    pub(crate) received_at: Option<Timestamp>,
+    /// Why there is no live text. It is shown only if the history has no text either.
+    pub(crate) notice: Option<Phrase<'static>>,
+}
+
+impl JobOutput {
+    /// Reads the output of `attempt`, the last one of the page's run.
+    pub(crate) async fn read(v: &Visit, attempt: &Attempt, is_running: bool) -> Self {
+        let mut newest_first = attempt.late_report.iter().chain(&attempt.report);
+        let mut output = Self {
+            text: newest_first.find_map(|report| report.output.clone()),
+            ..Self::default()
+        };
+
+        if !v.may(Scope::Write) {
+            if is_running || attempt.report.is_some() {
+                output.notice = Some(v.t("A job's output requires the scope write."));
+            }
+        } else if is_running {
+            output.add_live_text(v, attempt).await;
+        }
+        output
+    }
+
+    async fn add_live_text(&mut self, v: &Visit, attempt: &Attempt) {
+        let listed = v.scoped(v.api.get_live_output(&v.id)).await;
+        let mut jobs = listed.into_iter().flat_map(|list| list.jobs);
+
+        match jobs.find(|job| job.fire_id == v.run && job.attempt == attempt.attempt) {
+            Some(job) if job.output.is_some() => {
+                self.text = job.output;
+                self.received_at = job.received_at;
+            }
+            Some(_) => self.notice = Some(v.t("No output has arrived yet.")),
+            None => self.notice = Some(v.t("The live output is unavailable at the moment.")),
+        }
+    }
+}
