@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs, generated clients, the Go
-# receiver, and the dashboard in a browser.
+# The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs, generated clients,
+# and the dashboard in a browser.
 # doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
 set -euo pipefail
 # `scripts/test.sh full` sources this file, and has one closing line for all steps.
@@ -39,7 +39,7 @@ required_step 'build: tools' cargo build --locked --workspace --config scripts/f
 
 # An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
 install_tools() { INSTALL_ONLY=1 "scripts/$1.sh" "$CARGO_TARGET_DIR/debug/xcron" >/dev/null; }
-for check in clients sdk-python sdk-typescript sdk-java dashboard; do
+for check in clients sdk-python sdk-typescript sdk-java sdk-go dashboard; do
     in_background step "$check: tools" install_tools "$check"
 done
 wait_for_all
@@ -53,6 +53,7 @@ step 'long unit tests' tests --lib --bin mutants -- "${long_unit_tests[@]}" --te
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do
     in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
 done
+in_background step 'sdk-go: build' env BUILD_ONLY=1 nice -n 5 scripts/sdk-go.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
 [ "${mode:-}" = full ] || in_background step 'mishaps' python3 -B tests/drill/mishaps.py "$CARGO_TARGET_DIR/debug/xcron" quick
 step 'format' cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
@@ -62,7 +63,7 @@ step 'real servers' python3 -B scripts/servers.py "$CARGO_TARGET_DIR/debug/xcron
 wait_for_all
 [ "${mode:-}" != full ] || step 'sdk-java: Spring Boot 4' scripts/sdk-java.sh "$CARGO_TARGET_DIR/debug/xcron" 4.2.0
 [ "${mode:-}" != full ] || step 'sdk-typescript: stacks' scripts/sdk-typescript-stacks.sh "$CARGO_TARGET_DIR/debug/xcron"
-in_background step 'Go shop' scripts/example-go.sh "$CARGO_TARGET_DIR/debug/xcron"
+in_background step 'sdk-go' scripts/sdk-go.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
 step 'conformance' scripts/conformance.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
 [ "${mode:-}" != full ] || step 'deployment files' scripts/deployed.sh "$CARGO_TARGET_DIR/debug/xcron"
 finish

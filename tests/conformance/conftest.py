@@ -28,6 +28,8 @@ def topics_of(mode: str) -> set[str]:
         topics |= RESTARTS | DRILLS
     if mode == "full" and STACK.gate == DATABASE:
         topics.add("upgrade")
+    if not STACK.has_old_release:
+        topics -= {"fallback", "upgrade"}
     if APP == "django":
         # These tests need a database but no application, so they run with one stack only.
         topics.add("python_sql")

@@ -22,6 +22,7 @@ class Stack:
     gate: str | None = None
     drills_only: bool = False
     has_timers: bool = True
+    has_old_release: bool = True
     env: dict[str, str] = field(default_factory=dict)
 
 
@@ -44,7 +45,7 @@ def has_server(database: str) -> bool:
 
 
 def databases_of(stack: Stack, mode: str) -> list[str]:
-    if mode == "upgrade" and not stack.has_timers:
+    if mode == "upgrade" and not (stack.has_timers and stack.has_old_release):
         return []
     if mode in ("gate", "upgrade"):
         return [stack.gate] if stack.gate else []

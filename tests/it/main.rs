@@ -55,7 +55,6 @@ mod power;
 mod process;
 mod production;
 mod readme;
-mod receivers;
 mod releases;
 mod responses;
 mod retry_many;

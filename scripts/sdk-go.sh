@@ -1,0 +1,63 @@
+#!/usr/bin/env bash
+# Checks the Go SDK and its README with gofmt, go vet and the race detector, and builds its conformance applications.
+# Usage: scripts/sdk-go.sh PROGRAM [gate | full], after scripts/sdk-python.sh has installed the test tools.
+# `full` adds Gin, SQLite and the benchmark's clients, which take minutes to compile.
+# With INSTALL_ONLY it only downloads modules, and with BUILD_ONLY it stops after the applications.
+set -euo pipefail
+XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-go.sh PROGRAM [gate | full]}")
+mode=${2:-gate}
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+sdk=$PWD/src/sdk/go
+apps=$PWD/tests/conformance/apps/go
+benchmark=$PWD/scripts/benchmarks/clients/go
+
+if ! type go gofmt &>/dev/null || [ "$(go env CGO_ENABLED)" != 1 ]; then
+    echo 'NOT RUN: the Go SDK needs Go, and a C compiler for the race detector' && exit
+fi
+# Every command has -race, so that each dependency is compiled only once.
+export XCRON_BIN GOWORK=off GOFLAGS="${GOFLAGS:-} -race -buildvcs=false"
+unset XCRON_API XCRON_TOKEN XCRON_NAMESPACE XCRON_CA_FILE
+
+programs=(./pgx)
+if [ "$mode" = full ]; then
+    programs+=(./gin ./sqlite)
+    GOFLAGS+=' -tags=sqlite,nomsgpack'
+fi
+
+timeout 600 go list -C "$apps" -deps -test "${programs[@]}" ./drivers >/dev/null
+[ -z "${INSTALL_ONLY:-}" ] || exit 0
+go build -C "$apps" -o "$target/sdk-go/" "${programs[@]}"
+[ -z "${BUILD_ONLY:-}" ] || exit 0
+
+# The shop is installed by the README's first shell block. Each of its files begins with a comment that has its name.
+shop=$target/sdk-go/readme
+rm -rf "$shop"
+mkdir "$shop"
+install=$(sed -n '/^```sh$/,${/^```$/q;/^```/!p;}' "$sdk/README.md")
+(
+    export CHECKOUT=$PWD
+    cd "$shop"
+    sh -ec "$install"
+    awk '/^```/ { file = "" } file { print >file } /^(\/\/|#) [a-z_]+\.(go|yaml)$/ { file = $2 }' "$sdk/README.md"
+    timeout 600 go mod tidy
+)
+
+unformatted=$(gofmt -l "$sdk" "$apps" "$benchmark" "$shop"/*.go)
+[ -z "$unformatted" ] || { echo "run gofmt -w on: $unformatted" >&2 && exit 1; }
+go vet -C "$apps" xcron/... "${programs[@]}" ./shop ./drivers
+go vet -C "$shop" .
+[ "$mode" != full ] || go vet -C "$benchmark" ./...
+
+go test -C "$sdk" -vet=off -count=1 ./...
+
+PATH=$PATH:/usr/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)
+if ! type initdb mariadbd &>/dev/null || [ ! -d "$target/sdk-python/site" ]; then
+    echo "NOT RUN: the Go SDK's drivers need PostgreSQL, MariaDB, and what scripts/sdk-python.sh builds" && exit
+fi
+export CARGO_TARGET_DIR=$target PYTHONPYCACHEPREFIX=$target/sdk-python/cache
+export PYTHONPATH=$target/sdk-python/site:$PWD/src/sdk/python/tests
+# shellcheck disable=SC2016 # The inner shell expands these.
+"$target/sdk-python/venv/bin/python" tests/conformance/with_databases.py sh -ec '
+    go test -C "$1" -vet=off -count=1 ./drivers
+    TEST_DATABASE_URL=$POSTGRESQL_URL go test -C "$2" -vet=off -count=1 .' - "$apps" "$shop"

@@ -1,0 +1,41 @@
+package shop
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+)
+
+// Must panics after an error.
+func Must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func number(variable, fallback string) int {
+	return Must(strconv.Atoi(cmp.Or(os.Getenv(variable), fallback)))
+}
+
+// PoolSize is the number of database connections.
+func PoolSize() int {
+	return number("POOL_SIZE", "30")
+}
+
+// DataSource converts the suite's URL of a database into the form of its Go driver.
+func DataSource(databaseURL string) string {
+	parsed := Must(url.Parse(databaseURL))
+
+	switch parsed.Scheme {
+	case "mysql":
+		return fmt.Sprintf("%s@tcp(%s)%s", parsed.User, parsed.Host, parsed.Path)
+	case "sqlite":
+		return strings.TrimPrefix(parsed.Path, "/") + "?_busy_timeout=30000"
+	default:
+		return databaseURL
+	}
+}
