@@ -45,8 +45,10 @@ class Shop(Trial):
         super().__init__(parent.program, parent.arguments)
         self.front = free_address()
 
-    def open_typescript(self, instances: int = 1, pool_size: int = 10, concurrency: int | None = None) -> None:
-        client = typescript_client(self.program, "timers.mjs")
+    def open_typescript(self, instances: int = 1, pool_size: int = 10) -> None:
+        self.open(typescript_client(self.program, "timers.mjs"), instances, pool_size)
+
+    def open(self, client: str, instances: int, pool_size: int, concurrency: int | None = None) -> None:
         environment = f"{self._start_services()} POOL_SIZE={pool_size} CONCURRENCY={concurrency or ''}"
 
         addresses = [free_address() for _ in range(instances)]

@@ -60,6 +60,14 @@ def java_client(program: str) -> str:
     return f"java -cp {core}/target/classes:{core}/target/dependency/* {CLIENTS}/Creates.java"
 
 
+@functools.cache
+def go_client(name: str) -> str:
+    """Builds a client on this checkout's SDK, because no release has a Go SDK yet."""
+    client = TOOLS / "bench/go" / name
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", client, f"./{name}"], cwd=CLIENTS / "go", check=True)
+    return str(client)
+
+
 def measure(trial: Trial, name: str, command: str) -> Figures:
     rate, cpu = map(float, trial.run(f"{command} http://{trial.apis[0]}", False).split())
     return {f"{name}/s": rate, f"{name} CPU us": cpu}

@@ -1,4 +1,4 @@
-"""Transactional timers on default settings, in a TypeScript shop on PostgreSQL behind nginx.
+"""Transactional timers on default settings, in a TypeScript or Go shop on PostgreSQL behind nginx.
 
 A timer's lateness runs from its due time to its handler's first statement. `busy` and `failed` count callbacks.
 """
@@ -7,12 +7,12 @@ import math
 import statistics
 import time
 
-from benchmarks.cases.sdks import typescript_client
+from benchmarks.cases.sdks import go_client, typescript_client
 from benchmarks.orders import Orders
 from benchmarks.shop import HOUR_SECS, Shop
 from benchmarks.trial import Figures, Trial, shown
 
-# The settings among which the drain looks for the best one, for xcron and for pg-boss.
+# The settings among which the drain looks for the best one, for xcron and for its peers.
 CONCURRENCIES = [8, 16, 32]
 
 
@@ -45,15 +45,14 @@ def place_prices(shop: Shop, start: float, over_secs: float) -> None:
         shop.place("price", start + number * 0.093 * over_secs)
 
 
-def drain(trial: Trial, count: int, work_ms: int, instances: int = 1, concurrency: int | None = None) -> Figures:
+def drain(trial: Trial, client: str, count: int, work_ms: int, instances: int = 1, concurrency: int | None = None) -> Figures:
     with Shop(trial) as shop:
-        shop.open_typescript(instances, pool_size=concurrency + 2 if concurrency else 10, concurrency=concurrency)
+        shop.open(client, instances, pool_size=concurrency + 2 if concurrency else 10, concurrency=concurrency)
         shop.store_backlog(count, work_ms)
         return {"timers/s": drain_rate(shop.orders, work_ms)} | shop.responses()
 
 
-def drain_pg_boss(trial: Trial, count: int, workers: int, completion: str) -> float:
-    client = typescript_client(trial.program, "boss.mjs")
+def drain_peer(trial: Trial, client: str, count: int, workers: int, completion: str) -> float:
     with Trial(trial.program, trial.arguments) as own:
         orders = Orders(own)
         orders.add_backlog(count)
@@ -103,8 +102,9 @@ def timers_steady(trial: Trial) -> Figures:
 def timers_scale(trial: Trial) -> Figures:
     """Drains 225 timers per instance with handlers of 200 ms, in one instance and in ten."""
     work_ms = 200 * trial.arguments.slowdown
-    one = drain(trial, scaled(trial, 225), work_ms)
-    ten = drain(trial, scaled(trial, 2_250), work_ms, instances=10)
+    client = typescript_client(trial.program, "timers.mjs")
+    one = drain(trial, client, scaled(trial, 225), work_ms)
+    ten = drain(trial, client, scaled(trial, 2_250), work_ms, instances=10)
     return prefixed("one", one) | prefixed("ten", ten) | {"gain": ten["timers/s"] / one["timers/s"]}
 
 
@@ -139,23 +139,33 @@ def timers_pool(trial: Trial) -> Figures:
         return checkouts_beside_backlog(shop, scaled(trial, 10_000), work_ms=5)
 
 
-def timers_drain(trial: Trial) -> Figures:
-    """Drains 20,000 timers of one update in one instance: by default, with explicit limits, and with pg-boss."""
+def drain_beside_peer(trial: Trial, client: str, peer: str, peer_client: str) -> Figures:
     count = scaled(trial, 20_000)
-    figures = drain(trial, count, work_ms=0)
+    figures = drain(trial, client, count, work_ms=0)
 
     explicit = {}
-    pg_boss = {}
+    peer_rates = {}
     for limit in CONCURRENCIES:
-        limited = drain(trial, count, work_ms=0, concurrency=limit)
+        limited = drain(trial, client, count, work_ms=0, concurrency=limit)
         explicit[limit] = limited["timers/s"]
-        pg_boss[limit] = drain_pg_boss(trial, count, limit, "each")
-        figures |= prefixed(f"limit-{limit}", limited) | {f"pg-boss-{limit} jobs/s": pg_boss[limit]}
+        peer_rates[limit] = drain_peer(trial, peer_client, count, limit, "each")
+        figures |= prefixed(f"limit-{limit}", limited) | {f"{peer}-{limit} jobs/s": peer_rates[limit]}
 
-    best_workers = max(pg_boss, key=lambda workers: pg_boss[workers])
-    figures["at-least-once pg-boss jobs/s"] = drain_pg_boss(trial, count, best_workers, "batch")
+    best_workers = max(peer_rates, key=lambda workers: peer_rates[workers])
+    figures[f"at-least-once {peer} jobs/s"] = drain_peer(trial, peer_client, count, best_workers, "batch")
     figures["default/best limit"] = figures["timers/s"] / max(explicit.values())
-    figures["default/pg-boss"] = figures["timers/s"] / pg_boss[best_workers]
+    figures[f"default/{peer}"] = figures["timers/s"] / peer_rates[best_workers]
+    return figures
+
+
+def timers_drain(trial: Trial) -> Figures:
+    """Drains 20,000 timers of one update in one instance: by default, with explicit limits, and with pg-boss or River."""
+    figures: Figures = {}
+    if trial.arguments.sdk != "go":
+        client = typescript_client(trial.program, "timers.mjs")
+        figures |= drain_beside_peer(trial, client, "pg-boss", typescript_client(trial.program, "boss.mjs"))
+    if trial.arguments.sdk != "typescript":
+        figures |= prefixed("Go", drain_beside_peer(trial, go_client("shop"), "River", go_client("river")))
     return figures
 
 
@@ -171,7 +181,7 @@ ROWS = [timers_steady, timers_scale, timers_price, timers_hung, timers_pool, tim
 
 
 def timers(trial: Trial) -> Figures:
-    """Runs every `timers-` case. They need PostgreSQL, nginx, npm and the tools of scripts/sdk-python.sh."""
+    """Runs every `timers-` case. They need PostgreSQL, nginx, npm, Go and the tools of scripts/sdk-python.sh."""
     figures: Figures = {}
     for row in ROWS:
         name = row.__name__.removeprefix("timers_")
