@@ -34,7 +34,13 @@ fn wrong(task: &StoredTask, state: &TaskState, now_ms: u64) -> Option<String> {
     let told = explain(&view, now_ms, Language::English);
     let has = |parts: &[&str]| told.iter().any(|line| parts.iter().all(|part| line.contains(part)));
     let next = state.next_due_ms.filter(|due_ms| *due_ms > now_ms).map(rfc3339_ms);
-    let next = next.filter(|next| !has(&["next run is at", next]));
+    // During a run of a fixed delay, the next due time is not known yet.
+    let is_provisional = task.definition.schedule.fixed_delay_ms().is_some() && state.first_in_line().is_some();
+    let next = if is_provisional {
+        next.filter(|_| !has(&["when the current run ends"]))
+    } else {
+        next.filter(|next| !has(&["next run is at", next]))
+    };
     let live = state.live.iter().map(|live| rfc3339_ms(live.fire.due_ms));
     let missing = next.or_else(|| live.into_iter().find(|due| !has(&[due])));
     if let Some(due) = missing {

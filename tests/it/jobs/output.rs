@@ -89,7 +89,7 @@ async fn long_output_is_cut_and_fails_no_report() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_alert_for_a_timeout_quotes_the_last_live_line() {
     let job = Running::start().await;
-    job.node.alert(json!({"failed": true, "overdue": false})).await;
+    job.node.alert(json!({"failed": {}, "overdue": false})).await;
     job.print("waiting for the lock\n").await;
     job.node.advance("2h1m");
     assert_eq!(job.stored().await, "waiting for the lock\n");

@@ -7,8 +7,7 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::due::{DueAttempt, Rules, due_attempts};
 use crate::form::read;
-use crate::intent::compat::decide;
-use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When};
+use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When, decide};
 use crate::op::tracking::TrackingOp;
 use crate::op::{AttemptResult, FireRef, Op, Reply, Settle};
 use crate::reason::Reason;
@@ -272,7 +271,7 @@ fn an_option_that_cannot_work_is_refused_by_name() {
             json!({"schedule": {"exclude": [{"cron": "@daily"}]}}),
         ),
         ("period", json!({"period": {"unit": "day"}})),
-        ("needs", json!({"needs": ["other"]})),
+        ("needs", json!({"needs": {"tasks": ["other"]}})),
         ("misfire", json!({"misfire": {"policy": "all"}})),
         ("overlap", json!({"overlap": "allow"})),
         ("retry.persistent", json!({"retry": "persistent"})),
@@ -296,7 +295,10 @@ fn a_backfill_is_refused() {
 fn the_stored_task_is_frozen_and_needs_the_fifth_release() {
     let bytes = stored::encode_task(&Chain::new().task());
     assert_eq!(stored::task_since(&bytes), release::FIFTH);
-    assert_eq!(bytes.escape_ascii().to_string(), r"GOLDEN");
+    assert_eq!(
+        bytes.escape_ascii().to_string(),
+        r"\x01\x01t\x80\xa0\xf1\xc2\xb14\x01\x03\x88\'\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\thttp://h/\x02{}\x02\r\x01\x02%\x00"
+    );
 }
 
 proptest! {

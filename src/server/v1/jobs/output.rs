@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use axum::extract::State;
 
-use super::{Token, claimant_of, open_url};
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Incoming, Input, Json, Operation, Path, READS, Signature, TaskInPath};
+use crate::v1::jobs::{Token, claimant_of, open_url};
 use crate::{ApiState, Shared};
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
