@@ -241,11 +241,8 @@ impl Command {
             Self::List(list) => list.run(api, show).await,
             Self::Show(tasks) => tasks.print(api, show, async |id| details(api, show, id).await).await,
             Self::Explain { tasks, due } => {
-                tasks
-                    .print(api, show, async |id| {
-                        explain(api, show, id, due, tasks.ids.len() > 1).await
-                    })
-                    .await
+                let explained = async |id: &str| explain(api, show, id, due, tasks.ids.len() > 1).await;
+                tasks.print(api, show, explained).await
             }
             Self::History(history) => history.run(api, show).await,
             Self::Logs(logs) => logs.run(api, show).await,

@@ -16,6 +16,7 @@ pub(super) mod config;
 mod encoding;
 pub(super) mod guard;
 mod init;
+mod log_follower;
 mod logs;
 mod output;
 mod parameters;

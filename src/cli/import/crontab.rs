@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::import::found::{Command, Found, Job, LineIdentity, SIGNED_WITH, Setting};
 
 mod columns;
+mod log_file;
 pub(super) mod name;
 pub(super) mod words;
 
@@ -21,6 +22,8 @@ const BACKSLASHES: &str =
     "both backslashes reach the shell, but Debian's cron turns two into one: if the line ran there, remove one";
 const CRON_TZ: &str =
     "CRON_TZ is the zone of the lines below, but Debian's cron ignores it: if the crontab ran there, remove it";
+const LOGGED: &str =
+    "errors go to a file; for a new job, xcron shows what each run adds to it (`log_file` in the worker's file)";
 const REDIRECTED: &str =
     "errors are redirected, so xcron cannot show why a run failed; to see that, remove the redirection";
 /// What cron sets unless the crontab does.
@@ -34,11 +37,24 @@ pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> Found
 pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_>) -> Found {
     let mut found = read_lines(text, columns, setting, true);
 
-    let silent = found.jobs.iter().filter(|job| redirects_errors(&job.command));
-    let places: Vec<&str> = silent.map(|job| job.place.as_str()).collect();
-    let places = places.join(", ");
-    if !places.is_empty() {
-        found.note(&places, REDIRECTED);
+    let mut logged = Vec::new();
+    let mut silent = Vec::new();
+    for job in &found.jobs {
+        if found
+            .commands
+            .get(&job.id)
+            .is_some_and(|command| command.log_file.is_some())
+        {
+            logged.push(job.place.clone());
+        } else if redirects_errors(&job.command) {
+            silent.push(job.place.clone());
+        }
+    }
+
+    for (places, note) in [(logged, LOGGED), (silent, REDIRECTED)] {
+        if !places.is_empty() {
+            found.note(&places.join(", "), note);
+        }
     }
     found
 }
@@ -163,7 +179,7 @@ fn job(
     let identity = LineIdentity {
         before_zone: format!("{schedule} "),
         after_zone: format!(" {body}"),
-        has_own_zone: own_zone.is_some(),
+        has_cron_tz: own_zone.is_some(),
     };
     let name = name::of(&command);
     let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
@@ -211,10 +227,12 @@ fn worker_job(
         stdin.push('\n');
     }
     let environment = CRON_VARIABLES.into_iter().chain(variables.clone());
+    let home = variables.get("HOME").copied().unwrap_or("~");
     let command = Command {
+        log_file: log_file::of_line(&shell, home),
         shell,
         stdin,
-        directory: variables.get("HOME").copied().unwrap_or("~").to_owned(),
+        directory: home.to_owned(),
         environment: environment
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
@@ -224,7 +242,7 @@ fn worker_job(
     let identity = LineIdentity {
         before_zone: format!("[{},\"", json!(line.schedule)),
         after_zone: format!("\",{},{}]", json!(setting.to), json!(command)),
-        has_own_zone: own_zone.is_some(),
+        has_cron_tz: own_zone.is_some(),
     };
     let name = name::of(&command.shell);
     let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
@@ -415,7 +433,13 @@ mod tests {
     fn lines_that_hide_their_errors_from_the_worker_are_named() {
         let text = "@daily a >>log 2>&1\n@daily b 2>&1\n@daily c >dump\n@daily d &>/dev/null\n";
         let found = read_for_worker(text, PLAIN, &SETTING);
-        assert_eq!(found.notes, [("line 1, line 4".to_owned(), REDIRECTED.to_owned())]);
+        assert_eq!(
+            found.notes,
+            [
+                ("line 1".to_owned(), LOGGED.to_owned()),
+                ("line 4".to_owned(), REDIRECTED.to_owned())
+            ]
+        );
     }
 
     #[test]

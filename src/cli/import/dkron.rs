@@ -160,29 +160,7 @@ fn job(exported: &Exported, setting: &Setting<'_>) -> Result<Job, String> {
             schedule[name] = json!(instant);
         }
     }
-    let settings = settings(exported);
-    let (callback, command) = match exported.executor.as_str() {
-        "" => return Err("it has no executor".to_owned()),
-        "http" => {
-            let callback = request(&settings)?;
-            let command = format!(
-                "{} {}",
-                callback["method"].as_str().unwrap_or("POST"),
-                masked(&settings["url"])
-            );
-            (callback, command)
-        }
-        executor => {
-            let command = settings
-                .get("command")
-                .cloned()
-                .unwrap_or_else(|| format!("the settings of its {executor} executor"));
-            (
-                setting.callback(&exported.name, &json!(exported.executor_config))?,
-                command,
-            )
-        }
-    };
+    let (callback, command) = callback(exported, setting)?;
     let overlap = if exported.concurrency == "forbid" {
         "skip"
     } else {
@@ -211,6 +189,33 @@ fn job(exported: &Exported, setting: &Setting<'_>) -> Result<Job, String> {
         identity: None,
         task,
         dues_ms,
+    })
+}
+
+/// The callback that does a job's work, and the command that the plan shows for it.
+fn callback(exported: &Exported, setting: &Setting<'_>) -> Result<(Value, String), String> {
+    let settings = settings(exported);
+    Ok(match exported.executor.as_str() {
+        "" => return Err("it has no executor".to_owned()),
+        "http" => {
+            let callback = request(&settings)?;
+            let command = format!(
+                "{} {}",
+                callback["method"].as_str().unwrap_or("POST"),
+                masked(&settings["url"])
+            );
+            (callback, command)
+        }
+        executor => {
+            let command = settings
+                .get("command")
+                .cloned()
+                .unwrap_or_else(|| format!("the settings of its {executor} executor"));
+            (
+                setting.callback(&exported.name, &json!(exported.executor_config))?,
+                command,
+            )
+        }
     })
 }
 

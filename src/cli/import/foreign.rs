@@ -136,6 +136,9 @@ impl Foreign {
         };
         print(&plan::text(&found, &previews, &updates))?;
         if found.jobs.is_empty() || !(is_dry_run || self.yes || agrees(file.is_some(), found.jobs.len())?) {
+            if !found.jobs.is_empty() && !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+                complain("to import without a question, pass --yes");
+            }
             complain("nothing was created");
             return Ok(Exit::Failed.into());
         }

@@ -1,6 +1,7 @@
 //! What the readers of foreign schedules find: jobs that can be tasks, and what cannot be taken over. No I/O.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -19,6 +20,8 @@ pub(super) struct Command {
     pub(super) shell: String,
     pub(super) stdin: String,
     pub(super) directory: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) log_file: Option<PathBuf>,
     pub(super) environment: BTreeMap<String, String>,
 }
 
@@ -57,7 +60,7 @@ pub(super) struct LineIdentity {
     pub(super) before_zone: String,
     pub(super) after_zone: String,
     /// Whether `CRON_TZ` sets the line's zone.
-    pub(super) has_own_zone: bool,
+    pub(super) has_cron_tz: bool,
 }
 
 impl LineIdentity {

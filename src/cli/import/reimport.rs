@@ -28,7 +28,7 @@ pub(super) struct Reimport<'a> {
 impl Reimport<'_> {
     /// The zone that `task` has after `job` has updated it. Importing from another shell must not move its runs.
     fn zone_for<'z>(&self, job: &'z Job, task: &'z Existing) -> &'z str {
-        let has_own_zone = job.identity.as_ref().is_some_and(|identity| identity.has_own_zone);
+        let has_own_zone = job.identity.as_ref().is_some_and(|identity| identity.has_cron_tz);
         if self.is_zone_given || has_own_zone || task.definition.schedule.timezone.is_none() {
             job.zone()
         } else {

@@ -153,6 +153,10 @@ fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<
         let is_kept = |name: &str| name == "directory" && command.directory == "~" && job.contains_key(name);
         let mut fields = toml::Table::try_from(command)?;
         fields.retain(|name, _| !is_kept(name));
+        // An existing job gains no `log_file`, because its owner may want to keep that log out of xcron.
+        if !job.is_empty() && !job.contains_key("log_file") {
+            fields.remove("log_file");
+        }
         job.extend(fields);
     }
     Ok(if new == old {

@@ -51,6 +51,7 @@ pub(super) async fn run(
         harmless_exit_codes: job.harmless_exit_codes.clone(),
         copies_output: job.copies_output,
         log: log.into(),
+        followed_log: job.log_file.clone().map(Into::into),
         identity: lock.with_extension("pid").into(),
     };
     let mut guard = match spawn_guard(&job.directory, lock) {

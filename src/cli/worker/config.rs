@@ -73,6 +73,8 @@ pub(super) struct Job {
     pub(super) harmless_exit_codes: Vec<i32>,
     /// Whether the command's output also goes to the worker's own log.
     pub(super) copies_output: bool,
+    /// The command's own log, whose new lines count as its output.
+    pub(super) log_file: Option<PathBuf>,
 }
 
 type Variables = BTreeMap<Spanned<String>, Spanned<String>>;
@@ -119,6 +121,7 @@ struct JobTable {
     test_calls: bool,
     #[serde(default)]
     harmless_exit_codes: Vec<Spanned<i32>>,
+    log_file: Option<PathBuf>,
 }
 
 /// A configuration file being parsed: its path, its text, and a lookup for the worker's environment variables.
@@ -432,6 +435,7 @@ impl Source<'_> {
             takes_test_calls: table.test_calls,
             harmless_exit_codes: self.harmless_exit_codes(&field, &table.harmless_exit_codes)?,
             copies_output,
+            log_file: table.log_file.as_deref().map(|path| self.resolved(path)),
             directory: self.resolved(table.directory.as_deref().unwrap_or(Path::new(""))),
             environment,
             stdin: table.stdin.clone(),

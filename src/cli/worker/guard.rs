@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::worker::config::DEFAULT_SHELL;
+use crate::worker::log_follower::LogFollower;
 use crate::worker::logs::LogFile;
 use crate::worker::processes::{KILL_INTERVAL, KILLS_MAX, save_identity, signal_descendants};
 use crate::worker::relay::{Relay, write_line};
@@ -45,6 +46,8 @@ pub(super) struct Launch {
     pub(super) harmless_exit_codes: Vec<i32>,
     pub(super) copies_output: bool,
     pub(super) log: OsString,
+    /// The job's `log_file`.
+    pub(super) followed_log: Option<OsString>,
     /// The file that identifies the command's process, in case the guard is killed.
     pub(super) identity: OsString,
 }
@@ -101,13 +104,28 @@ async fn guard() -> io::Result<()> {
         relay.push(bytes);
         log.push(bytes);
     };
-    let (mut tree, mut output) = ProcessTree::spawn(launch)?;
+
+    let (output, stdout) = io::pipe()?;
+    let mut output = pipe::Receiver::from_owned_fd(output.into())?;
+    let follower = match &launch.followed_log {
+        Some(path) => Some(LogFollower::start(path.into(), stdout.try_clone()?).await?),
+        None => None,
+    };
+    let mut tree = ProcessTree::spawn(launch, stdout)?;
+
+    let running = async {
+        let exit = tree.finish(stop).await;
+        if let Some(follower) = follower {
+            follower.finish().await;
+        }
+        exit
+    };
     let reading = async {
         read_all(&mut output, &mut keep).await;
         std::future::pending().await
     };
     let mut exit = tokio::select! {
-        exit = tree.finish(stop) => exit,
+        exit = running => exit,
         never = reading => never,
     };
     // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
@@ -162,12 +180,9 @@ struct ProcessTree {
 }
 
 impl ProcessTree {
-    fn spawn(launch: Launch) -> io::Result<(Self, pipe::Receiver)> {
-        let ((stdin, mut input), (output, stdout)) = (io::pipe()?, io::pipe()?);
-        let (output, deaths) = (
-            pipe::Receiver::from_owned_fd(output.into())?,
-            signal(SignalKind::child())?,
-        );
+    fn spawn(launch: Launch, stdout: io::PipeWriter) -> io::Result<Self> {
+        let (stdin, mut input) = io::pipe()?;
+        let deaths = signal(SignalKind::child())?;
         // Write the input on a separate thread, because the write can block if the command never reads it.
         std::thread::Builder::new().spawn(move || input.write_all(&launch.input))?;
         // Going through the shell gives a clear error for a missing program, and runs scripts without `#!`. `"$@"`
@@ -184,15 +199,14 @@ impl ProcessTree {
             .spawn()?;
         save_identity(Pid::from_child(&child), launch.identity.as_ref());
 
-        let tree = Self {
+        Ok(Self {
             command: Pid::from_child(&child),
             status: None,
             is_gone: false,
             kill_after: launch.kill_after,
             harmless_exit_codes: launch.harmless_exit_codes,
             deaths,
-        };
-        Ok((tree, output))
+        })
     }
 
     /// Waits for the command to exit, or terminates it when `stop` completes.

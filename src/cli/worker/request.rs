@@ -65,6 +65,11 @@ impl RunRequest {
         let id = header(webhook::ID).filter(|id| FireId::parse(id).is_some());
         let id = id.ok_or_else(|| invalid("webhook-id must be 32 hexadecimal digits"))?;
         let sent_secs = header(webhook::TIMESTAMP).and_then(|text| text.parse().ok());
+        if body.starts_with(b"\"") {
+            return Err(invalid(
+                "the body is a JSON string, but must be an object that names a job: remove the quotes around it",
+            ));
+        }
         let Body { job } = serde_json::from_slice(&body)
             .map_err(|_| invalid(r#"the body must be JSON that names a job, such as {"job":"backup"}"#))?;
         let variable = |name: &'static str| Some((name.to_uppercase().replace('-', "_"), header(name)?.to_owned()));
@@ -146,6 +151,7 @@ mod tests {
             (parse("new", "../lock", BODY, 1_000), 401, "no signature matches"),
             (parse("new", "/run/lock", BODY, 1_000), 400, "webhook-id"),
             (parse("new", ID, r#"{"command":"ls"}"#, 1_000), 400, "names a job"),
+            (parse("new", ID, r#""{}""#, 1_000), 400, "remove the quotes"),
         ] {
             let Refusal(actual, text) = result.expect_err(cause);
             assert!(actual == status && text.contains(cause), "{actual} {text}");

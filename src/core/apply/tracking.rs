@@ -10,13 +10,13 @@ use crate::auxiliary::Freeze;
 use crate::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept};
 use crate::op::job::JobOp;
 use crate::op::tracking::TrackingOp;
-use crate::op::{AttemptResult, LifecycleOp, Op, Reply};
+use crate::op::{AttemptResult, LifecycleOp, Op, Reply, Stamp};
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::lifecycle::{ClearedState, Restarts};
 use crate::task::parked::ParkedRun;
 use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
-use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, TaskState};
+use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, RunRef, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
@@ -108,16 +108,7 @@ impl<V: View> Batch<'_, V> {
                 run,
                 ref note,
                 stamp,
-            } => {
-                let is_open = |state: &&mut TaskState| {
-                    !is_done(state, stamp) && state.failed.iter().any(|failed| failed.run() == run)
-                };
-                let Some(state) = self.touch(key)?.0.after.as_mut().filter(is_open) else {
-                    return Ok(Reply::Changed);
-                };
-                state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
-                answered(state, stamp);
-            }
+            } => return self.resolve_by_person(key, run, note, stamp),
             TrackingOp::Position {
                 key,
                 expected_ms,
@@ -144,6 +135,17 @@ impl<V: View> Batch<'_, V> {
                 state.extract.labels.push(secondary_index::periodic());
             }
         }
+        Ok(Reply::Done)
+    }
+
+    fn resolve_by_person(&mut self, key: TaskKey, run: RunRef, note: &str, stamp: Stamp) -> Result<Reply, V::Error> {
+        let is_open =
+            |state: &&mut TaskState| !is_done(state, stamp) && state.failed.iter().any(|failed| failed.run() == run);
+        let Some(state) = self.touch(key)?.0.after.as_mut().filter(is_open) else {
+            return Ok(Reply::Changed);
+        };
+        state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
+        answered(state, stamp);
         Ok(Reply::Done)
     }
 

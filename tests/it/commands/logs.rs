@@ -199,3 +199,17 @@ async fn an_open_failure_shows_its_output_after_it_has_left_the_history() {
         .await;
     assert!(page.expect("a page").text().contains("the trace"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_a_new_task_waits_for_its_first_run() {
+    let job = Job {
+        node: start(),
+        sink: Sink::start().await,
+    };
+    let url = job.sink.url("/accept");
+    job.run(&format!("task create --id t --every 1m --job-timeout 2h --to {url}"));
+
+    let follower = Follower::after(&job, "waiting for the first run").await;
+    job.run("clock advance --by 1m");
+    follower.wait_for(": running").await;
+}

@@ -77,3 +77,15 @@ async fn a_log_that_nobody_reads_blocks_neither_a_job_nor_the_shutdown() {
     setup.worker.signal(Signal::TERM);
     assert_eq!(setup.worker.exit_code().await, Some(0));
 }
+
+#[tokio::test]
+async fn what_a_command_appends_to_its_log_file_is_its_output() {
+    let script = "{ echo waiting; await go; echo locked >&2; exit 1; } >> job.log 2>&1";
+    let setup = Setup::start("jobs.a.log_file = 'job.log'", script).await;
+    std::fs::write(setup.place.path("job.log"), "yesterday\n").expect("writable");
+    setup.send(FIRST).await;
+    live(&setup, "waiting\n").await;
+
+    setup.touch("go");
+    assert_eq!(setup.result(FIRST).await["output"], "waiting\nlocked\n");
+}

@@ -59,7 +59,8 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
     Ok(())
 }
 
-/// Finds the run to follow. Waits for a queued one, so that this command can come right after `task run` or `retry`.
+/// Finds the run to follow. Waits for a queued run or the first one, so that this command can come right after
+/// `task create`, `run` or `retry`.
 async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Run> {
     let mut waiting = Notice::default();
     loop {
@@ -76,11 +77,16 @@ async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow
             Some(run) if fire_id.is_some() => queued.any(|queued| queued.due_at == run.due_at),
             _ => queued.next().is_some() || task.claimed.is_some(),
         };
-        if !is_queued {
+        let awaits_first_run =
+            run.is_none() && fire_id.is_none() && task.next_due_at.is_some() && task.paused.is_none();
+        if !is_queued && !awaits_first_run {
             return run.ok_or_else(|| not_found(id, fire_id));
         }
 
-        waiting.show("waiting for the queued run to start".to_owned());
+        waiting.show(match task.next_due_at {
+            Some(due_at) if !is_queued => format!("waiting for the first run, which is due at {due_at}"),
+            _ => "waiting for the queued run to start".to_owned(),
+        });
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -111,7 +111,7 @@ impl Run {
             Err(error) if error.code() == Some(&Code::NotFound) => {
                 let error = CliError::new(
                     Exit::Unavailable,
-                    "this node is older than 0.5.0, and has no live output",
+                    "there is no live output while a node of the cluster is older than 0.5.0",
                 );
                 return Err(error.next("--follow prints the output when the job ends").into());
             }

@@ -131,7 +131,7 @@ impl Owed {
         };
         let (name, why, command) = match &self.cause {
             Cause::Queued => ("queued", QUEUED.into(), on_task("task explain")),
-            Cause::Running => ("running", RUNNING.into(), on_task("task history")),
+            Cause::Running => ("running", RUNNING.into(), on_task("task logs")),
             Cause::Retrying(reason) => (
                 "retrying",
                 format!("being retried after {}", in_words(*reason)),

@@ -256,7 +256,7 @@ impl ScheduleEdit<'_> {
                 .and_then(|due_ms| old.shortest_gap_ms(due_ms))
                 .is_none_or(|gap_ms| gap_ms >= DAY_MS_MIN)
         };
-        !self.state.has_fixed_delay() && self.old.as_ref().is_some_and(is_rare)
+        !self.has_fixed_delay && self.old.as_ref().is_some_and(is_rare)
     }
 
     fn note_cancelled(&self, cancelled: &[FireKey]) -> Option<String> {

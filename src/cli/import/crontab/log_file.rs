@@ -1,0 +1,96 @@
+//! Finds the file to which a crontab line redirects its errors, so that the worker can show them.
+
+use std::path::{Path, PathBuf};
+
+use crate::import::crontab::words;
+
+/// The file that gets the errors of the line's last command. `home` is the directory in which the line starts.
+///
+/// Returns `None` unless the name is certain. A file that gets only standard output is never returned, because it may
+/// hold data, such as a database dump.
+pub(super) fn of_line(shell: &str, home: &str) -> Option<PathBuf> {
+    let mut rest = shell.trim_end();
+    let mut has_errors = false;
+    while let Some(start) = rest.strip_suffix("2>&1") {
+        rest = start.trim_end();
+        has_errors = true;
+    }
+
+    let (command, file) = rest.rsplit_once('>')?;
+    let command = command.trim_end_matches('>');
+    if !has_errors && !command.ends_with(" 2") && !command.ends_with('&') {
+        return None;
+    }
+
+    let file = file.trim().trim_matches(['"', '\'']);
+    let path = resolve(file, home, directory_after(command, home))?;
+    let is_device = path.starts_with("/dev") || path.starts_with("/proc");
+    if is_device { None } else { Some(path) }
+}
+
+/// The working directory after the `cd` commands in `shell`. `None` if it is not certain.
+fn directory_after(shell: &str, home: &str) -> Option<PathBuf> {
+    if shell.contains(['(', '{']) {
+        return None;
+    }
+
+    let mut directory = Some(PathBuf::from(home));
+    for command in words::split(shell) {
+        match command.words.as_slice() {
+            [program, target] if program == "cd" => directory = resolve(target, home, directory),
+            [program, ..] if program == "cd" || program == "pushd" => directory = None,
+            _ => {}
+        }
+    }
+    directory
+}
+
+/// The path that the shell makes of `word`. `None` if it depends on a variable, a command or an unknown directory.
+fn resolve(word: &str, home: &str, directory: Option<PathBuf>) -> Option<PathBuf> {
+    let below_home = word.strip_prefix("~/").or(word.strip_prefix("$HOME/"));
+    let literal = below_home.unwrap_or(word);
+    let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+@:,".contains(letter);
+    if literal.is_empty() || !literal.chars().all(is_plain) {
+        return None;
+    }
+
+    if below_home.is_some() {
+        Some(Path::new(home).join(literal))
+    } else if literal.starts_with('/') {
+        Some(literal.into())
+    } else {
+        Some(directory?.join(literal))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_with_a_certain_name_is_found() {
+        for (shell, file) in [
+            ("pay >> /var/log/pay.log 2>&1", "/var/log/pay.log"),
+            ("cd /srv && cd shop; pay >log/pay 2>&1 2>&1", "/srv/shop/log/pay"),
+            ("cd $APP && pay &>> \"$HOME/pay.log\"", "~/pay.log"),
+            ("pg_dump shop > shop.sql 2> errors", "~/errors"),
+        ] {
+            assert_eq!(of_line(shell, "~"), Some(file.into()), "{shell}");
+        }
+    }
+
+    #[test]
+    fn data_devices_and_uncertain_names_are_left_alone() {
+        for shell in [
+            "pg_dump shop > /srv/shop.sql",
+            "pg_dump shop 2>&1 > /srv/shop.sql",
+            "pg_dump shop > /srv/shop.sql; upload 2>&1",
+            "pay > /dev/null 2>&1",
+            "pay >> /var/log/$(date +%F).log 2>&1",
+            "(cd /srv; pay) >> pay.log 2>&1",
+            "pay 2>&1",
+        ] {
+            assert_eq!(of_line(shell, "~"), None, "{shell}");
+        }
+    }
+}
