@@ -39,8 +39,7 @@ def write_worker_file(trial: Trial, address: str, script: str) -> None:
 
 def measure(trial: Trial, script: str) -> Figures:
     """Runs the jobs through a real worker, on a new node."""
-    trial.start(1)
-    trial.settle()
+    trial.found(1)
     address = free_address()
     write_worker_file(trial, address, script)
     worker = trial.spawn(f"{trial.program} worker --config jobs.toml")

@@ -5,10 +5,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, PipeWriter, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -74,7 +74,7 @@ struct Cursor {
     /// The bytes just before `offset`.
     preceding: Vec<u8>,
     /// When the file was last written before the command started. `None` once anything new has been read.
-    initially_modified: Option<SystemTime>,
+    initially_modified: Option<(i64, i64)>,
 }
 
 impl Cursor {
@@ -89,7 +89,7 @@ impl Cursor {
             && let Ok(metadata) = file.metadata()
         {
             cursor.move_to(&file, metadata.len());
-            cursor.initially_modified = metadata.modified().ok();
+            cursor.initially_modified = Some(modification_time(&metadata));
         }
         cursor
     }
@@ -134,7 +134,7 @@ impl Cursor {
     fn read_last(&mut self) -> io::Result<Vec<u8>> {
         let bytes = self.read_new()?;
         let file = self.open()?;
-        let modified = file.metadata()?.modified()?;
+        let modified = modification_time(&file.metadata()?);
         if self.initially_modified.is_none_or(|initially| initially == modified) {
             return Ok(bytes);
         }
@@ -142,6 +142,11 @@ impl Cursor {
         self.move_to(&file, 0);
         self.read_new()
     }
+}
+
+/// When a file was last written, in seconds and nanoseconds.
+fn modification_time(metadata: &fs::Metadata) -> (i64, i64) {
+    (metadata.mtime(), metadata.mtime_nsec())
 }
 
 /// Up to `count` bytes that end at the offset `end`.
@@ -160,7 +165,9 @@ mod tests {
     fn read_after(content: Option<&str>) -> String {
         let mut log = tempfile::NamedTempFile::new().expect("a temporary file");
         log.write_all(b"old\n").expect("writable");
-        log.as_file().set_modified(SystemTime::UNIX_EPOCH).expect("writable");
+        let written = fs::metadata(log.path()).and_then(|metadata| metadata.modified());
+        let earlier = written.expect("readable") - Duration::from_hours(1);
+        log.as_file().set_modified(earlier).expect("writable");
 
         let mut cursor = Cursor::at_end(log.path().to_owned());
         if let Some(content) = content {
