@@ -98,7 +98,7 @@ async fn guard() -> io::Result<()> {
     let (closed, stop) = oneshot::channel();
     std::thread::Builder::new().spawn(move || closed.send(io::stdin().read_line(&mut line)))?;
 
-    let relay = Relay::start(&launch.environment, launch.copies_output)?;
+    let relay = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
     let mut log = LogFile::create(launch.log.as_ref());
     let mut keep = |bytes: &[u8]| {
         relay.push(bytes);

@@ -33,7 +33,12 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub(super) fn start(environment: &BTreeMap<String, String>, copies_output: bool) -> io::Result<Self> {
+    /// Starts the thread that writes to `worker`, which is the guard's standard output.
+    pub(super) fn start(
+        worker: io::Stdout,
+        environment: &BTreeMap<String, String>,
+        copies_output: bool,
+    ) -> io::Result<Self> {
         let tail = Arc::new(Mutex::new(Tail::new(Cleaner::new(environment))));
         let copies = copies_output.then(|| Arc::new(Mutex::new(CopyQueue::new(Cleaner::new(environment)))));
         let (running, stopped) = mpsc::channel();
@@ -45,9 +50,9 @@ impl Relay {
             thread: thread::Builder::new().spawn(move || {
                 while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let live = tail.lock().take_update();
-                    send(live, copies.as_deref());
+                    send(&worker, live, copies.as_deref());
                 }
-                send(None, copies.as_deref());
+                send(&worker, None, copies.as_deref());
             })?,
         })
     }
@@ -70,10 +75,10 @@ impl Relay {
     }
 }
 
-fn send(live: Option<OutputUpdate>, copies: Option<&Mutex<CopyQueue>>) {
+fn send(worker: &io::Stdout, live: Option<OutputUpdate>, copies: Option<&Mutex<CopyQueue>>) {
     let copied = copies.map(|copies| copies.lock().take_lines()).unwrap_or_default();
     if live.is_some() || !copied.is_empty() {
-        write_line(io::stdout(), &NewOutput { live, copied });
+        write_line(worker, &NewOutput { live, copied });
     }
 }
 
