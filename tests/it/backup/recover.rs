@@ -42,7 +42,15 @@ async fn fill(cluster: &Cluster, url: &str) {
             json!({"every": "1d"})
         };
         let task = json!({"schedule": schedule, "flow": "held", "callback": {"url": url}});
-        call(&mut client, Method::PUT, &format!("/v1/tasks/t{number}"), task).await;
+        let path = format!("/v1/tasks/t{number}");
+
+        // On a busy machine, a leader can lose its lease during a write. The API then asks for the same request again.
+        eventually("the task is stored", async || {
+            let reply = client.request(Method::PUT, &path, task.to_string()).await.ok()?;
+            assert!(!reply.status.is_client_error(), "{}", reply.text());
+            reply.status.is_success().then_some(())
+        })
+        .await;
     }
     eventually("every replica has all", async || {
         let status = get(&mut client, "/v1/cluster").await;
