@@ -1,4 +1,4 @@
-//! What the commands do differently on Linux and macOS. The differences are data, so that both compile everywhere.
+//! The commands' differences between Linux and macOS. They are data, so that both variants compile everywhere.
 
 /// The properties of an operating system that commands depend on.
 pub(super) struct Platform {

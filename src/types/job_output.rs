@@ -12,7 +12,7 @@ mod text;
 
 pub use text::{CUT_MARK, plain_text, tail};
 
-/// What a job appends to its report URL to send an [`OutputUpdate`].
+/// The suffix that a job appends to its report URL to send an [`OutputUpdate`].
 pub const OUTPUT_PATH: &str = "/output";
 
 /// The latest output of a running job.

@@ -15,7 +15,7 @@ mod matching;
 /// The task label that records which crontab the task was imported from.
 const LABEL: &str = "crontab";
 
-/// What the command line says about the crontab that is imported.
+/// The command-line options that describe the imported crontab.
 pub(super) struct Reimport<'a> {
     pub(super) source: &'a str,
     pub(super) setting: Setting<'a>,

@@ -161,7 +161,7 @@ fn bytes_before(file: &File, end: u64, count: u64) -> io::Result<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// What is read from a file with the line `old`, if a command leaves `content` in it or does not touch it.
+    /// Returns the output read from a log that had the line `old`, after a command has left `content` in it, if any.
     fn read_after(content: Option<&str>) -> String {
         let mut log = tempfile::NamedTempFile::new().expect("a temporary file");
         log.write_all(b"old\n").expect("writable");

@@ -16,7 +16,7 @@ use xcron_types::job_output::OutputUpdate;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a guard tells the worker about the output since its previous message.
+/// A guard's message to the worker, with the output since the previous message.
 #[derive(Serialize, Deserialize)]
 pub(super) struct NewOutput {
     pub(super) live: Option<OutputUpdate>,

@@ -1,4 +1,4 @@
-//! What the scripts do for other systems, with shell functions in place of `uname`, `cargo` and `objdump`.
+//! Tests the scripts for other systems, with shell functions in place of `uname`, `cargo` and `objdump`.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What a crontab import chooses for its tasks, and what a later import leaves alone.
+//! Tests the names and policies that a crontab import gives its tasks, and that a later import keeps them.
 
 use std::fs;
 

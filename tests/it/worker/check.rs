@@ -1,4 +1,4 @@
-//! What `xcron worker --check` says about the machine.
+//! Tests the warnings of `xcron worker --check` about the machine.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -185,7 +185,11 @@ fn of_launcher(program: &str, arguments: &[String], scope: Scope<'_>) -> Option<
             let words = operands.iter().take(count).filter_map(|word| word.split('[').next());
             let words = words.map(file_name).take_while(|word| is_plain(word));
             let words: Vec<&str> = std::iter::once(program).chain(words).collect();
-            let script = script_among(rest, scope).filter(|_| program.ends_with(" run"));
+            let script = if program.ends_with(" run") {
+                script_among(rest, scope)
+            } else {
+                None
+            };
             Some(script.unwrap_or_else(|| Candidate {
                 name: words.join(" "),
                 rank: rank_of(program),

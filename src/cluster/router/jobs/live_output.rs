@@ -14,7 +14,7 @@ use xcron_core::task::{FireKey, LongJob};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LIVE_OUTPUT_BYTES_MAX;
 
-/// What an entry costs besides its text, so that short texts are bounded too.
+/// The bytes that an entry is charged besides its text, so that short texts are bounded too.
 const ENTRY_BYTES: usize = 512;
 
 /// One update of a job's output. Sent between nodes, so the format is frozen.

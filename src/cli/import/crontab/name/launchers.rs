@@ -1,6 +1,6 @@
 //! The programs whose arguments say what a crontab line really does, and how to get past their options.
 
-/// What follows a launcher's options.
+/// The kind of argument that follows a launcher's options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operands {
     /// This many words, such as a lock file, and then a command or a script.
