@@ -183,6 +183,8 @@ fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
         .filter(is_dropped);
     let count = dropped.clone().map(|old| old.count).sum();
     let at_ms = dropped.clone().map(|old| old.at_ms).max().unwrap_or(0);
+    // With a fixed delay, a later success closes the count unless the count is in doubt.
+    let hides_doubt = state.has_fixed_delay() && dropped.clone().any(Outcome::is_in_doubt);
     if let Some(&oldest) = dropped.next().filter(|_| state.is_recurring()) {
         state.failed.insert(
             0,
@@ -191,6 +193,7 @@ fn count_dropped(state: &mut TaskState, before: &[Outcome], first: usize) {
                 at_ms,
                 attempts: 0,
                 verdict: Verdict::Failed,
+                has_reported_doubt: oldest.has_reported_doubt || hides_doubt,
                 ..oldest
             },
         );
