@@ -3,12 +3,14 @@
 //! A bug is a file of `sim/mutations/`. It has a line that describes the bug, and texts to find and replace. All bugs are
 //! built into one copy. A variable of the environment switches one of them on.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use parking_lot::Mutex;
 
@@ -26,6 +28,17 @@ pub fn is_on(name: &str) -> bool {
 
 /// The name that is shown when a scenario fails, but no invariant.
 const SCENARIO: &str = "scenario";
+
+/// Time limit of one run.
+const RUN_SECS_MAX: u64 = 300;
+/// The search for a bug stops after this many runs without a verdict, because each may take [`RUN_SECS_MAX`].
+const INCONCLUSIVE_RUNS_MAX: usize = 4;
+/// Exit code of the simulation after a violation, or a panic that it has caught.
+const BROKEN: i32 = 1;
+/// Exit code of `timeout` when it has ended a run.
+const TIMED_OUT: i32 = 124;
+/// The signal that ends a process whose panic cannot unwind.
+const SIGABRT: i32 = 6;
 
 /// Puts known bugs into a copy of the product, one at a time, and counts the seeds until each is found.
 #[derive(Debug, Parser)]
@@ -55,6 +68,72 @@ struct Edit {
     replace: String,
 }
 
+/// How one run of the simulation ended.
+#[derive(Debug, PartialEq)]
+enum Verdict {
+    Passed,
+    /// The named check failed.
+    Violated(String),
+    /// The run timed out, was killed or did not start. That can happen without any bug, so it proves nothing.
+    Inconclusive(String),
+}
+
+impl Verdict {
+    fn of(status: ExitStatus, stdout: &str) -> Self {
+        match (status.code(), status.signal()) {
+            (Some(0), _) => Self::Passed,
+            (Some(BROKEN), _) | (_, Some(SIGABRT)) => {
+                Self::Violated(first_violated(stdout).unwrap_or("a panic").to_owned())
+            }
+            (Some(TIMED_OUT), _) => Self::Inconclusive("timed out".to_owned()),
+            _ => Self::Inconclusive(status.to_string()),
+        }
+    }
+}
+
+/// The runs with one bug that did not pass, by seed.
+#[derive(Default)]
+struct Search {
+    violations: BTreeMap<u64, String>,
+    inconclusive: BTreeMap<u64, String>,
+}
+
+impl Search {
+    fn record(&mut self, seed: u64, verdict: Verdict) {
+        match verdict {
+            Verdict::Passed => {}
+            Verdict::Violated(check) => {
+                self.violations.insert(seed, check);
+            }
+            Verdict::Inconclusive(reason) => {
+                self.inconclusive.insert(seed, reason);
+            }
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        !self.violations.is_empty() || self.inconclusive.len() >= INCONCLUSIVE_RUNS_MAX
+    }
+
+    /// The first seed that found the bug, and the check that failed. That seed must pass without the bug.
+    fn proof(mut self, run_without_bug: impl FnOnce(u64) -> Verdict) -> anyhow::Result<(u64, String)> {
+        let Some((seed, check)) = self.violations.pop_first() else {
+            match self.inconclusive.pop_first() {
+                Some((seed, reason)) => bail!("NOT FOUND (seed {seed}: {reason})"),
+                None => bail!("NOT FOUND"),
+            }
+        };
+
+        match run_without_bug(seed) {
+            Verdict::Passed => Ok((seed, check)),
+            // A fault of the product, or of a check. `scripts/sim.sh` with this seed shows it.
+            Verdict::Violated(reason) | Verdict::Inconclusive(reason) => {
+                bail!("IT FAILS WITHOUT THE BUG (seed {seed}: {reason})")
+            }
+        }
+    }
+}
+
 fn main() -> ExitCode {
     match prove(&Args::parse()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -81,15 +160,14 @@ fn prove(args: &Args) -> anyhow::Result<()> {
     );
     let mut unproven = 0;
     for mutation in &chosen {
-        let (is_proven, seeds, by) = match hunt(&program, mutation, args) {
-            None => (false, "-".to_owned(), "NOT FOUND".to_owned()),
-            // A fault of the product, or of a check. `scripts/sim.sh` with this seed shows it.
-            Some((seed, _)) if breaks(&program, mutation, seed, "").is_some() => {
-                (false, seed.to_string(), "IT FAILS WITHOUT THE BUG".to_owned())
+        let search = hunt(&program, mutation, args);
+        let (seeds, by) = match search.proof(|seed| simulate(&program, mutation, seed, "")) {
+            Ok((seed, check)) => (seed.to_string(), check),
+            Err(error) => {
+                unproven += 1;
+                ("-".to_owned(), error.to_string())
             }
-            Some((seed, by)) => (true, seed.to_string(), by),
         };
-        unproven += usize::from(!is_proven);
         println!(
             "{:<26} {:<34} {seeds:>6}  {by:<28} {}",
             mutation.name, mutation.scenario, mutation.about
@@ -225,46 +303,42 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The first seed that finds the bug, and the invariant that was violated.
-fn hunt(program: &Path, mutation: &Mutation, args: &Args) -> Option<(u64, String)> {
-    let next = AtomicU64::new(1);
-    let found: Mutex<Option<(u64, String)>> = Mutex::new(None);
+/// Runs one seed after another with the bug, until a check finds it.
+fn hunt(program: &Path, mutation: &Mutation, args: &Args) -> Search {
+    let next_seed = AtomicU64::new(1);
+    let search = Mutex::new(Search::default());
+
     std::thread::scope(|scope| {
         for _ in 0..args.jobs.max(1) {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::SeqCst);
-                    let is_over = found.lock().as_ref().is_some_and(|(first, _)| *first < seed);
-                    if seed > args.seeds || is_over {
+                while !search.lock().is_over() {
+                    let seed = next_seed.fetch_add(1, Ordering::SeqCst);
+                    if seed > args.seeds {
                         return;
                     }
-                    if let Some(by) = breaks(program, mutation, seed, &mutation.name) {
-                        let mut found = found.lock();
-                        if found.as_ref().is_none_or(|(first, _)| seed < *first) {
-                            *found = Some((seed, by));
-                        }
-                    }
+
+                    let verdict = simulate(program, mutation, seed, &mutation.name);
+                    search.lock().record(seed, verdict);
                 }
             });
         }
     });
-    found.into_inner()
+    search.into_inner()
 }
 
-/// The invariant that a run with this bug violates, if any.
-fn breaks(program: &Path, mutation: &Mutation, seed: u64, switched_on: &str) -> Option<String> {
-    let mut command = Command::new("timeout");
-    command
-        .arg("120")
+/// Runs the mutation's scenario once, with the bug that `switched_on` names.
+fn simulate(program: &Path, mutation: &Mutation, seed: u64, switched_on: &str) -> Verdict {
+    let output = Command::new("timeout")
+        .arg(RUN_SECS_MAX.to_string())
         .arg(program)
         .args(["--seed", &seed.to_string(), "--scenario", &mutation.scenario])
-        .env(VARIABLE, switched_on);
-    let output = command.output().ok()?;
-    if output.status.success() {
-        return None;
+        .env(VARIABLE, switched_on)
+        .output();
+
+    match output {
+        Ok(output) => Verdict::of(output.status, &String::from_utf8_lossy(&output.stdout)),
+        Err(error) => Verdict::Inconclusive(error.to_string()),
     }
-    let text = String::from_utf8_lossy(&output.stdout);
-    Some(first_violated(&text).unwrap_or("a panic, or no end").to_owned())
 }
 
 /// The first violated invariant of a run. The failure of a scenario is used only if no invariant failed.
@@ -305,6 +379,43 @@ mod tests {
         assert_eq!(first_violated(both), Some("I5 delete is final"));
         assert_eq!(first_violated("acts\nVIOLATION scenario: a\n"), Some("scenario"));
         assert_eq!(first_violated("thread panicked"), None);
+    }
+
+    fn exited_with(code: i32) -> Verdict {
+        Verdict::of(ExitStatus::from_raw(code << 8), "")
+    }
+
+    /// A search whose runs ended with these exit codes, from seed 1 on.
+    fn search_of(codes: &[i32]) -> Search {
+        let mut search = Search::default();
+        for (seed, code) in (1..).zip(codes) {
+            search.record(seed, exited_with(*code));
+        }
+        search
+    }
+
+    #[test]
+    fn a_run_that_times_out_finds_nothing() {
+        let proof = search_of(&[0, TIMED_OUT]).proof(|_| Verdict::Passed);
+        assert_eq!(
+            proof.expect_err("no check failed").to_string(),
+            "NOT FOUND (seed 2: timed out)"
+        );
+    }
+
+    #[test]
+    fn a_later_seed_can_find_the_bug_after_a_timeout() {
+        assert!(!search_of(&[TIMED_OUT]).is_over());
+
+        let proof = search_of(&[TIMED_OUT, BROKEN]).proof(|_| Verdict::Passed);
+        assert_eq!(proof.expect("a check failed").0, 2);
+    }
+
+    #[test]
+    fn the_seed_must_pass_without_the_bug() {
+        for code in [BROKEN, TIMED_OUT] {
+            assert!(search_of(&[BROKEN]).proof(|_| exited_with(code)).is_err(), "{code}");
+        }
     }
 
     /// Works without a build: the text that each bug replaces must exist in the source.
