@@ -19,16 +19,18 @@ import threading
 import urllib.parse
 import urllib.request
 
-from goals import ROOT, XCRON, Cluster, Servers, free_address, get, until
+from launcher import ROOT, Cluster, call, free_address, free_ports, until
+
+XCRON = os.environ.pop("XCRON", f"{ROOT}/target/release/xcron")
 
 
 def s3():
-    with Servers() as minio:
-        address, key = free_address(), os.urandom(16).hex()
-        os.makedirs(f"{minio.directory}/data/backups")
-        command = ["minio", "server", "--address", address, "--certs-dir", f"{minio.directory}/certs", f"{minio.directory}/data"]
-        minio.spawn(0, command, MINIO_ROOT_USER="xcron", MINIO_ROOT_PASSWORD=key, MINIO_BROWSER="off", MINIO_UPDATE="off")
-        until("MinIO is ready", lambda: get(address, "/minio/health/cluster") is not None, 60)
+    with Cluster(XCRON) as minio:
+        address, key = f"127.0.0.1:{free_ports(1)[0]}", os.urandom(16).hex()
+        os.makedirs(f"{minio.folder}/data/backups")
+        command = ["minio", "server", "--address", address, "--certs-dir", f"{minio.folder}/certs", f"{minio.folder}/data"]
+        minio.spawn(command, MINIO_ROOT_USER="xcron", MINIO_ROOT_PASSWORD=key, MINIO_BROWSER="off", MINIO_UPDATE="off")
+        until(lambda: call(address, "/minio/health/cluster") is not None, tries=600, what="MinIO is ready")
         aws = os.environ | {"AWS_ACCESS_KEY_ID": "xcron", "AWS_ENDPOINT": f"http://{address}", "AWS_ALLOW_HTTP": "true"}
         subprocess.run([f"{ROOT}/scripts/rehearse.py", "s3://backups/a"], env=aws | {"AWS_SECRET_ACCESS_KEY": key, "XCRON": XCRON}, check=True)
         wrong = aws | {"AWS_SECRET_ACCESS_KEY": "wrong"}
@@ -51,31 +53,32 @@ def traces():
     def has_arrived(traceparent):
         return all(bytes.fromhex(part) in spans for part in traceparent.split("-")[1:3])
 
-    with Cluster() as cluster, http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as receiver:
+    with Cluster(XCRON) as cluster, http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as receiver:
         threading.Thread(target=receiver.serve_forever, daemon=True).start()
         url = f"http://127.0.0.1:{receiver.server_port}"
-        cluster.found(1, OTEL_EXPORTER_OTLP_ENDPOINT=url)
+        cluster.serve("data", OTEL_EXPORTER_OTLP_ENDPOINT=url)
+        cluster.settle()
         task = json.dumps({"schedule": {"after": "1s"}, "callback": {"url": url}}).encode()
         left_out, sampled = (f"00-{os.urandom(16).hex()}-{os.urandom(8).hex()}-{flags}" for flags in ("00", "01"))
         for parent in (left_out, sampled):
             headers = {"content-type": "application/json", "traceparent": parent}
             urllib.request.urlopen(urllib.request.Request(f"http://{cluster.apis[0]}/v1/tasks", task, headers))
-        until("the spans arrive", lambda: len(parents) == 2 and all(map(has_arrived, [sampled, *parents])), 30)
+        until(lambda: len(parents) == 2 and all(map(has_arrived, [sampled, *parents])), tries=300, what="the spans arrive")
         assert not has_arrived(left_out)
 
 
 def queries():
-    with Cluster() as cluster, open(f"{ROOT}/scripts/deploy/grafana.json") as dashboard:
+    with Cluster(XCRON) as cluster, open(f"{ROOT}/scripts/deploy/grafana.json") as dashboard:
         cluster.found(3)
-        address, jobs = free_address(), [{"job_name": "xcron", "static_configs": [{"targets": cluster.apis}]}]
-        with open(f"{cluster.directory}/prometheus.yml", "w") as settings:
+        address, jobs = free_address(), [{"job_name": "xcron", "static_configs": [{"targets": cluster.apis[:3]}]}]
+        with open(f"{cluster.folder}/prometheus.yml", "w") as settings:
             json.dump({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}, settings)
-        options = [f"--config.file={settings.name}", f"--web.listen-address={address}", f"--storage.tsdb.path={cluster.directory}/series"]
-        cluster.spawn("prometheus", ["prometheus", *options])
-        cluster.bench("-n 1000 --rate 100 --delay 1")
+        options = [f"--config.file={settings.name}", f"--web.listen-address={address}", f"--storage.tsdb.path={cluster.folder}/series"]
+        cluster.spawn(["prometheus", *options])
+        cluster.xcron(f"bench --no-probes --api {','.join(cluster.apis[:3])} -n 1000 --rate 100 --delay 1")
         for query in (target["expr"] for panel in json.load(dashboard)["panels"] for target in panel["targets"]):
             path = "/api/v1/query?query=" + urllib.parse.quote(query.replace("$__rate_interval", "1m").replace("$job", "xcron"))
-            until(f"there is data for {query}", lambda: b'"value"' in (get(address, path) or b""), 30)
+            until(lambda: b'"value"' in call(address, path), tries=300, what=f"there is data for {query}")
 
 
 CASES = {case.__name__: case for case in (s3, traces, queries)}

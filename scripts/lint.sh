@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # These are older than the linters, and stay as they are.
 exempt='^scripts/(chaos|cluster|deployments|fix|fuzz|mutations|nodes|release|sim|test)\.sh$'
 exempt+='|^scripts/chaos/(load|network|operations|power|view)\.sh$'
-exempt+='|^scripts/(goals|integrations|rehearse)\.py$'
+exempt+='|^scripts/(integrations|rehearse)\.py$'
 
 # Usage: check PATTERN TOOL [OPTION...]
 check() {

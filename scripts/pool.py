@@ -13,18 +13,16 @@ import asyncio
 import contextlib
 import itertools
 import json
-import os
 import random
 import shutil
-import subprocess
 import tempfile
 import time
 from collections import Counter, defaultdict
-from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from teams import Client, Json, free_ports, is_at_rest, until
+from launcher import Cluster, Process, free_ports, until
+from teams import Client, Json
 
 JOBS_PER_SECOND = 7
 LOST_SHARE = 0.15
@@ -88,54 +86,25 @@ class Link:
                 writer.write(data)
 
 
-class Process:
-    def __init__(self, line: Sequence[str | Path], log: Path) -> None:
-        self.line, self.log = line, log
-        self.start()
+class Pool(Cluster):
+    """The nodes, the workers and nginx, and the links between them."""
 
-    def start(self) -> None:
-        with self.log.open("a") as log:
-            self.child = subprocess.Popen(self.line, stdout=log, stderr=log)
-
-    def close(self) -> None:
-        self.child.kill()
-        self.child.wait()
-
-    async def crash(self, down_secs: float) -> None:
-        if self.child.poll() is not None:
-            raise RuntimeError(f"a process has ended by itself: see {self.log}")
-        self.close()
-        await asyncio.sleep(down_secs)
-        self.start()
-
-
-class Pool:
-    """The processes, which end with `stack`, and the links between them."""
-
-    def __init__(self, xcron: str, directory: Path, stack: contextlib.ExitStack) -> None:
-        self.xcron, self.directory, self.stack = xcron, directory, stack
-        self.nodes: list[Process] = []
+    def __init__(self, program: str, folder: Path) -> None:
+        super().__init__(program, folder, on_localhost=True)
         self.workers: list[Process] = []
         self.callbacks: list[Link] = []
         self.reports: list[list[Link]] = []
 
-    def spawn(self, name: str, *line: str | Path) -> Process:
-        return self.stack.enter_context(contextlib.closing(Process(line, self.directory / f"{name}.log")))
+    async def crash_one(self, processes: list[Process], down_secs: float) -> None:
+        index = random.randrange(len(processes))
+        process = processes[index]
+        if process.poll() is not None:
+            raise RuntimeError(f"a process has ended by itself: see {self.log}")
 
-    def start_nodes(self) -> Client:
-        ports, secret = free_ports(6), self.directory / "secret"
-        secret.touch(0o600)
-        secret.write_text(os.urandom(32).hex())
-        peers = [f"127.0.0.1:{port}" for port in ports[3:]]
-        for number, peer in enumerate(peers):
-            flags = f"serve --groups 8 --listen 127.0.0.1:{ports[number]} --peer-listen {peer} --join {','.join(peers)}".split()
-            name = f"node{number}"
-            self.nodes.append(self.spawn(name, self.xcron, *flags, "--secret-file", secret, "--data", self.directory / name))
-        token = subprocess.check_output([self.xcron, "token", "operator", "--secret-file", secret], text=True)
-        client = Client(ports[:3], token.strip())
-        until("the cluster is founded", lambda: client.call("POST", "/v1/cluster/init")[0] == 200)
-        until("the cluster is at rest", lambda: is_at_rest(client))
-        return client
+        process.kill()
+        process.wait()
+        await asyncio.sleep(down_secs)
+        processes[index] = self.respawn(process)
 
     async def start_workers(self, client: Client) -> str:
         """Returns the pool's URL."""
@@ -145,12 +114,12 @@ class Pool:
         for number, link in enumerate(behind):
             self.reports.append([Link(port) for port in client.ports])
             origins = [f"http://127.0.0.1:{await report.listen()}" for report in self.reports[-1]]
-            config = self.directory / f"worker{number}.toml"
+            config = self.folder / f"worker{number}.toml"
             config.write_text(WORKER.format(port=link.target, origins=json.dumps(origins), secret=secret))
-            self.workers.append(self.spawn(config.stem, self.xcron, "worker", "--config", config))
+            self.workers.append(self.spawn([self.program, "worker", "--config", str(config)]))
         servers = " ".join([f"server 127.0.0.1:{await link.listen()} max_fails=0;" for link in behind])
-        (self.directory / "nginx.conf").write_text(NGINX.format(port=front.target, servers=servers))
-        self.spawn("nginx", "nginx", "-p", self.directory, "-c", "nginx.conf", "-e", "stderr")
+        (self.folder / "nginx.conf").write_text(NGINX.format(port=front.target, servers=servers))
+        self.spawn("nginx -p . -c nginx.conf -e stderr")
         return f"http://127.0.0.1:{await front.listen()}/"
 
     async def disturb(self, seconds: float) -> Counter[str]:
@@ -165,7 +134,7 @@ class Pool:
                 for link in random.choice(self.reports):
                     link.cut_until = time.monotonic() + length
             else:
-                await random.choice(self.nodes if kind == "node killed" else self.workers).crash(length)
+                await self.crash_one(self.nodes if kind == "node killed" else self.workers, length)
         return faults
 
 
@@ -195,7 +164,7 @@ def read(client: Client, path: str) -> Json:
 
 def ended_run(client: Client, name: str) -> Json:
     path = f"/v1/tasks/{name}/fires"
-    until(f"{name} has ended", lambda: bool(read(client, path)["fires"]))
+    until(lambda: read(client, path)["fires"], 0.5, tries=240, what=f"{name} has ended")
     return read(client, path)["fires"][0]
 
 
@@ -239,15 +208,16 @@ def judge(client: Client, tasks: list[Json], journal: Path) -> list[str]:
 
 
 async def play(pool: Pool, count: int) -> list[str]:
-    client = pool.start_nodes()
+    client = Client(pool.ports[:3], pool.log_in())
+    pool.found(3, "--groups 8")
     url = await pool.start_workers(client)
     tasks = [task(number, url) for number in range(count)]
     if (statuses := await asyncio.to_thread(client.create, tasks)) != {201: count}:
         raise RuntimeError(f"the creates got {dict(statuses)}")
     print(f"faults: {dict(await pool.disturb(count / JOBS_PER_SECOND))}", flush=True)
-    violations = await asyncio.to_thread(judge, client, tasks, pool.directory / "journal")
+    violations = await asyncio.to_thread(judge, client, tasks, pool.folder / "journal")
     responses, reports = (sum(link.lost for link in links) for links in (pool.callbacks, itertools.chain(*pool.reports)))
-    claims = sum(worker.log.read_text().count("job not started") for worker in pool.workers)
+    claims = pool.log.read_text().count("job not started")
     print(f"{responses} responses lost, {reports} reports cut, {claims} claims lost")
     return violations
 
@@ -264,8 +234,8 @@ def main() -> None:
             parser.error(f"cannot find the program {program}")
     directory = Path(tempfile.mkdtemp(prefix="xcron-pool-"))
     print(f"after a failure, the logs and the journal stay in {directory}", flush=True)
-    with contextlib.ExitStack() as stack:
-        violations = asyncio.run(play(Pool(arguments.program, directory, stack), arguments.jobs))
+    with Pool(arguments.program, directory) as pool:
+        violations = asyncio.run(play(pool, arguments.jobs))
     if violations:
         raise SystemExit("\n".join(violations))
     shutil.rmtree(directory)

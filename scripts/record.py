@@ -19,11 +19,11 @@ import shlex
 import socket
 import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+
+from launcher import Cluster
 
 Record = dict[str, Any]
 
@@ -33,7 +33,6 @@ VARYING = {"uuid", "cluster", "create_time", "message", "detail", "title", "inst
 NEAR_INSTANT = re.compile(r"2[01]\d\d-\d\d-\d\dT")
 HEADERS = ("content-type", "etag", "location", "xcron-ignored-fields")
 TYPES = {str: "<string>", int: "<number>", float: "<number>", bool: "<boolean>"}
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("XCRON_")}
 
 
 def masked(value: Any, is_shape: bool) -> Any:
@@ -78,7 +77,7 @@ def call(port: int, step: str, mode: str) -> Record:
 
 
 def run(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([program, *arguments], capture_output=True, text=True, env=ENVIRONMENT, check=False)
+    return subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
 
 
 def command(program: str, port: int, step: str, mode: str) -> Record:
@@ -130,34 +129,24 @@ def flags(program: str, *path: str) -> Iterator[Record]:
         yield from flags(program, *path, name)
 
 
-def wait_until_ready(node: subprocess.Popen[bytes], port: int) -> None:
-    while node.poll() is None:
-        try:
-            if " 200 " in exchange(port, "GET /readyz HTTP/1.0")[0]:
-                return
-        except ConnectionRefusedError:
-            pass
-        time.sleep(0.1)
-    sys.exit("the node has ended")
-
-
 def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
     program, *files = sys.argv[1:]
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with tempfile.TemporaryDirectory() as data:
-        line = [program, "serve", "--data", data, "--listen", f"127.0.0.1:{port}", "--groups", "4"]
-        with subprocess.Popen(line, stdout=sys.stderr, env=ENVIRONMENT) as node:
-            try:
-                wait_until_ready(node, port)
-                names = schemas(exchange(port, "GET /openapi.json HTTP/1.0")[1])
-                for part in (steps(program, port, files), metrics(port), settings(program), flags(program), names):
-                    for record in part:
-                        print(json.dumps(record, separators=(",", ":")))
-            finally:
-                node.kill()
+
+    # The caller's own settings must not change what is recorded.
+    for name in [name for name in os.environ if name.startswith("XCRON_")]:
+        del os.environ[name]
+
+    with Cluster(program, on_localhost=True) as cluster:
+        cluster.serve(str(cluster.folder / "data"), "--groups", "4")
+        cluster.settle()
+
+        port = cluster.ports[0]
+        names = schemas(exchange(port, "GET /openapi.json HTTP/1.0")[1])
+        for part in (steps(program, port, files), metrics(port), settings(program), flags(program), names):
+            for record in part:
+                print(json.dumps(record, separators=(",", ":")))
 
 
 if __name__ == "__main__":

@@ -11,10 +11,13 @@ The program is $XCRON, or target/release/xcron.
 import os
 import subprocess
 import sys
+import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from goals import XCRON, Cluster, Servers
+from launcher import ROOT, Cluster
+
+XCRON = os.environ.pop("XCRON", f"{ROOT}/target/release/xcron")
 
 
 def xcron(*arguments):
@@ -33,26 +36,26 @@ def tasks(api):
     return set(xcron("export", "--api", api).splitlines())
 
 
-with Servers() as scratch, ThreadPoolExecutor() as pool:
-    location = sys.argv[1] if sys.argv[1:] else scratch.directory
-    with Cluster() as old:
-        old.found(3, XCRON_GROUPS="16")
-        old.bench(f"-n {os.environ.get('PENDING', 200_000)} --pending --batch 1000 -c 6 --spread 86400")
+with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor() as pool:
+    location = sys.argv[1] if sys.argv[1:] else scratch
+    with Cluster(XCRON) as old:
+        old.found(3, "--groups 16")
+        old.xcron(f"bench --no-probes --api {','.join(old.apis[:3])} -n {os.environ.get('PENDING', 200_000)} --pending --batch 1000 -c 6 --spread 86400")
         before = tasks(old.apis[0])
-        load = pool.submit(old.bench, "-n 5000 --rate 500 --pending", old.apis[:2])
+        load = old.spawn([old.program, *"bench --no-probes -n 5000 --rate 500 --pending --api".split(), ",".join(old.apis[:2])])
         time.sleep(1)
         saving = pool.submit(backup, "create", f"{location}/old", "--api", old.apis[0])
         time.sleep(0.3)
         assert not saving.done(), "the backup has ended before the fault: raise PENDING"
-        old.kill(2)
+        old.nodes[2].kill()
         digests = {saving.result(), backup("verify", f"{location}/old")}
-        load.result()
+        load.wait()
         after = tasks(old.apis[0])
-    with Cluster() as new:
-        digests.add(backup("restore", f"{location}/old", "--data", f"{new.directory}/0", "--groups", "40"))
-        new.start_all(5)
+    with Cluster(XCRON) as new:
+        digests.add(backup("restore", f"{location}/old", "--data", f"{new.folder}/data/0", "--groups", "40"))
+        new.start(5)
         new.settle()
-        new.kill(0)
+        new.nodes[0].kill()
         digests.add(backup("create", f"{location}/new", "--api", new.apis[1]))
         restored = tasks(new.apis[1])
     print(f"{len(before)} tasks before the backup, {len(restored)} restored, {len(after)} after the load")

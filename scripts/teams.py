@@ -17,17 +17,17 @@ import multiprocessing
 import os
 import resource
 import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+
+from launcher import Cluster
 
 FIRES_PER_SECOND = 500
 RISE_MS_MAX = 100
@@ -95,53 +95,6 @@ def receivers(count: int, fires: list[tuple[float, float]]) -> list[str]:
         loop.run_until_complete(loop.create_server(lambda: Receiver(fires), sock=listening, backlog=4096))
     threading.Thread(target=loop.run_forever, daemon=True).start()
     return [f"http://{RECEIVERS}:{listening.getsockname()[1]}" for listening in sockets]
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
-@contextlib.contextmanager
-def cluster(xcron: str, directory: Path) -> Iterator[tuple[Client, list[subprocess.Popen[bytes]]]]:
-    secret = directory / "secret"
-    secret.touch(0o600)
-    secret.write_text(os.urandom(32).hex())
-    ports = free_ports(6)
-    peers = [f"127.0.0.1:{port}" for port in ports[3:]]
-    nodes: list[subprocess.Popen[bytes]] = []
-    try:
-        for number, peer in enumerate(peers):
-            flags = f"--listen 127.0.0.1:{ports[number]} --peer-listen {peer} --join {','.join(peers)} --require-token"
-            line = [xcron, "serve", *flags.split(), "--fire-allow-targets", RECEIVERS, "--secret-file", str(secret)]
-            with (directory / f"{number}.log").open("w") as log:
-                nodes.append(subprocess.Popen([*line, "--data", str(directory / str(number))], stdout=log, stderr=log))
-            resource.prlimit(nodes[-1].pid, resource.RLIMIT_AS, (MEMORY_CAP, MEMORY_CAP))
-        token = subprocess.check_output([xcron, "token", "operator", "--secret-file", secret], text=True)
-        operator = Client(ports[:3], token.strip())
-        until("the cluster is founded", lambda: operator.call("POST", "/v1/cluster/init")[0] == 200)
-        until("the cluster is at rest", lambda: is_at_rest(operator))
-        yield operator, nodes
-    finally:
-        for node in nodes:
-            node.kill()
-            node.wait()
-
-
-def until(what: str, holds: Callable[[], bool]) -> None:
-    for _ in range(240):
-        if holds():
-            return
-        time.sleep(0.5)
-    sys.exit(f"gave up waiting until {what}")
-
-
-def is_at_rest(operator: Client) -> bool:
-    status, view = operator.call("GET", "/v1/cluster")
-    if status != 200 or any(len(group["voters"]) < 3 for group in view["groups"]):
-        return False
-    led = Counter(group["leader"] for group in view["groups"])
-    return len(led) == 3 and max(led.values()) - min(led.values()) <= 2
 
 
 def task(url: str, at: float, callback: Json = None, **more: Json) -> Json:
@@ -296,7 +249,14 @@ def main() -> int:
     arguments = parser.parse_args()
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with tempfile.TemporaryDirectory() as directory, cluster(arguments.xcron, Path(directory)) as (operator, nodes):
+    with Cluster(arguments.xcron, on_localhost=True) as cluster:
+        operator = Client(cluster.ports[:3], cluster.log_in())
+        cluster.start(3, f"--require-token --fire-allow-targets {RECEIVERS}")
+        nodes = cluster.nodes
+        for node in nodes:
+            resource.prlimit(node.pid, resource.RLIMIT_AS, (MEMORY_CAP, MEMORY_CAP))
+        cluster.init()
+
         failures = measure(operator, arguments.seconds)
         failures += [f"a node has ended with {node.returncode}" for node in nodes if node.poll() is not None]
         print(f"peak memory of the nodes: {[peak_mib(node.pid) for node in nodes if node.returncode is None]} MiB")

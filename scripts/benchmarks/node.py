@@ -3,19 +3,19 @@
 import asyncio
 import json
 import os
-import socket
-import subprocess
 import tempfile
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
+from launcher import ROOT, Cluster
+
+__all__ = ["BATCH", "CERTIFICATES", "ROOT", "Node", "Server", "one_shot", "read_message", "serving", "start_receiver"]
+
 CERTIFICATES = ROOT / "tests/certificates"
 BATCH = 1_000
 
@@ -77,26 +77,24 @@ class Server:
     """A node that can be killed, and started again on its data."""
 
     def __init__(self, program: str, data: str, flags: tuple[str, ...]) -> None:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port: int = probe.getsockname()[1]
-        self.api, self.data = f"http://127.0.0.1:{self.port}", data
-        self.command = [program, "serve", "--data", data, "--listen", f"127.0.0.1:{self.port}", *flags]
+        self.cluster = Cluster(program, on_localhost=True)
+        self.port = self.cluster.ports[0]
+        self.api = f"http://{self.cluster.apis[0]}"
+        self.data = os.path.abspath(data)
+        self.flags = flags
         self.start()
 
     def start(self) -> None:
-        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.process = self.cluster.serve(self.data, *self.flags)
         self.node = Node(self.port, self.process.pid)
-        for _ in range(600):
-            with suppress(OSError), urllib.request.urlopen(f"{self.api}/readyz"):
-                return
-            time.sleep(0.05)
-        self.kill()
-        raise SystemExit("the node did not start")
+        try:
+            self.cluster.settle()
+        except BaseException:
+            self.cluster.close()
+            raise
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.cluster.kill()
 
     def metric(self, name: str) -> float:
         with urllib.request.urlopen(f"{self.api}/metrics") as page:
@@ -107,10 +105,8 @@ class Server:
 def serving(program: str, *flags: str) -> Iterator[Server]:
     with tempfile.TemporaryDirectory() as data:
         server = Server(program, data, flags)
-        try:
+        with server.cluster:
             yield server
-        finally:
-            server.kill()
 
 
 def one_shot(name: str, at: float, url: str, **fields: Any) -> dict[str, Any]:

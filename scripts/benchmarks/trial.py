@@ -1,23 +1,22 @@
 """One round of a benchmark with one program: its nodes, receivers, load and temporary directory."""
 
 import argparse
-import http.client
 import json
 import os
 import random
 import shutil
 import socket
 import subprocess
-import sys
-import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from typing import Any
 
+from launcher import Cluster, call, free_address, until
+
 from benchmarks.node import CERTIFICATES, Node
+
+__all__ = ["BACKUP", "MILLION", "Figures", "Trial", "call", "create", "free_address", "shown", "timed", "until"]
 
 MILLION = 1_000_000
 BACKUP = "s3://backups/xcron --key-file secret"
@@ -33,34 +32,10 @@ def shown(figures: Figures) -> str:
     return ", ".join(f"{name} {value:,.{0 if value >= 100 else 2}f}" for name, value in figures.items())
 
 
-def free_address() -> str:
-    # Outgoing connections come from 127.0.0.1, so none takes this port meanwhile.
-    with socket.create_server((f"127.0.3.{random.randrange(1, 255)}", 0)) as probe:
-        return ":".join(map(str, probe.getsockname()))
-
-
 def timed(work: Callable[..., object], *arguments: Any) -> float:
     began = time.monotonic()
     work(*arguments)
     return time.monotonic() - began
-
-
-def until(holds: Callable[[], object], pause: float = 0.1) -> None:
-    for _ in range(6_000):
-        with suppress(OSError, subprocess.CalledProcessError):
-            if holds():
-                return
-        time.sleep(pause)
-    raise SystemExit("gave up waiting")
-
-
-def call(api: str, path: str, body: str | None = None) -> bytes:
-    with closing(http.client.HTTPConnection(api, timeout=120)) as connection:
-        connection.request("POST" if body else "GET", path, body, {} if path.startswith(("/v1", "/readyz")) else {"accept": "text/html"})
-        response = connection.getresponse()
-        if response.status >= 300:
-            raise OSError(f"{path}: {response.status}")
-        return response.read()
 
 
 def create(api: str, numbers: range, start: str = LATER) -> int:
@@ -69,59 +44,15 @@ def create(api: str, numbers: range, start: str = LATER) -> int:
     return call(api, "/v1/tasks:batch", f"[{','.join(orders)}]").count(b'"problem"')
 
 
-class Trial(ExitStack):
-    """Processes and their directory, which end with the block."""
+class Trial(Cluster):
+    """A cluster with the tools of a benchmark. Its nodes trust the test certificates."""
 
     def __init__(self, program: str, arguments: argparse.Namespace) -> None:
-        super().__init__()
-        self.program, self.arguments = program, arguments
-        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        (self.folder / "secret").write_text(os.urandom(32).hex())
-        self.nodes: list[subprocess.Popen[bytes]] = []
-        self.apis, self.peers = ([free_address() for _ in range(4)] for _ in range(2))
-
-    def spawn(self, line: str) -> "subprocess.Popen[bytes]":
-        log = self.enter_context((self.folder / "log").open("a"))
-        process = self.enter_context(subprocess.Popen(line.split(), cwd=self.folder, stdout=log, stderr=log))
-        self.callback(process.kill)
-        return process
-
-    def run(self, line: str, is_quiet: bool = True) -> str:
-        variables = os.environ | {"XCRON_API": self.apis[0]}
-        done = subprocess.run(line.split(), cwd=self.folder, env=variables, capture_output=True, text=True, check=False)
-        if done.returncode and not is_quiet:
-            print(done.stdout, done.stderr, file=sys.stderr)
-        done.check_returncode()
-        return done.stdout
-
-    def xcron(self, line: str) -> str:
-        return self.run(f"{self.program} {line}", False)
+        super().__init__(program)
+        self.arguments = arguments
 
     def start(self, count: int, flags: str = "") -> None:
-        for n in range(len(self.nodes), count):
-            peers = f"--peer-listen {self.peers[n]} --join {','.join(self.peers[:count])}" * (count > 1)
-            keys = f"--secret-file secret --fire-ca-file {CERTIFICATES}/ca.pem"
-            self.nodes.append(self.spawn(f"{self.program} serve --data data/{n} --listen {self.apis[n]} {keys} {peers} {flags}"))
-
-    def found(self, count: int, flags: str = "") -> None:
-        self.start(count, flags)
-        self.xcron("cluster init")
-        self.settle()
-
-    def settle(self) -> None:
-        def is_as_planned() -> bool:
-            view = json.loads(call(self.apis[0], "/v1/cluster"))
-            placed = (group["planned"][:1] == [group["leader"]] and set(group["voters"]) == set(group["planned"]) for group in view["groups"])
-            return len(self.nodes) == 1 or (sum(node["led"] > 0 for node in view["nodes"]) == len(self.nodes) and all(placed))
-
-        until(lambda: all(call(api, "/readyz") for api in self.apis[: len(self.nodes)]))
-        until(is_as_planned, 0.5)
-
-    def kill(self) -> None:
-        for node in self.nodes:
-            node.kill()
-        while self.nodes:
-            self.nodes.pop().wait()
+        super().start(count, f"--fire-ca-file {CERTIFICATES}/ca.pem {flags}")
 
     def fill(self, numbers: range, start: str = LATER) -> Figures:
         def one(at: int) -> tuple[int, float]:
