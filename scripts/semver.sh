@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks with cargo-semver-checks that the Rust SDK and its types keep the public API of the latest release.
+# Checks with cargo-semver-checks that the Rust SDK and every crate that `xcron` re-exports keep the public API of the latest release.
 # Usage: scripts/semver.sh. Part of `scripts/test.sh full`. Runs from any directory.
 set -euo pipefail
 [ $# = 0 ] || { echo 'usage: scripts/semver.sh' >&2 && exit 2; }
@@ -7,15 +7,50 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # The release is named by its hash, because tags do not reach every clone.
 release=3fa4523
+# The tool does not follow a re-export into another crate, so each crate is checked separately.
+crates=(xcron xcron-{bench,cli,client,cluster,core,fire,outbound,runtime,schedule,server,storage,types})
 
 cargo semver-checks --version 2>/dev/null || { echo 'NOT RUN: cargo-semver-checks is not installed' && exit; }
 git cat-file -e "$release^{commit}" 2>/dev/null ||
     { echo "NOT RUN: the check of the Rust API needs the commit $release, which this clone lacks" && exit; }
 
-baseline=$(mktemp -d)
-trap 'rm -rf "$baseline"' EXIT
-git archive "$release" | tar -x -C "$baseline"
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
+baseline=$CARGO_TARGET_DIR/semver/$release-$(rustdoc --version | cut -d ' ' -f 2)
+current=$CARGO_TARGET_DIR/semver/current
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 
-# Cargo's rules let 0.5 break the API of 0.4, so without `--release-type minor` the tool would skip every check.
-# The types are checked separately, because the tool does not follow the SDK's re-exports into another crate.
-cargo semver-checks --package xcron-client --package xcron-types --baseline-root "$baseline" --release-type minor
+# JSON output is unstable. Only rustdoc gets RUSTC_BOOTSTRAP, because cargo would build the dependencies again for it.
+printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n' >"$work/rustdoc"
+chmod +x "$work/rustdoc"
+
+# Usage: describe WORKSPACE FOLDER. Writes the API of all crates into the folder with one build. The tool would build each crate alone.
+describe() {
+    local flags='-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow' crate
+    RUSTDOC=$work/rustdoc RUSTDOCFLAGS=$flags cargo doc --locked --no-deps --lib --manifest-path "$1/Cargo.toml" "${crates[@]/#/--package=}"
+
+    rm -rf "$2"
+    mkdir -p "$2.partial"
+    for crate in "${crates[@]}"; do
+        mv "$CARGO_TARGET_DIR/doc/${crate//-/_}.json" "$2.partial/$crate.json"
+    done
+    mv "$2.partial" "$2"
+}
+
+if [ ! -d "$baseline" ]; then
+    git archive --prefix=release/ "$release" | tar -x -m -C "$work"
+    # A wrapper changes the file names of our own crates, so the two sides share only dependencies, even if their versions are equal.
+    RUSTC_WORKSPACE_WRAPPER=$(command -v env) describe "$work/release" "$baseline"
+fi
+describe . "$current"
+
+failed=()
+for crate in "${crates[@]}"; do
+    echo "-- $crate"
+    # Cargo's rules let 0.5 break the API of 0.4, so without `--release-type minor` the tool would skip every check.
+    cargo semver-checks --baseline-rustdoc "$baseline/$crate.json" --current-rustdoc "$current/$crate.json" --release-type minor ||
+        failed+=("$crate")
+done
+python3 -B scripts/reexports.py "$baseline" "$current" || failed+=(re-exports)
+[ ${#failed[@]} = 0 ] || { echo "The check against $release failed for: ${failed[*]}" >&2 && exit 1; }
