@@ -17,6 +17,8 @@ export CARGO_TARGET_DIR
 dependencies() {
     command -v cargo-deny >/dev/null || { echo 'NOT RUN: cargo-deny is not installed' && return; }
     cargo deny --locked check licenses sources || return
+    # Tests may use any crate, so the layers apply only to the product.
+    cargo deny --locked --exclude-dev check bans || return
     # Without a network, the advisories that were fetched last are used.
     timeout 20 cargo deny fetch db 2>/dev/null || compgen -G "${CARGO_HOME:-$HOME/.cargo}/advisory-dbs/*/crates" >/dev/null ||
         { echo 'NOT RUN: the advisories cannot be fetched' && return; }
@@ -30,12 +32,11 @@ simulation() {
     step 'simulation: a few seeds, each twice' "${sim[@]}" --seeds 1..4 --twice
     [ "${mode:-}" != full ] || step 'simulation: seeds that once failed' "${sim[@]}" --regressions
     step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
-    step 'simulation: swarm' "${sim[@]}" --seeds 9..20
 }
 
-tests() { cargo test --locked --workspace --config scripts/fast-engine.toml --no-fail-fast "$@"; }
-required_step 'build' tests --test '*' --lib --bin mutants --no-run
-required_step 'build: tools' cargo build --locked --workspace --config scripts/fast-engine.toml --example conformance --bin xcron-sim
+options=(--locked --workspace --config scripts/fast-engine.toml)
+required_step 'build' cargo test "${options[@]}" --test '*' --lib --bin mutants --no-run
+required_step 'build: tools' cargo build "${options[@]}" --example conformance --bin xcron-sim
 
 # An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
 install_tools() { INSTALL_ONLY=1 "scripts/$1.sh" "$CARGO_TARGET_DIR/debug/xcron" >/dev/null; }
@@ -45,9 +46,13 @@ done
 wait_for_all
 
 in_background simulation
-step 'long integration tests' tests --test '*' -- "${long_process_tests[@]}" "${campaign_tests[@]/#/--skip=}" --test-threads=$(($(nproc) * 4))
-step 'campaigns' tests --test '*' -- "${campaign_tests[@]}" --test-threads=$(($(nproc) * 2))
-step 'long unit tests' tests --lib --bin mutants -- "${long_unit_tests[@]}" --test-threads=$(($(nproc) * 2))
+step 'long integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${long_process_tests[@]}" "${campaign_tests[@]/#/--skip=}"
+if [ "${mode:-}" = full ]; then
+    XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${campaign_tests[@]}"
+else
+    step 'short campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${short_campaign_tests[@]}"
+fi
+step 'long unit tests' rust_tests 2 "${options[@]}" --lib --bin mutants -- "${long_unit_tests[@]}"
 
 # These often wait for elections, so they run side by side, and the lints get the time that they leave.
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do

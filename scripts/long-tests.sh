@@ -3,8 +3,9 @@
 # The tests that scripts/test.sh skips and scripts/check.sh runs, on an optimised build. Each entry is a filter for `cargo test`, so
 # it matches any part of a test's path. A test belongs here if it needs more than about two seconds of CPU time.
 
-# Random campaigns in tests/it, and tests that need other servers. Each keeps several processes busy.
+# The campaigns in tests/it. Each keeps several processes busy. The gate runs the short ones, and `scripts/test.sh full` runs all.
 campaign_tests=(backup::s3::errors judge:: linear:: fuzz::)
+short_campaign_tests=(judge::each_run judge::deploys:: linear:: fuzz::)
 
 long_process_tests=(
     # Failures and replacement of machines, backups, and the data of past releases.

@@ -41,12 +41,40 @@ wait_for_all() {
     background_logs=() background_jobs=()
 }
 
+# Usage: rust_tests THREADS_PER_CORE CARGO_OPTION... [-- FILTER...]
+# Uses nextest if it is installed, because it ends a test that hangs. `cargo test` runs the same tests without a time limit.
+rust_tests() {
+    local threads=$(($(nproc) * $1)) report=target/nextest/gate/junit.xml status=0 argument arguments=()
+    shift
+    if ! cargo nextest --version &>/dev/null; then
+        RUST_TEST_THREADS=$threads cargo test --no-fail-fast "$@"
+        return
+    fi
+
+    # nextest accepts `--skip` only as a word of its own.
+    for argument; do
+        case $argument in
+        --skip=*) arguments+=(--skip "${argument#--skip=}") ;;
+        *) arguments+=("$argument") ;;
+        esac
+    done
+
+    rm -f $report
+    cargo nextest run --profile gate --no-fail-fast --test-threads $threads "${arguments[@]}" || status=$?
+
+    # nextest hides all output of a passed test, including its notice that a tool is missing.
+    [ -f $report ] || return 1
+    grep -ao 'NOT RUN: [^<]*' $report || true
+    return $status
+}
+
 # Lists what has failed or not run, prints the closing line, and exits.
 finish() {
     local verdict=OK
     wait_for_all
     # Whoever keeps only the end of a long log still learns why a test has failed.
     [ ! -s "$logs/failed" ] || grep -a -m 10 -A 3 'panicked at' "$logs/output" | cut -c 1-400 || true
+    grep -a '^ *TIMEOUT \[' "$logs/output" | sort -u || true
     grep -ao 'NOT RUN: .*' "$logs/output" | sort | tee "$logs/not-run" || true
     sed 's/^/FAILED: /' "$logs/failed"
     [ ! -s "$logs/failed" ] || verdict=FAILED

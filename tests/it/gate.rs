@@ -62,3 +62,30 @@ fn what_was_not_run_is_counted_and_fails_only_if_all_is_required() {
 fn the_advisories_are_never_required() {
     assert!(run("step a echo 'NOT RUN: the advisories cannot be fetched'", true).0);
 }
+
+/// Runs a step of Rust tests in an empty folder. `cargo` is the body of a shell function that replaces cargo.
+fn run_rust_tests(cargo: &str) -> (bool, String) {
+    run(
+        &format!("cd $logs; cargo() {{ {cargo}; }}; step a rust_tests 1 --lib -- --skip=slow"),
+        true,
+    )
+}
+
+#[test]
+fn without_nextest_the_gate_uses_cargo_test() {
+    let (passes, output) = run_rust_tests("echo $*; [ $1 != nextest ]");
+    assert!(
+        passes && output.contains("test --no-fail-fast --lib -- --skip=slow"),
+        "{output}"
+    );
+}
+
+#[test]
+fn a_test_that_did_not_run_is_counted_under_nextest() {
+    let (passes, output) =
+        run_rust_tests("mkdir -p target/nextest/gate; echo '<system-err>NOT RUN: t' >target/nextest/gate/junit.xml");
+    assert!(
+        !passes && output.contains("1 steps passed, 0 failed; 1 checks not run"),
+        "{output}"
+    );
+}

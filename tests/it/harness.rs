@@ -11,6 +11,7 @@ pub mod image;
 pub mod namespace;
 pub mod node;
 pub mod oracle;
+mod ports;
 pub mod shim;
 pub mod sink;
 pub mod view;

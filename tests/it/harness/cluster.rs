@@ -4,30 +4,22 @@
 //! Nodes are numbered from 0. Each keeps its addresses and its data directory during the test. A test that
 //! kills or pauses a node reports that to the oracle.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::client::{Client, Reply};
 use super::node::{Ended, Launch, Node, Place};
+use super::ports::cluster_slot;
+pub use super::ports::free_address;
 use super::view::View;
 use super::{PATIENCE, POLL, eventually};
 
-/// First port for the nodes. The range is below the ports for outgoing connections, so that none of them takes the port of a
-/// node that is down. It does not contain the default ports.
-const PORT_MIN: u16 = 12_000;
-const PORT_COUNT: u16 = 18_000;
 /// Raft groups of the clusters: enough to be spread, and few enough for unoptimised builds.
 const GROUPS: u64 = 16;
-
-/// Clusters at the same time. Each waits more than it works, but too many would starve one another into elections.
-static TURNS: Semaphore = Semaphore::const_new(6);
-static PORTS: AtomicU16 = AtomicU16::new(0);
 
 /// One node, which may be stopped.
 struct Member {
@@ -41,7 +33,7 @@ pub struct Cluster {
     members: Vec<Member>,
     secret: PathBuf,
     place: Place,
-    _turn: SemaphorePermit<'static>,
+    _slot: UdpSocket,
 }
 
 impl Cluster {
@@ -77,7 +69,7 @@ impl Cluster {
 
     /// Starts nodes that wait until a cluster is founded.
     pub async fn waiting(nodes: usize) -> Self {
-        let turn = TURNS.acquire().await.expect("nobody closes it");
+        let slot = cluster_slot().await;
         let place = Place::new();
         let secret = place.path("secret");
         write_secret(&secret, "the secret of this test, at least 16 characters");
@@ -85,7 +77,7 @@ impl Cluster {
             members: Vec::new(),
             secret,
             place,
-            _turn: turn,
+            _slot: slot,
         };
         for _ in 0..nodes {
             cluster.enlist();
@@ -445,19 +437,4 @@ fn copy_directory(from: &std::path::Path, to: &std::path::Path) {
 
 fn write_secret(path: &std::path::Path, secret: &str) {
     std::fs::write(path, format!("{secret}\n")).expect("the place can be written");
-}
-
-/// An address whose TCP and UDP ports are free, and that this process has not used yet.
-pub fn free_address() -> SocketAddr {
-    let own = u16::try_from(std::process::id() % u32::from(PORT_COUNT)).expect("less than the count");
-    for _ in 0..PORT_COUNT {
-        // Test processes that run at the same time begin at different ports.
-        let number = PORTS.fetch_add(1, Ordering::SeqCst);
-        let port = PORT_MIN + (own.wrapping_mul(64).wrapping_add(number)) % PORT_COUNT;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return address;
-        }
-    }
-    panic!("no free port from {PORT_MIN} to {}", PORT_MIN + PORT_COUNT);
 }
